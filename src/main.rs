@@ -42,6 +42,26 @@ fn main() -> ExitCode {
                 }
             }
         }
+        Outcome::RenameAccount {
+            directory,
+            old,
+            new,
+        } => {
+            match gnatsd::jetstream::rename_account(&directory, &old, &new) {
+                Ok(count) => {
+                    // An error means that the reader has closed the pipe.
+                    let _ = writeln!(
+                        io::stdout(),
+                        "Moved {count} stream(s) from account {old:?} to {new:?}"
+                    );
+                    ExitCode::SUCCESS
+                }
+                Err(text) => {
+                    eprintln!("{text}");
+                    ExitCode::FAILURE
+                }
+            }
+        }
         Outcome::Print { stdout, stderr } => {
             // An error means that the reader has closed the pipe.
             let _ = io::stdout().write_all(stdout.as_bytes());

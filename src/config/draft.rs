@@ -58,6 +58,8 @@ pub(super) struct Request {
     pub(super) check: bool,
     /// Whether to verify the files of JetStream and exit.
     pub(super) check_store: bool,
+    /// The accounts between which stored streams are moved, as `old=new`.
+    pub(super) rename_account: Option<String>,
     /// Whether a setting that has no effect is an error.
     pub(super) is_strict: bool,
     /// Previous configuration file to compare against for `--test_reload`.

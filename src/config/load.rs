@@ -37,6 +37,15 @@ pub enum Outcome {
     Signal(String),
     /// Verify the files in this store directory and exit.
     CheckStore(PathBuf),
+    /// Move stored streams to another account and exit.
+    RenameAccount {
+        /// The store directory.
+        directory: PathBuf,
+        /// The account that has the streams.
+        old: String,
+        /// The account that gets the streams.
+        new: String,
+    },
     /// Print a message and exit with code 0.
     Print {
         /// Text for standard output.
@@ -108,7 +117,24 @@ fn outcome(
         FinishError::File(errors) => file_error(&errors),
     })?;
     if request.check_store {
-        return Ok(store_check(program, &resolved));
+        return store_directory(program, &resolved).map(Outcome::CheckStore);
+    }
+    // `-t` must change nothing.
+    if let Some(accounts) = request.rename_account.as_deref().filter(|_| !request.check) {
+        let (old, new) = accounts
+            .split_once('=')
+            .filter(|(old, new)| !old.is_empty() && !new.is_empty() && old != new)
+            .ok_or_else(|| {
+                fail(
+                    program,
+                    "--rename-account needs two different accounts, as in '$G=APP'",
+                )
+            })?;
+        return Ok(Outcome::RenameAccount {
+            directory: store_directory(program, &resolved)?,
+            old: old.to_owned(),
+            new: new.to_owned(),
+        });
     }
     let (stdout_notes, ignored) = (resolved.stdout_notes.clone(), resolved.ignored);
     let prepared = prepare(resolved).map_err(|errors| file_error(&errors))?;
@@ -135,14 +161,14 @@ fn outcome(
     })
 }
 
-/// Implements `--check-store`, which needs neither certificates nor users.
-fn store_check(program: &str, resolved: &Resolved) -> Outcome {
+/// Returns the directory for the commands on a store, which need neither certificates nor users.
+fn store_directory(program: &str, resolved: &Resolved) -> Result<PathBuf, Outcome> {
     match &resolved.options.jetstream {
-        Some(options) => Outcome::CheckStore(options.directory()),
-        None => fail(
+        Some(options) => Ok(options.directory()),
+        None => Err(fail(
             program,
             "this configuration stores no streams; -t shows why",
-        ),
+        )),
     }
 }
 

@@ -39,7 +39,7 @@ pub use disk::{SYNC_LIMITS, SyncStats};
 pub use gauges::SLOW_JOB;
 pub use handle::StreamsHandle;
 pub use place::Place;
-pub use store::{Store, check};
+pub use store::{Store, check, rename_account};
 
 /// Longest wait of a stopping server for the last answers of the streams.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);

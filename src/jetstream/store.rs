@@ -167,6 +167,17 @@ pub fn check(root: &Path, out: &mut impl io::Write) -> Result<bool, String> {
     Ok(count == 0)
 }
 
+/// Moves the streams below `root` from the account `old` to `new`, and returns their number.
+///
+/// # Errors
+/// Returns a message if a server uses the store, or if the streams cannot be moved.
+pub fn rename_account(root: &Path, old: &str, new: &str) -> Result<usize, String> {
+    Place::find(root)
+        .and_then(|place| place.lock())
+        .and_then(|disk| gnatsd_streams::rename_account(&disk, old, new))
+        .map_err(|error| format!("Can't move the streams in {root:?}: {}", error_text(&error)))
+}
+
 /// Returns the size of the files below a directory in bytes, as far as they can be listed.
 fn bytes_below(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();

@@ -11,7 +11,7 @@ use std::{io, mem, thread};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
-use gnatsd_streams::interface::{Input, Nanos, Options, Output, Phase, Setup};
+use gnatsd_streams::interface::{CLOCK_STEP_MIN, Input, Nanos, Options, Output, Phase, Setup};
 
 use super::disk::RealDisk;
 use super::gauges::FreeSpace;
@@ -85,7 +85,11 @@ impl Worker {
         let mut query: Option<ReportQuery> = None;
         loop {
             let bytes = input.iter().map(WaitingBytes::of).sum();
-            streams.step(clock.now(), &mut input, &mut output);
+            let now = clock.now();
+            if let Some(lead) = clock.take_step() {
+                input.insert(0, Input::ClockStep(lead));
+            }
+            streams.step(now, &mut input, &mut output);
             if self.waiting.release(bytes) | !output.links.is_empty() {
                 self.send(LinkControl::Commands(mem::take(&mut output.links)));
             }
@@ -120,6 +124,7 @@ impl Worker {
             }
             match wake_at.map(|at| at.saturating_sub(clock.now())) {
                 Some(..=0) => return None,
+                _ if clock.has_stepped => return None,
                 Some(nanos) => thread::park_timeout(Duration::from_nanos(nanos.unsigned_abs())),
                 None => thread::park(),
             }
@@ -132,29 +137,50 @@ impl Worker {
     }
 }
 
-/// Time of day that never goes back. If the system's clock is set back, this one runs on at 15/16
-/// of the speed until they meet, so that timeouts still expire.
+/// Clock that never goes back, so that timeouts still expire when the system's clock is set back.
+///
+/// After a small correction, it runs at 15/16 of the speed until it meets the time of day again.
+/// After a large one it stays ahead, and the streams learn by how much.
 struct WallClock {
-    last: Duration,
+    last: Nanos,
     read_at: Instant,
+    /// Duration by which this clock stays ahead of the system's.
+    lead: Nanos,
+    has_stepped: bool,
+}
+
+fn nanos(duration: Duration) -> Nanos {
+    Nanos::try_from(duration.as_nanos()).unwrap_or(Nanos::MAX)
 }
 
 impl WallClock {
     fn new() -> Self {
         WallClock {
-            last: Duration::ZERO,
+            last: nanos(UNIX_EPOCH.elapsed().unwrap_or_default()),
             read_at: Instant::now(),
+            lead: 0,
+            has_stepped: false,
         }
     }
 
     fn now(&mut self) -> Nanos {
-        let system = UNIX_EPOCH.elapsed().unwrap_or_default();
-        Nanos::try_from(self.advance(system, Instant::now()).as_nanos()).unwrap_or(Nanos::MAX)
+        let system = nanos(UNIX_EPOCH.elapsed().unwrap_or_default());
+        self.advance(system, Instant::now())
     }
 
-    fn advance(&mut self, system: Duration, now: Instant) -> Duration {
-        let passed = now - mem::replace(&mut self.read_at, now);
-        self.last = system.max(self.last + passed - passed / 16);
+    /// Returns the new lead if the system's clock has been set since the last call.
+    fn take_step(&mut self) -> Option<Nanos> {
+        mem::take(&mut self.has_stepped).then_some(self.lead)
+    }
+
+    fn advance(&mut self, system: Nanos, now: Instant) -> Nanos {
+        let passed = nanos(now - mem::replace(&mut self.read_at, now));
+        let expected = self.last.saturating_add(passed);
+        if system.saturating_add(self.lead).abs_diff(expected) > CLOCK_STEP_MIN.unsigned_abs() {
+            self.lead = (expected - system).max(0);
+            self.has_stepped = true;
+        }
+        self.last = system.saturating_add(self.lead).max(expected - passed / 16);
         self.last
     }
 }
@@ -164,11 +190,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clock_runs_on_after_a_step_back_and_meets_the_system_again() {
-        let (mut clock, seconds) = (WallClock::new(), Duration::from_secs);
+    fn clock_evens_out_a_small_step_and_reports_a_large_one() {
+        const SECOND: Nanos = 1_000_000_000;
+        let mut clock = WallClock::new();
         let start = clock.read_at;
-        let times = [(1000, 0), (996, 16), (1620, 640), (5000, 641)]
-            .map(|(system, passed)| clock.advance(seconds(system), start + seconds(passed)));
-        assert_eq!(times, [1000, 1015, 1620, 5000].map(seconds));
+        clock.last = 1000 * SECOND;
+        // Each row has the system's time, the passed time, the result, and the reported lead.
+        for (system, passed, expected, lead) in [
+            (1014, 16, 1015, None),
+            (1030, 32, 1030, None),
+            (131, 33, 1031, Some(900)),
+            (141, 43, 1041, None),
+            (442, 44, 1042, Some(600)),
+            (5000, 45, 5000, Some(0)),
+        ] {
+            let now = clock.advance(system * SECOND, start + Duration::from_secs(passed));
+            assert_eq!(now, expected * SECOND);
+            assert_eq!(clock.take_step(), lead.map(|lead| lead * SECOND));
+        }
     }
 }

@@ -81,11 +81,28 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
             "    --check-store",
             "Verify the files of JetStream and exit",
         )),
-        about: "Verifies every record in the store directory of a stopped server, changes nothing, and \
-                exits. The exit code is 1 if something is damaged.",
+        about: "Verifies every record in the store directory of a stopped server, says what a start \
+                would do, and changes nothing. The exit code is 1 if something is damaged.",
         effect: Effect::Set(|draft, value| {
             draft.request.check_store = bool(value)?;
             draft.jetstream.is_enabled |= draft.request.check_store;
+            Ok(())
+        }),
+        ..Opt::NEW
+    },
+    Opt {
+        flag: Some(Flag::new(
+            &["rename-account", "rename_account"],
+            ValueKind::Text,
+            Section::Server,
+            "    --rename-account <old=new>",
+            "Move the stored streams to another account and exit",
+        )),
+        about: "Moves all streams of the account `old` to the account `new`, in the store directory of a \
+                stopped server, and exits. A server without accounts has its streams in `$G`.",
+        effect: Effect::Set(|draft, value| {
+            draft.request.rename_account = Some(text(value)?.to_owned());
+            draft.jetstream.is_enabled = true;
             Ok(())
         }),
         ..Opt::NEW

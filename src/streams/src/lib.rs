@@ -29,7 +29,7 @@ mod store;
 mod stream;
 mod subjects;
 
-pub use files::{Check, check};
+pub use files::{Check, check, rename_account};
 #[cfg(any(test, feature = "simulated"))]
 pub use go_format::fuzzing;
 pub use server::Streams;

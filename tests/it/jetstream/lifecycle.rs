@@ -193,3 +193,33 @@ fn check_of_the_store_finds_a_changed_byte() {
     expect(1, "messages: 2");
     assert_eq!(check(), check());
 }
+
+#[test]
+fn streams_follow_a_renamed_account() {
+    let store = Store::new();
+    let rename = |accounts: &str, code, text: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_gnatsd"));
+        command.args(["--rename-account", accounts, "-sd"]);
+        let output = command.arg(store.0.path()).output().unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(
+            output.status.code() == Some(code) && printed.contains(text),
+            "{printed}"
+        );
+    };
+    let mut server = store.server(Driver::Epoll).start();
+    fill(&mut login(&server, ""), &["one", "two"]);
+    rename("$G=A", 1, "another server");
+    server.kill();
+    rename("A", 1, "two different accounts");
+    rename("B=A", 1, "account 'B' has no streams");
+    rename("$G=A", 0, "Moved 1 stream(s)");
+    let mut server = store.server(Driver::Epoll).conf(ACCOUNTS).start();
+    let mut a = login(&server, "a");
+    assert_eq!(request(&mut a, "S", "three")["seq"], 3);
+    a.send(PULL);
+    assert_eq!(&*a.message().payload, b"one");
+    assert_eq!(try_stream(&mut login(&server, "b"), "S"), Value::Null);
+    server.kill();
+    rename("A=B", 1, "already has a stream 'S'");
+}

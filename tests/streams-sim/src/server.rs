@@ -103,6 +103,8 @@ pub struct Server {
     process: Option<Process>,
     random: Random,
     now: Nanos,
+    /// Duration by which `now` is ahead of the time of day.
+    clock_lead: Nanos,
     /// Relative frequency of each [`Turn`].
     weights: [u64; 6],
     is_disk_hanging: bool,
@@ -134,6 +136,7 @@ impl Server {
             process: None,
             random: Random::new(!settings.seed),
             now: settings.start,
+            clock_lead: 0,
             weights: [1; 6],
             is_disk_hanging: false,
             account: "A".to_owned(),
@@ -141,6 +144,23 @@ impl Server {
         };
         server.start();
         server
+    }
+
+    /// Starts another server on a copy of the disk, after `change` has worked on that copy.
+    pub(crate) fn fork(
+        &self,
+        seed: u64,
+        start: Nanos,
+        change: impl FnOnce(&SimulatedDisk),
+    ) -> Self {
+        let disk = SimulatedDisk::clone(&self.disk);
+        change(&disk);
+        let settings = Settings {
+            seed,
+            start,
+            ..self.settings.clone()
+        };
+        Self::on_disk(disk, settings)
     }
 
     /// Returns the disk.
@@ -151,6 +171,20 @@ impl Server {
     /// Returns the simulated time.
     pub fn now(&self) -> Nanos {
         self.now
+    }
+
+    /// Returns the time that the streams give to messages.
+    pub fn time_of_day(&self) -> Nanos {
+        self.now - self.clock_lead
+    }
+
+    /// Sets the system's clock forward or back by a duration, and lets the streams notice it.
+    pub fn step_clock(&mut self, step: Nanos) {
+        let time_of_day = self.time_of_day() + step;
+        self.now = self.now.max(time_of_day);
+        self.clock_lead = self.now - time_of_day;
+        self.push(Input::ClockStep(self.clock_lead));
+        self.settle();
     }
 
     /// Returns whether the process runs. A [`Fault::Kill`] of the disk ends it, too.
@@ -169,6 +203,7 @@ impl Server {
     pub fn start(&mut self) {
         assert!(!self.is_alive(), "the server runs already");
         self.note(format_args!("start"));
+        self.now -= std::mem::take(&mut self.clock_lead);
         let setup = Setup {
             disk: self.disk.clone(),
             seed: [(); 4].map(|()| self.random.number()),

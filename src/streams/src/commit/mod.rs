@@ -25,7 +25,7 @@ use self::health::FailedJob;
 pub(crate) use self::health::Health;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite};
-use crate::format::{Batch, Journal};
+use crate::format::{Batch, Journal, PAGE_BYTES};
 use crate::interface::{Durability, Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, StreamName, Summary};
@@ -37,7 +37,10 @@ const CONSUMER_DELAY: Nanos = 100 * MILLISECOND;
 const MARK_DELAY: Nanos = SECOND;
 
 /// Length below which a journal is never replaced by a snapshot.
-const JOURNAL_BYTES_MIN: usize = 256 << 10;
+const JOURNAL_BYTES_MIN: usize = 1 << 20;
+
+/// Factor for the length of a journal whose batches are not synced. A snapshot forces a sync.
+const UNSYNCED_JOURNAL_FACTOR: u64 = 4;
 
 /// The changes of a stream that no commit has taken yet.
 #[derive(Clone, Copy, Default)]
@@ -52,6 +55,8 @@ pub(crate) struct Unwritten {
     pub(crate) has_progress: bool,
     /// Whether a removal must reach the disk no later than the next record.
     pub(crate) has_urgent_removals: bool,
+    /// Whether a batch with these changes must be synced, whatever the sync interval is.
+    pub(crate) needs_synced_batch: bool,
     /// Whether a segment has become full, sparse or empty.
     pub(crate) wants_space: bool,
 }
@@ -113,6 +118,8 @@ pub(crate) struct Committer {
     name: StreamName,
     gate: Gate,
     health: Health,
+    /// The health that an offline stream gets back when its files can be read.
+    health_before_outage: Health,
     /// What others know about the stream. Like all output, it shows only committed changes.
     summary: Rc<RefCell<Summary>>,
     /// Whether the stream has files. Without them, every change counts as committed at once.
@@ -137,6 +144,7 @@ impl Committer {
             gate: Gate::new(account.clone(), stream),
             account,
             health: Health::Writable,
+            health_before_outage: Health::Writable,
             summary: Rc::new(RefCell::new(summary)),
             has_files: false,
             written: 0,
@@ -149,10 +157,14 @@ impl Committer {
     /// Goes on behind the files that recovery has read. `last` is their last sequence.
     pub(crate) fn resume(&mut self, journal: &Journal, last: u64) {
         assert!(self.flight.is_none(), "recovery waits for the last commit");
+        if self.health.is_offline() {
+            log::info!("{} is online again", self.name);
+            self.set_health(self.health_before_outage.clone());
+        }
         self.journal = JournalEnd {
             number: journal.number,
             length: journal.length,
-            length_max: self.runtime.scaled(JOURNAL_BYTES_MIN) as u64,
+            length_max: self.journal_bytes_min(),
             ..JournalEnd::default()
         };
         if journal.has_flaws {
@@ -164,6 +176,20 @@ impl Committer {
         self.has_files = true;
         self.written = last;
         self.gate.set_visible(last);
+    }
+
+    /// Returns [`JOURNAL_BYTES_MIN`], of which a simulation keeps room for a few batches.
+    fn journal_bytes_min(&self) -> u64 {
+        self.runtime.scaled(JOURNAL_BYTES_MIN).max(6 * PAGE_BYTES) as u64
+    }
+
+    /// Returns the health that decides how far a recovery believes the files.
+    pub(crate) fn health_of_files(&self) -> &Health {
+        if self.health.is_offline() {
+            &self.health_before_outage
+        } else {
+            &self.health
+        }
     }
 
     #[inline]
@@ -207,6 +233,19 @@ impl Committer {
         self.journal.is_demanded = self.is_writing();
     }
 
+    /// Makes all changes so far a promise that includes their sync.
+    pub(crate) fn demand_sync(&mut self) {
+        if self.is_writing() {
+            self.unsynced.get_or_insert_default().due = 0;
+            self.demand_journal();
+        }
+    }
+
+    /// Lets the next batch replace the journal.
+    pub(crate) fn request_snapshot(&mut self) {
+        self.journal.needs_snapshot = self.is_writing();
+    }
+
     /// Lets the next commit record what a recovery has decided.
     pub(crate) fn record_recovery(&mut self) {
         self.journal.due = Some(0);
@@ -224,8 +263,7 @@ impl Committer {
             || self.unsynced.is_some()
             || self.has_promises(unwritten.record_bytes);
         if is_needed {
-            self.unsynced.get_or_insert_default().due = 0;
-            self.demand_journal();
+            self.demand_sync();
         }
         is_needed
     }
@@ -320,9 +358,11 @@ impl Committer {
             || journal.needs_snapshot
             || unwritten.has_urgent_removals
             || journal.due.is_some_and(|due| due <= now);
-        // A snapshot needs room beside the old journal.
-        let is_long =
-            journal.length > journal.length_max && !self.account.services().is_disk_full();
+        // A snapshot needs room beside the old journal. On a full disk, the commit writes one only
+        // if it finds no room for a batch.
+        let is_disk_full = self.account.services().is_disk_full();
+        let factor = interval.map_or(1, |_| UNSYNCED_JOURNAL_FACTOR);
+        let is_long = journal.length > factor * journal.length_max && !is_disk_full;
         let part = needs_journal.then_some(match journal.needs_snapshot || is_long {
             true => JournalPart::Snapshot,
             false => JournalPart::Changes,
@@ -331,6 +371,7 @@ impl Committer {
         // synced because a sync interval only puts messages at risk, and not streams or consumers.
         let needs_sync = frees_space
             || part == Some(JournalPart::Snapshot)
+            || (needs_journal && (is_disk_full || unwritten.needs_synced_batch))
             || unwritten.has_definition
             || self.unsynced.as_ref().is_some_and(|it| it.due <= now);
         Plan {
@@ -371,6 +412,7 @@ impl Committer {
 
     /// Gives a batch its number and its place in the journal.
     fn append_batch(&mut self, mut batch: Batch, plan: Plan, commit: &Commit) -> JournalWrite {
+        let bytes_min = self.journal_bytes_min();
         let journal = &mut self.journal;
         let is_snapshot = plan.journal == Some(JournalPart::Snapshot);
         if is_snapshot {
@@ -389,7 +431,7 @@ impl Committer {
         journal.length += write.data.len() as u64;
         if is_snapshot {
             // The limit grows with the state, so snapshots take a fixed share of all writes.
-            journal.length_max = 2 * journal.length + self.runtime.scaled(JOURNAL_BYTES_MIN) as u64;
+            journal.length_max = 2 * journal.length + bytes_min;
         }
         journal.needs_snapshot = false;
         journal.is_demanded = false;
@@ -424,6 +466,10 @@ impl Committer {
         result: &Result<(), CommitError>,
     ) -> Result<(), ApiError> {
         let promised = self.flight.take().expect("a commit is in flight").promised;
+        if let Some(length) = commit.compacted_length {
+            self.journal.number = 1;
+            self.journal.length = length;
+        }
         let Err(failure) = result else {
             if let Some(state) = promised {
                 self.written = state.last_seq;
@@ -492,7 +538,11 @@ impl Committer {
 
     /// Ends all writing, and refuses all requests with this reason.
     pub(crate) fn go_offline(&mut self, reason: String) {
-        log::error!("{} is offline: {reason}", self.name);
+        // Each further attempt to load the stream usually fails in the same way.
+        if self.health.failure() != Some(&reason) {
+            log::error!("{} is offline: {reason}", self.name);
+        }
+        self.health_before_outage = self.health_of_files().clone();
         self.set_health(Health::Offline { reason });
     }
 

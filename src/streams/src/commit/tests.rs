@@ -48,7 +48,7 @@ fn sent(committer: &Committer) -> String {
 fn begin(committer: &mut Committer, sequence: u64, interval: Option<Nanos>) -> Commit {
     committer.gate().acknowledge(b"inbox", sequence, false);
     assert!(committer.schedule(&RECORDS));
-    let mut commit = Commit::new(Directory::new("A", "S", 1), Vec::new(), None);
+    let mut commit = Commit::new(Directory::new("A", "S", 1), 0);
     let plan = committer.plan(&RECORDS, interval, false);
     let state = StreamState {
         last_seq: sequence,

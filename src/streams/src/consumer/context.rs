@@ -54,7 +54,7 @@ impl<'a> Context<'a> {
     }
 
     #[inline]
-    pub(super) fn runtime(&self) -> &'a Runtime {
+    pub(crate) fn runtime(&self) -> &'a Runtime {
         self.runtime
     }
 

@@ -67,7 +67,9 @@ impl Consumer {
             }
             Mode::Push(_) => {}
         }
-        let pause_end = Some(self.config().pause_end()).filter(|end| *end > now);
+        let lead = context.runtime().clock_lead();
+        let pause_end =
+            Some(self.config().pause_end().saturating_add(lead)).filter(|end| *end > now);
         if std::mem::replace(&mut self.is_paused, pause_end.is_some()) && pause_end.is_none() {
             let event = ConsumerEvent::Pause(self.config().pause_end());
             context.gate().advise_of(&self.config().name, event);

@@ -204,7 +204,7 @@ impl Consumer {
             self.acks.shift_deadlines(-NEVER);
         }
         self.active_at = runtime.now();
-        self.is_paused = self.config().pause_end() > runtime.now();
+        self.is_paused = self.config().pause_end() > runtime.time_of_day();
         Ok(())
     }
 
@@ -601,12 +601,12 @@ impl Consumer {
             delivered: SequenceInfo {
                 consumer_seq: position.consumer_sequence,
                 stream_seq: position.stream_sequence,
-                last_active: Time(self.delivered_at),
+                last_active: Time(self.delivered_at.min(now)),
             },
             ack_floor: SequenceInfo {
                 consumer_seq: self.acks.consumer_floor(),
                 stream_seq: position.floor,
-                last_active: Time(self.acknowledged_at),
+                last_active: Time(self.acknowledged_at.min(now)),
             },
             num_ack_pending: self.acks.open_count(),
             num_redelivered: self.acks.redelivered_count(),

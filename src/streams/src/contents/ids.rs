@@ -1,10 +1,14 @@
 //! The ids of the messages within the duplicate window.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use hashbrown::HashTable;
 
+use crate::format::{Batch, RemovedId, Runs};
 use crate::interface::Nanos;
+
+/// Number of the newest ids that a batch can have. It bounds the size and the time of a snapshot.
+const WRITTEN_IDS_MAX: usize = 1_000_000;
 
 struct Known {
     sequence: u64,
@@ -38,15 +42,72 @@ impl Ids {
         }
     }
 
+    /// Returns the bytes of the id at an index of `known`.
+    fn id(&self, index: usize) -> impl Iterator<Item = &u8> {
+        let end = |index: usize| self.known[index].end - self.forgotten_bytes;
+        self.bytes
+            .range(index.checked_sub(1).map_or(0, end)..end(index))
+    }
+
+    /// Adds the ids of `removed` messages to the batch with their removal, because recovery cannot
+    /// read them from the segments any more.
+    pub(crate) fn write_removed(&self, removed: &Runs, batch: &mut Batch) {
+        if self.known.is_empty() {
+            return;
+        }
+        let oldest = self.known.len().saturating_sub(WRITTEN_IDS_MAX);
+        let position = |sequence| {
+            self.known
+                .partition_point(|it| it.sequence < sequence)
+                .max(oldest)
+        };
+        let mut id = Vec::new();
+        for index in removed
+            .iter()
+            .flat_map(|run| position(run.start)..position(run.end))
+        {
+            id.clear();
+            id.extend(self.id(index));
+            batch.removed_id(self.known[index].sequence, self.known[index].time, &id);
+        }
+    }
+
+    /// Adds those ids from the journal that are newer than `after` to the ids from the segments.
+    pub(crate) fn add_removed(&mut self, mut removed: BTreeMap<u64, RemovedId>, after: Nanos) {
+        removed.retain(|_, removed| removed.time > after);
+        if removed.is_empty() {
+            return;
+        }
+        let mut all = removed;
+        for (index, known) in self.known.iter().enumerate() {
+            let id = self.id(index).copied().collect();
+            all.insert(
+                known.sequence,
+                RemovedId {
+                    time: known.time,
+                    id,
+                },
+            );
+        }
+        let last = std::mem::take(self).last;
+        for (sequence, RemovedId { time, id }) in all {
+            self.add(&id, sequence, time, true);
+        }
+        if last.1 > self.last.1 {
+            self.last = last;
+        }
+    }
+
+    /// Starts the window of the ids anew that seem to come from the future.
+    pub(crate) fn limit_times(&mut self, now: Nanos) {
+        for known in &mut self.known {
+            known.time = known.time.min(now);
+        }
+    }
+
     /// Returns the sequence of the message with an id.
     pub(super) fn find(&self, id: &[u8]) -> Option<u64> {
-        let has_id = |place: &usize| {
-            let place = place - self.forgotten;
-            let end = |place: usize| self.known[place].end - self.forgotten_bytes;
-            self.bytes
-                .range(place.checked_sub(1).map_or(0, end)..end(place))
-                .eq(id)
-        };
+        let has_id = |place: &usize| self.id(place - self.forgotten).eq(id);
         self.table
             .find(self.hasher.hash_one(id), has_id)
             .map(|place| self.known[place - self.forgotten].sequence)

@@ -28,13 +28,17 @@ pub(crate) struct Successor {
 /// The times of a message that has its own lifetime, or is a schedule.
 #[derive(Clone, Copy)]
 struct Timed {
+    /// The time in the message's record.
+    time: Nanos,
+    /// The message's own lifetime, or [`NEVER`].
+    ttl: Nanos,
     expires_at: Nanos,
     fires_at: Nanos,
     /// Whether not even `max_age` removes the message.
     is_eternal: bool,
 }
 
-/// The times at which a stream must look at its messages.
+/// The times of day at which a stream must look at its messages.
 #[derive(Default)]
 pub(super) struct Lifetimes {
     timed: BTreeMap<u64, Timed>,
@@ -46,9 +50,35 @@ pub(super) struct Lifetimes {
     aged_from: u64,
     /// Earliest time of the next run of the expiry.
     not_before: Nanos,
+    /// The last sequence and the time of day at the last recovery or step of the clock. No message
+    /// up to that sequence is younger, even if a wrong clock has given it a later time.
+    known_before: (u64, Nanos),
+    /// The number of steps of the clock at that time.
+    clock_steps: u64,
 }
 
 impl Lifetimes {
+    /// Returns the time from which the lifetime of a message counts.
+    fn start_of(&self, sequence: u64, time: Nanos) -> Nanos {
+        let (last, limit) = self.known_before;
+        if sequence <= last {
+            time.min(limit)
+        } else {
+            time
+        }
+    }
+
+    fn insert(&mut self, sequence: u64, mut timed: Timed) {
+        if timed.ttl != NEVER {
+            timed.expires_at = self
+                .start_of(sequence, timed.time)
+                .saturating_add(timed.ttl);
+        }
+        self.timed.insert(sequence, timed);
+        self.queue
+            .insert((timed.expires_at.min(timed.fires_at), sequence));
+    }
+
     fn next_timer(&self) -> Nanos {
         self.queue
             .first()
@@ -72,11 +102,6 @@ impl Lifetimes {
 
     pub(super) fn add(&mut self, record: &Record, fields: &PublishHeaders, config: &StreamConfig) {
         let ttl = Ttl::parse(fields.ttl).ok().filter(|_| config.allow_msg_ttl);
-        let expires_at = if let Some(Ttl::After(ttl)) = ttl {
-            record.time.saturating_add(ttl)
-        } else {
-            NEVER
-        };
         let is_schedule =
             config.allow_msg_schedules && api::is_valid_literal(fields.schedule_target);
         let fires_at = api::parse_schedule(fields.schedule)
@@ -86,16 +111,18 @@ impl Lifetimes {
         if ttl.is_none() && fires_at == NEVER {
             return;
         }
-        self.timed.insert(
-            record.sequence,
-            Timed {
-                expires_at,
-                fires_at,
-                is_eternal: ttl == Some(Ttl::Never),
+        let timed = Timed {
+            time: record.time,
+            ttl: if let Some(Ttl::After(ttl)) = ttl {
+                ttl
+            } else {
+                NEVER
             },
-        );
-        self.queue
-            .insert((expires_at.min(fires_at), record.sequence));
+            expires_at: NEVER,
+            fires_at,
+            is_eternal: ttl == Some(Ttl::Never),
+        };
+        self.insert(record.sequence, timed);
     }
 
     pub(super) fn remove(&mut self, sequence: u64) {
@@ -130,7 +157,27 @@ impl Contents {
     /// Returns when [`expire`](Self::expire) has work.
     #[inline]
     pub(crate) fn next_expiry(&self) -> Nanos {
-        self.lifetimes.next_timer()
+        self.lifetimes
+            .next_timer()
+            .saturating_add(self.runtime.clock_lead())
+    }
+
+    /// Lets no stored message count as younger than the present, after the clock may have been set.
+    ///
+    /// All times are computed from the records anew. So a clock that was behind for a while
+    /// shortens no lifetime after its correction.
+    pub(crate) fn follow_clock(&mut self) {
+        let now = self.runtime.time_of_day();
+        let lifetimes = &mut self.lifetimes;
+        lifetimes.known_before = (self.store.last(), now);
+        lifetimes.clock_steps = self.runtime.clock_steps();
+        lifetimes.aged_at = 0;
+        lifetimes.not_before = 0;
+        lifetimes.queue.clear();
+        for (sequence, timed) in std::mem::take(&mut lifetimes.timed) {
+            lifetimes.insert(sequence, timed);
+        }
+        self.ids.limit_times(now);
     }
 
     /// Returns whether a message is a schedule that has not fired.
@@ -143,10 +190,14 @@ impl Contents {
     /// That is so if a message can leave before older ones. Recovery would still count it, and a
     /// limit would then take another message.
     pub(crate) fn needs_durable_expiry(&self) -> bool {
+        self.has_displacing_limits() && self.lifetimes.has_timed_messages()
+    }
+
+    /// Returns whether it depends on other removals which message a new one displaces.
+    pub(super) fn has_displacing_limits(&self) -> bool {
         let config = &self.config;
-        let has_limits = config.max_msgs_per_subject > 1
-            || (config.discard == Discard::Old && (config.max_msgs > 0 || config.max_bytes > 0));
-        has_limits && self.lifetimes.has_timed_messages()
+        config.max_msgs_per_subject > 1
+            || (config.discard == Discard::Old && (config.max_msgs > 0 || config.max_bytes > 0))
     }
 
     /// Notes the lifetimes of the messages from the sequence `from` on, because `allow_msg_ttl` has
@@ -168,7 +219,7 @@ impl Contents {
 
     /// Lets the next run of the expiry wait a little.
     pub(crate) fn postpone_expiry(&mut self) {
-        self.lifetimes.not_before = self.runtime.now() + PERIOD;
+        self.lifetimes.not_before = self.runtime.time_of_day() + PERIOD;
     }
 
     /// Removes the expired messages, until one of them or a schedule needs a [`Successor`].
@@ -176,6 +227,10 @@ impl Contents {
     /// The caller must store that message and call again. Without `may_append`, expired messages
     /// leave no markers, and schedules wait.
     pub(crate) async fn expire(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
+        // A step forward makes the timer due before the command about that step arrives.
+        if self.lifetimes.clock_steps != self.runtime.clock_steps() {
+            self.follow_clock();
+        }
         if self.config.sealed {
             self.lifetimes = Lifetimes::default();
         }
@@ -186,7 +241,7 @@ impl Contents {
     }
 
     async fn expire_timed(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
-        let now = self.runtime.now();
+        let now = self.runtime.time_of_day();
         while let Some(&(time, sequence)) = self.lifetimes.queue.first()
             && time <= now
         {
@@ -214,14 +269,15 @@ impl Contents {
     }
 
     async fn expire_aged(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
-        let now = self.runtime.now();
+        let now = self.runtime.time_of_day();
         let max_age = self.config.max_age;
         let all = Filter::default();
         while max_age > 0
             && let Some(entry) = self.store.next(self.lifetimes.aged_from, &all).await?
         {
             self.lifetimes.aged_from = entry.sequence;
-            self.lifetimes.aged_at = entry.time.saturating_add(max_age);
+            let start = self.lifetimes.start_of(entry.sequence, entry.time);
+            self.lifetimes.aged_at = start.saturating_add(max_age);
             if self.lifetimes.aged_at > now {
                 return Ok(None);
             }
@@ -234,6 +290,10 @@ impl Contents {
                     false => Cause::Limit,
                 };
                 successor = self.remove_expired(&entry, cause, may_append).await?;
+            }
+            // With lifetimes of its own, a lost message could be eternal.
+            if !self.config.allow_msg_ttl {
+                self.store.remove_lost_below(entry.sequence);
             }
             self.lifetimes.aged_from += 1;
             if successor.is_some() {

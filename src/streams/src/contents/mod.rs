@@ -26,7 +26,7 @@ use self::lifetimes::Lifetimes;
 pub(crate) use self::lifetimes::Successor;
 pub(crate) use self::positions::{Positions, SourcePosition, source_key};
 pub(crate) use self::recover::Reading;
-use self::write::Unjournaled;
+use self::write::{FailedErasures, Unjournaled};
 use crate::api::{
     Compression, ConsumerConfig, Lost, PublishHeaders, Retention, SECOND, StreamConfig,
     StreamState, Time,
@@ -93,6 +93,7 @@ pub(crate) struct Contents {
     /// Messages that consumers are done with, and that retention may remove.
     done: Vec<u64>,
     unjournaled: Unjournaled,
+    failed_erasures: FailedErasures,
 }
 
 impl Contents {
@@ -119,6 +120,7 @@ impl Contents {
             lost: Vec::new(),
             done: Vec::new(),
             unjournaled: Unjournaled::default(),
+            failed_erasures: FailedErasures::default(),
         };
         contents.set_config(config);
         contents
@@ -219,7 +221,7 @@ impl Contents {
         })
     }
 
-    /// Gives a message the next sequence, and a time after that of the last message.
+    /// Gives a message the next sequence and its time.
     #[inline]
     pub(crate) fn next_record<'a>(
         &self,
@@ -227,10 +229,9 @@ impl Contents {
         headers: &'a [u8],
         payload: &'a [u8],
     ) -> Record<'a> {
-        let earliest = self.store.last_time().saturating_add(1);
         Record {
             sequence: self.store.last() + 1,
-            time: self.runtime.now().max(earliest),
+            time: self.store.next_time(),
             flags: Flags::default(),
             subject,
             headers,
@@ -306,7 +307,7 @@ impl Contents {
     }
 
     fn is_in_duplicate_window(&self, time: Nanos) -> bool {
-        self.config.duplicate_window > self.runtime.now().saturating_sub(time).max(0)
+        self.config.duplicate_window > self.runtime.time_of_day().saturating_sub(time).max(0)
     }
 
     /// Returns the sequence of the message in the duplicate window that has this id.
@@ -325,14 +326,17 @@ impl Contents {
 
     /// Forgets the ids that have left the duplicate window.
     pub(crate) fn forget_old_ids(&mut self) {
-        let now = self.runtime.now();
+        let now = self.runtime.time_of_day();
         self.ids
             .forget(now.saturating_sub(self.config.duplicate_window));
     }
 
     /// Returns when [`forget_old_ids`](Self::forget_old_ids) has work for a second of messages.
     pub(crate) fn next_id_timer(&self) -> Nanos {
-        let delay = self.config.duplicate_window.saturating_add(SECOND);
+        let delay = self
+            .config
+            .duplicate_window
+            .saturating_add(SECOND + self.runtime.clock_lead());
         let oldest = self.ids.oldest_time();
         oldest.map_or(NEVER, |time| time.saturating_add(delay))
     }

@@ -11,6 +11,7 @@ use crate::files::{
     self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
 };
 use crate::format::{Entry, Flags, Journal, Losses, Position, Record, Runs, Unacknowledged};
+use crate::interface::{CLOCK_STEP_MIN, Mutant};
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
@@ -60,6 +61,7 @@ impl Contents {
             log::warn!("{name} has a torn or damaged entry in its journal");
         }
         // The rules that are repeated for the messages after the mark need the configuration.
+        self.created = definition.created;
         self.positions = Positions::default();
         self.set_config(definition.config);
         self.positions.resume(&journal.sources);
@@ -68,10 +70,26 @@ impl Contents {
         let verdicts = self
             .load_messages(directory, &journal, &segments, reading)
             .await?;
+        let now = self.runtime.time_of_day();
+        let removed_ids = std::mem::take(&mut journal.notes.removed_ids);
+        self.ids.add_removed(
+            removed_ids,
+            now.saturating_sub(self.config.duplicate_window),
+        );
+        self.follow_clock();
+        let was_clock_ahead = self.store.last_time().saturating_sub(now) > CLOCK_STEP_MIN;
         // The consumers come after the messages, because they count those that remain for them.
         let states = std::mem::take(&mut journal.consumers);
         for ((name, mut state), mut definition) in states.into_iter().zip(consumers) {
             definition.config.name = name;
+            for message in state.unacknowledged.values_mut() {
+                if was_clock_ahead {
+                    message.due = message
+                        .due
+                        .min(now.saturating_add(definition.config.ack_wait));
+                }
+                message.due = message.due.saturating_add(self.runtime.clock_lead());
+            }
             // These streams keep a message only while a consumer needs it.
             if self.config.retention != Retention::Limits {
                 let reopened = reopen(
@@ -173,6 +191,9 @@ impl Contents {
                     .listing
                     .hide_after(reading.written.max(journal.mark));
             }
+            if segment.has_flaws && runtime.mutant() == Some(Mutant::BadPageIsFatal) {
+                return Err(Fault::Disk(io::ErrorKind::InvalidData.into()));
+            }
             let kept = survey.sift(&segment.listing);
             self.load_segment(name, &segment, &kept, journal.mark, &mut damaged)
                 .await?;
@@ -228,7 +249,9 @@ impl Contents {
             let job = self
                 .runtime
                 .spawn(move |disk| files::erase(disk, &directory, &dropped));
-            job.wait().await.map_err(Fault::Disk)?;
+            job.wait()
+                .await
+                .map_err(|error| Fault::Disk(error.into()))?;
         }
         Ok(())
     }

@@ -21,6 +21,7 @@ impl Contents {
                 self.lifetimes.cancel_schedule(oldest.sequence);
             }
         }
+        let before = self.store.messages();
         // A marker or a scheduled message takes the place of its cause, and displaces no other.
         let removes = record.flags.has(Flags::REMOVES);
         if removes && PublishHeaders::parse(record.headers).is_successor() {
@@ -37,6 +38,7 @@ impl Contents {
         if removes {
             self.roll_up(record).await?;
         }
+        self.unjournaled.has_displacements |= self.store.messages() < before;
         Ok(())
     }
 
@@ -85,6 +87,7 @@ impl Contents {
             && let Some(oldest) = self.store.first().await?
         {
             self.remove(&oldest, Cause::Limit).await;
+            self.store.remove_lost_below(oldest.sequence);
         }
         Ok(())
     }
@@ -188,11 +191,13 @@ impl Contents {
         for _ in 0..most {
             let next = self.store.next(from, filter).await?;
             let Some(entry) = next.filter(|entry| entry.sequence < end) else {
+                from = end.min(self.store.last() + 1);
                 break;
             };
             self.remove(&entry, cause).await;
             from = entry.sequence + 1;
         }
+        self.store.remove_lost_matching(filter, from);
         Ok(())
     }
 
@@ -214,8 +219,10 @@ impl Contents {
             self.lost.clear();
             self.unjournaled.batch.lost(&[]);
         } else {
-            let count = self.store.count(0, &filter).await?;
-            let most = count.saturating_sub(request.keep);
+            let most = match request.keep {
+                0 => u64::MAX,
+                keep => self.store.count(0, &filter).await?.saturating_sub(keep),
+            };
             self.remove_matching(&filter, end, most, Cause::Finished)
                 .await?;
         }

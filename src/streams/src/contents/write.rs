@@ -1,9 +1,11 @@
 //! What the contents contribute to a commit.
 
 use super::Contents;
+use crate::api::Retention;
 use crate::commit::Unwritten;
-use crate::files::{Commit, CommitError, StreamDefinition};
+use crate::files::{Commit, CommitError, RESERVE_BYTES, SegmentName, StreamDefinition};
 use crate::format::Batch;
+use crate::interface::Mutant;
 
 /// Changes that the journal lacks, apart from those that the store and the consumers keep.
 #[derive(Default)]
@@ -14,6 +16,17 @@ pub(super) struct Unjournaled {
     pub(super) mark: u64,
     /// Whether a message has been removed for a reason that recovery cannot repeat.
     pub(super) has_unrepeatable_removals: bool,
+    /// Whether a new message has removed an older one.
+    pub(super) has_displacements: bool,
+}
+
+/// Erasures that have failed after the journal had their removals. They outlast a recovery.
+#[derive(Default)]
+pub(super) struct FailedErasures {
+    /// The records, by segment and offset.
+    records: Vec<(SegmentName, u32)>,
+    /// Whether the running commit repeats them.
+    are_in_flight: bool,
 }
 
 impl Contents {
@@ -31,7 +44,16 @@ impl Contents {
         let config = &self.config;
         let has_limits =
             config.max_msgs > 0 || config.max_bytes > 0 || config.max_msgs_per_subject > 0;
+        let has_unrepeatable_removals = self.unjournaled.has_unrepeatable_removals;
+        // Consumers remove messages all the time, so their streams would have to sync each commit.
+        let has_rare_removals = has_unrepeatable_removals && config.retention == Retention::Limits;
+        let can_erase = !self.failed_erasures.records.is_empty() && !self.services.is_disk_full();
         Unwritten {
+            // A power failure keeps any part of what is not synced. It could keep a displacement
+            // without the new message, or a new message without the removal that made room for it.
+            // Both would cost a message that was synced.
+            needs_synced_batch: self.unjournaled.has_displacements
+                || (has_rare_removals && self.has_displacing_limits()),
             record_bytes: self.store.unwritten_bytes(),
             has_definition: self.unjournaled.batch.has_definition(),
             has_consumer_changes: self.consumers.has_unwritten_changes(),
@@ -39,8 +61,8 @@ impl Contents {
                 || self.store.last() != self.unjournaled.mark,
             // Recovery applies the limits to the messages after the mark. If it still counted a
             // removed message, a limit would take another one.
-            has_urgent_removals: has_limits && self.unjournaled.has_unrepeatable_removals,
-            wants_space: self.store.wants_space(),
+            has_urgent_removals: has_limits && has_unrepeatable_removals,
+            wants_space: self.store.wants_space() || can_erase,
         }
     }
 
@@ -50,25 +72,42 @@ impl Contents {
     pub(crate) fn take_records(&mut self, is_synced: bool) -> Option<Commit> {
         let directory = self.store.directory()?.clone();
         let writes = self.store.begin_writes(is_synced);
-        Some(Commit::new(directory, writes, self.runtime.mutant()))
+        Some(Commit {
+            writes,
+            mutant: self.runtime.mutant(),
+            ..Commit::new(directory, self.runtime.scaled(RESERVE_BYTES))
+        })
     }
 
     /// Adds the freeing of space to a commit. Returns whether that needs a synced batch.
     ///
     /// Without `has_room`, nothing is planned that writes a further file.
     pub(crate) fn plan_space(&mut self, commit: &mut Commit, has_room: bool) -> bool {
+        // A rewrite also needs room, so it cannot move the records before they are erased.
+        self.failed_erasures.are_in_flight = has_room && !self.failed_erasures.records.is_empty();
+        if self.failed_erasures.are_in_flight {
+            self.store.repeat_erasures(&self.failed_erasures.records);
+        }
         self.store.plan(commit, has_room)
     }
 
     /// Returns the batch with all changes since the last call.
     pub(crate) fn take_changes(&mut self) -> Batch {
         let mut batch = std::mem::take(&mut self.unjournaled.batch);
-        self.store.take_progress(&mut batch);
+        self.prepare_batch(&mut batch);
+        let removed = self.store.take_progress(&mut batch);
+        self.ids.write_removed(&removed, &mut batch);
         self.consumers.take_changes(&mut batch);
         self.positions.write(&mut batch);
         self.unjournaled.mark = self.store.last();
         self.unjournaled.has_unrepeatable_removals = false;
+        self.unjournaled.has_displacements = false;
         batch
+    }
+
+    fn prepare_batch(&self, batch: &mut Batch) {
+        batch.set_clock_lead(self.runtime.clock_lead());
+        batch.is_dense = self.runtime.mutant() == Some(Mutant::CopiesTogether);
     }
 
     /// Drops the definitions that wait for a batch, because none will be written.
@@ -81,7 +120,9 @@ impl Contents {
         let mut batch = Batch::default();
         batch.define_stream(&self.definition().encode());
         batch.lost(&self.lost);
-        self.store.write_progress(&mut batch);
+        self.prepare_batch(&mut batch);
+        let removed = self.store.write_progress(&mut batch);
+        self.ids.write_removed(&removed, &mut batch);
         self.consumers.write_all(&mut batch);
         self.positions.write(&mut batch);
         batch
@@ -91,12 +132,21 @@ impl Contents {
     pub(crate) fn confirm_commit(&mut self, commit: Commit) {
         // The store can reuse the buffers only after the commit has let go of them.
         drop(commit);
+        if self.failed_erasures.are_in_flight {
+            self.failed_erasures = FailedErasures::default();
+        }
         self.store.end_writes();
         self.store.start_work();
     }
 
     /// Takes back the plans of a commit that has failed.
     pub(crate) fn cancel_commit(&mut self, commit: Commit) {
+        // Without the batch, the messages come back and must stay intact.
+        if commit.journal.is_none() {
+            let records = &mut self.failed_erasures.records;
+            records.retain(|record| !commit.erasures.contains(record));
+            records.extend(&commit.erasures);
+        }
         self.store.cancel_plan(commit);
     }
 

@@ -3,12 +3,11 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
-use crate::format::{HEAD_BYTES, stored_length};
+use super::blocks::{read_around, read_file};
+use super::directory::{Directory, SegmentName, TEMPORARY};
+use super::reserve::{self, Claim, is_full, with_reserve};
+use crate::format::{HEAD_BYTES, Journal, stored_length};
 use crate::interface::{Disk, Mutant};
-
-/// Space that is kept for journals, so that a purge works on a full disk.
-pub(crate) const RESERVE_BYTES: usize = 1 << 20;
 
 /// New records of a segment.
 pub(crate) struct SegmentWrite {
@@ -36,45 +35,37 @@ pub(crate) struct Commit {
     pub(crate) is_synced: bool,
     /// Segments of earlier commits that are synced first, with the journal and the directory.
     pub(crate) unsynced: Option<Vec<Arc<str>>>,
-    /// Records to overwrite after the journal has their removal, by segment and offset.
+    /// Records to overwrite after the journal has their removal, by segment and offset. After
+    /// a run, they are still here only if they are not erased.
     pub(crate) erasures: Vec<(SegmentName, u32)>,
     /// Segments to remove after the journal has the removal of their messages.
     pub(crate) garbage: Vec<SegmentName>,
+    /// Size of the reserve in bytes.
+    pub(crate) reserve_bytes: usize,
+    /// Set by a run that has replaced the journal for lack of space: the length of the new one,
+    /// which has only the batch with the number 1.
+    pub(crate) compacted_length: Option<u64>,
     pub(crate) mutant: Option<Mutant>,
 }
 
 /// Reason for which a commit has failed.
 #[derive(Debug)]
 pub(crate) enum CommitError {
-    /// A write has failed and is undone. A later commit may succeed.
+    /// A write has failed. A later commit may succeed.
     Write(io::Error),
     /// A sync has failed, so the content of the disk is unknown. Nothing may be written any more.
     Sync(io::Error),
 }
 
-/// Returns the path of the *reserve*: a file whose space lets journals grow on a full disk.
-fn reserve() -> String {
-    format!("{ROOT}/reserve")
+impl From<CommitError> for io::Error {
+    fn from(error: CommitError) -> Self {
+        let (CommitError::Write(error) | CommitError::Sync(error)) = error;
+        error
+    }
 }
 
-/// Writes the reserve if it is missing. Returns `false` if the disk lacks room for it and a little
-/// more.
-pub(crate) fn restore_reserve(disk: &dyn Disk, bytes: usize) -> bool {
-    let path = reserve();
-    if disk
-        .length(&path)
-        .is_ok_and(|length| length == bytes as u64)
-    {
-        return true;
-    }
-    let written = disk
-        .create(&path)
-        .and_then(|()| disk.write(&path, 0, &vec![0; bytes + bytes / 4]));
-    let result = written.and_then(|()| disk.truncate(&path, bytes as u64));
-    if result.is_err() {
-        let _ = disk.remove(&path);
-    }
-    !result.is_err_and(|error| error.kind() == ErrorKind::StorageFull)
+fn lacks_room<T>(result: &Result<T, CommitError>) -> bool {
+    matches!(result, Err(CommitError::Write(error)) if is_full(error))
 }
 
 /// Overwrites records with zeros, and removes the index files, which have their subjects.
@@ -82,69 +73,81 @@ pub(crate) fn erase(
     disk: &dyn Disk,
     directory: &Directory,
     records: &[(SegmentName, u32)],
-) -> io::Result<()> {
+) -> Result<(), CommitError> {
     for records in records.chunk_by(|a, b| a.0 == b.0) {
         let path = directory.segment(records[0].0);
-        for (_, offset) in records {
+        let overwrite = |offset: u64| {
             let mut head = [0; HEAD_BYTES];
-            disk.read(&path, (*offset).into(), &mut head)?;
-            let length = stored_length(&head, directory.salt()).unwrap_or(0);
-            disk.write(&path, (*offset).into(), &vec![0; length])?;
+            read_around(disk, directory, &path, offset, &mut head)?;
+            let Some(length) = stored_length(&head, directory.salt()) else {
+                return Ok(());
+            };
+            // The head goes last, so that a failed erasure can be repeated. On a file system that
+            // copies on write, even an overwrite needs space.
+            disk.write(
+                &path,
+                offset + HEAD_BYTES as u64,
+                &vec![0; length - HEAD_BYTES],
+            )?;
+            disk.write(&path, offset, &[0; HEAD_BYTES])
+        };
+        let mut offsets = records.iter().map(|(_, offset)| u64::from(*offset));
+        match offsets.try_for_each(|it| with_reserve(disk, Claim::Half, || overwrite(it))) {
+            // A repeated erasure can come after the removal of its segment.
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            result => result.map_err(CommitError::Write)?,
         }
-        disk.sync(&path)?;
+        disk.sync(&path).map_err(CommitError::Sync)?;
         if disk.remove(&directory.index(records[0].0)).is_ok() {
-            disk.sync_directory(directory.path())?;
+            disk.sync_directory(directory.path())
+                .map_err(CommitError::Sync)?;
         }
     }
     Ok(())
 }
 
 impl Commit {
-    /// Creates a commit that only writes and syncs new records.
-    pub(crate) fn new(
-        directory: Directory,
-        writes: Vec<SegmentWrite>,
-        mutant: Option<Mutant>,
-    ) -> Self {
+    /// Creates a synced commit without any content.
+    pub(crate) fn new(directory: Directory, reserve_bytes: usize) -> Self {
         Self {
             directory,
-            writes,
+            writes: Vec::new(),
             journal: None,
             is_synced: true,
             unsynced: None,
             erasures: Vec::new(),
             garbage: Vec::new(),
-            mutant,
+            reserve_bytes,
+            compacted_length: None,
+            mutant: None,
         }
     }
 
-    /// Writes the commit. Also returns whether the disk was full, so that the reserve is gone.
+    /// Writes the commit. Also returns whether the disk was full.
     pub(crate) fn run(&mut self, disk: &dyn Disk) -> (Result<(), CommitError>, bool) {
-        let mut is_full = false;
-        let mut make_room = |result: &Result<(), CommitError>| {
-            let lacks_room = matches!(result, Err(CommitError::Write(error)) if error.kind() == ErrorKind::StorageFull);
-            is_full |= lacks_room;
-            lacks_room && disk.remove(&reserve()).is_ok()
-        };
-        let mut result = self.write_segments(disk);
-        make_room(&result);
-        if result.is_ok() {
-            result = self.write_journal(disk);
-            if make_room(&result) {
-                result = self.write_journal(disk);
-            }
-        }
-        let result = match result {
+        // The journal must never be ahead of the segments, or recovery would report their messages
+        // as lost. New messages never get space from the reserve.
+        let mut was_full = false;
+        let written = self
+            .write_segments(disk)
+            .and_then(|()| self.write_journal(disk, &mut was_full));
+        let result = match written {
             Ok(()) => {
                 self.journal = None;
                 self.clean_up(disk)
             }
-            Err(CommitError::Write(error)) => Err(self
-                .undo(disk)
-                .map_or_else(CommitError::Sync, |()| CommitError::Write(error))),
+            Err(CommitError::Write(error)) => match self.undo(disk) {
+                Err(CommitError::Sync(error)) => Err(CommitError::Sync(error)),
+                // If the writes stay, recovery keeps their valid records like those before a kill.
+                _ => Err(CommitError::Write(error)),
+            },
             Err(error) => Err(error),
         };
-        (result, is_full)
+        was_full |= lacks_room(&result);
+        if was_full {
+            reserve::refill(disk, self.reserve_bytes);
+        }
+        (result, was_full)
     }
 
     fn sync(&self, disk: &dyn Disk, path: &str) -> Result<(), CommitError> {
@@ -196,62 +199,114 @@ impl Commit {
         Ok(())
     }
 
-    fn write_journal(&self, disk: &dyn Disk) -> Result<(), CommitError> {
-        let Some(JournalWrite { offset, data }) = &self.journal else {
+    /// Writes the batch. Sets `was_full` if any attempt has lacked space.
+    fn write_journal(&mut self, disk: &dyn Disk, was_full: &mut bool) -> Result<(), CommitError> {
+        let Some(write) = &self.journal else {
             return Ok(());
         };
-        let path = self.directory.journal();
-        if *offset == 0 {
-            let new = format!("{path}{TEMPORARY}");
-            disk.create(&new)
-                .and_then(|()| disk.write(&new, 0, data))
-                .map_err(CommitError::Write)?;
-            self.sync(disk, &new)?;
-            disk.rename(&new, &path).map_err(CommitError::Write)?;
-            return self.sync_directory(disk);
-        }
-        disk.write(&path, *offset, data)
-            .map_err(CommitError::Write)?;
-        if self.is_synced {
-            self.sync(disk, &path)
+        let claim = if write.offset == 0 {
+            Claim::Whole
         } else {
-            Ok(())
+            Claim::Half
+        };
+        let mut result = self.write_batch(disk, write, claim, was_full);
+        // An unsynced commit must not replace the journal, which would get ahead of the segments.
+        if !lacks_room(&result) || !self.is_synced || self.mutant == Some(Mutant::JournalOnlyGrows)
+        {
+            return result;
         }
+        // A snapshot frees the old journal, so it can be repeated however long the disk stays full.
+        let snapshot = self.compact(disk, write).map_err(CommitError::Write)?;
+        result = self.write_batch(disk, &snapshot, Claim::Whole, was_full);
+        if !matches!(result, Err(CommitError::Write(_))) {
+            self.compacted_length = Some(snapshot.data.len() as u64);
+            self.journal = Some(snapshot);
+        } else if lacks_room(&result) && !self.garbage.is_empty() {
+            // The state is larger than the reserve, but this batch lets segments go.
+            result = self.write_batch(disk, write, Claim::Whole, was_full);
+        }
+        result
     }
 
-    fn clean_up(&self, disk: &dyn Disk) -> Result<(), CommitError> {
-        erase(disk, &self.directory, &self.erasures).map_err(CommitError::Sync)?;
-        // The next start removes what remains.
-        for name in &self.garbage {
-            let _ = disk.remove(&self.directory.index(*name));
-            let _ = disk.remove(&self.directory.segment(*name));
+    /// Returns a snapshot of the state that the journal would have after `write`.
+    fn compact(&self, disk: &dyn Disk, write: &JournalWrite) -> io::Result<JournalWrite> {
+        let (mut file, _) = read_file(disk, &self.directory, &self.directory.journal())?;
+        file.truncate(write.offset as usize);
+        file.extend_from_slice(&write.data);
+        let salt = self.directory.salt();
+        // Both copies must fit into half of the reserve. A way out matters more than old ids.
+        let batch = Journal::decode(&file, salt)?.snapshot(self.reserve_bytes / 8);
+        let data = batch.encode(1, salt);
+        Ok(JournalWrite { offset: 0, data })
+    }
+
+    fn write_batch(
+        &self,
+        disk: &dyn Disk,
+        write: &JournalWrite,
+        claim: Claim,
+        was_full: &mut bool,
+    ) -> Result<(), CommitError> {
+        let mut attempt = |action: &dyn Fn() -> io::Result<()>| {
+            let noted = || action().inspect_err(|error| *was_full |= is_full(error));
+            with_reserve(disk, claim, noted).map_err(CommitError::Write)
+        };
+        let path = self.directory.journal();
+        if write.offset > 0 {
+            attempt(&|| disk.write(&path, write.offset, &write.data))?;
+            return if self.is_synced {
+                self.sync(disk, &path)
+            } else {
+                Ok(())
+            };
         }
-        Ok(())
+        // The old journal stays in effect until the new one is complete and synced.
+        let new = format!("{path}{TEMPORARY}");
+        attempt(&|| {
+            disk.create(&new)
+                .and_then(|()| disk.write(&new, 0, &write.data))
+        })
+        .and_then(|()| self.sync(disk, &new))
+        .and_then(|()| attempt(&|| disk.rename(&new, &path)))
+        .inspect_err(|_| drop(disk.remove(&new)))?;
+        self.sync_directory(disk)
+    }
+
+    /// Removes what the journal no longer needs. Segments go first, because an erasure can need their
+    /// space.
+    fn clean_up(&mut self, disk: &dyn Disk) -> Result<(), CommitError> {
+        // A removal is not synced, so the records in such a segment are erased before it.
+        let is_erased = |name: &SegmentName| self.erasures.iter().any(|(it, _)| it == name);
+        let (later, first): (Vec<_>, Vec<_>) = self.garbage.iter().copied().partition(is_erased);
+        let remove = |name: SegmentName| {
+            // The next start removes what remains.
+            let _ = disk.remove(&self.directory.index(name));
+            let _ = disk.remove(&self.directory.segment(name));
+        };
+        first.into_iter().for_each(remove);
+        let result = erase(disk, &self.directory, &self.erasures);
+        later.into_iter().for_each(remove);
+        self.garbage.clear();
+        result.map(|()| self.erasures.clear())
     }
 
     /// Takes back the writes, so that refused messages are not stored. The journal goes first,
     /// because it must never be ahead of the segments.
-    fn undo(&self, disk: &dyn Disk) -> io::Result<()> {
+    fn undo(&self, disk: &dyn Disk) -> Result<(), CommitError> {
         let shorten = |path: &str, length| {
             let result = match length {
-                0 => disk
-                    .remove(path)
-                    .and_then(|()| disk.sync_directory(self.directory.path())),
-                _ => disk.truncate(path, length).and_then(|()| disk.sync(path)),
+                0 => disk.remove(path),
+                _ => disk.truncate(path, length),
             };
-            result.or_else(|error| {
-                if error.kind() == ErrorKind::NotFound {
-                    Ok(())
-                } else {
-                    Err(error)
-                }
-            })
+            match result {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                Err(error) => Err(CommitError::Write(error)),
+                Ok(()) if length == 0 => self.sync_directory(disk),
+                Ok(()) => self.sync(disk, path),
+            }
         };
-        if let Some(JournalWrite { offset, .. }) = self.journal {
-            shorten(
-                &(self.directory.journal() + if offset == 0 { TEMPORARY } else { "" }),
-                offset,
-            )?;
+        if let Some(write) = self.journal.as_ref().filter(|write| write.offset > 0) {
+            shorten(&self.directory.journal(), write.offset)?;
         }
         self.writes
             .iter()

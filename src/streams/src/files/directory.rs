@@ -1,11 +1,9 @@
 //! Names of the directories and files of streams.
 
 use std::fmt::Write;
-use std::io;
 use std::sync::Arc;
 
 use crate::format::Salt;
-use crate::interface::Disk;
 
 /// Directory of all streams, below the store directory.
 pub(crate) const ROOT: &str = "streams-gnatsd";
@@ -99,6 +97,16 @@ impl Directory {
         )
     }
 
+    /// Returns the directory under the name that it has in another account. The salt stays.
+    pub(super) fn in_account(&self, account: &str) -> Self {
+        let name = &self.path[ROOT.len() + 1..];
+        let rest = name.split_once('.').map_or(name, |(_, rest)| rest);
+        Self {
+            path: format!("{ROOT}/{}.{rest}", escape(account)).into(),
+            salt: self.salt,
+        }
+    }
+
     /// Returns the directory under the name that it has while it is written or deleted.
     pub(super) fn temporary(&self) -> Self {
         Self {
@@ -125,18 +133,6 @@ impl Directory {
 
     pub(super) fn index(&self, name: SegmentName) -> String {
         format!("{}/{:020}-{}.idx", self.path, name.first, name.number)
-    }
-
-    /// Deletes the stream in one durable step, and then frees its space.
-    pub(crate) fn delete(&self, disk: &dyn Disk) -> io::Result<()> {
-        let temporary = self.temporary();
-        match disk.rename(self.path(), temporary.path()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => disk.sync_directory(ROOT)?,
-        }
-        // The next start removes what remains.
-        let _ = disk.remove_directory(temporary.path());
-        Ok(())
     }
 }
 

@@ -6,9 +6,12 @@ mod builder;
 mod check;
 mod commit;
 mod definition;
+mod delete;
 mod directory;
 mod judge;
 mod read;
+mod rename;
+mod reserve;
 mod rewrite;
 mod survey;
 
@@ -16,11 +19,11 @@ pub(crate) use aside::{set_directory_aside, set_segment_aside, take_duplicates};
 pub(crate) use blocks::read_around;
 pub(crate) use builder::Builder;
 pub use check::{Check, check};
-pub(crate) use commit::{
-    Commit, CommitError, JournalWrite, RESERVE_BYTES, SegmentWrite, erase, restore_reserve,
-};
+pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase};
 pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
 pub(crate) use directory::{Directory, ROOT, SegmentName};
 pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};
+pub use rename::rename_account;
+pub(crate) use reserve::{RESERVE_BYTES, restore_reserve};
 pub(crate) use rewrite::{Rewrite, write_index};
 pub(crate) use survey::{Survey, Verdicts};

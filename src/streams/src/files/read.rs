@@ -36,6 +36,8 @@ pub(crate) struct FoundSegment {
     pub(crate) is_indexed: bool,
     /// Whether any index file exists. Nothing may be appended to the segment then.
     pub(crate) is_sealed: bool,
+    /// Whether a scan has met an unreadable page or a damaged head.
+    pub(crate) has_flaws: bool,
 }
 
 /// Adds the name of a file to an error.
@@ -116,7 +118,7 @@ pub(crate) fn open_until(
         .segments
         .sort_by_key(|name| (name.first, Reverse(name.number)));
     if trust == Trust::AfterSync {
-        remove_doubtful_indexes(disk, directory, &found);
+        remove_doubtful_indexes(disk, directory, &found)?;
     }
     Ok(found)
 }
@@ -125,10 +127,14 @@ pub(crate) fn open_until(
 ///
 /// Only a scan tells whether such a message is back. An index can list a record that is damaged,
 /// and can lack one that the operator has restored.
-fn remove_doubtful_indexes(disk: &dyn Disk, directory: &Directory, found: &Found) {
+fn remove_doubtful_indexes(
+    disk: &dyn Disk,
+    directory: &Directory,
+    found: &Found,
+) -> io::Result<()> {
     let lost = &found.journal.notes.losses.sequences;
     if lost.is_empty() {
-        return;
+        return Ok(());
     }
     for (place, name) in found.segments.iter().enumerate() {
         // A following segment with a lower number can be one that this segment has replaced.
@@ -138,6 +144,9 @@ fn remove_doubtful_indexes(disk: &dyn Disk, directory: &Directory, found: &Found
             let _ = disk.remove(&directory.index(*name));
         }
     }
+    // Records may now be appended to the last segment. A power failure must not bring its index
+    // back, which would hide them.
+    disk.sync_directory(directory.path())
 }
 
 /// Lists the valid records of a segment. Also returns whether its head and all pages are intact.
@@ -187,16 +196,18 @@ pub(crate) fn list_segment(
             return Ok(FoundSegment {
                 listing,
                 is_indexed: true,
+                has_flaws: false,
                 is_sealed,
             });
         }
         if trust == Trust::AfterSync {
             disk.drop_cache(&path)?;
         }
-        let (listing, _) = scan_segment(disk, directory, name)?;
+        let (listing, is_sound) = scan_segment(disk, directory, name)?;
         Ok(FoundSegment {
             listing,
             is_indexed: false,
+            has_flaws: !is_sound,
             is_sealed,
         })
     };

@@ -54,6 +54,10 @@ pub(crate) struct Batch {
     has_definition: bool,
     /// Number of batches directly before this one that are not synced.
     unsynced: u32,
+    /// Duration by which the deadlines of deliveries are ahead of the time of day.
+    clock_lead: Nanos,
+    /// Whether a simulation leaves out the page between the copies.
+    pub(crate) is_dense: bool,
 }
 
 impl Batch {
@@ -76,6 +80,11 @@ impl Batch {
     /// Records that the `count` batches before this one are not synced yet.
     pub(crate) fn follow_unsynced(&mut self, count: u32) {
         self.unsynced = count;
+    }
+
+    /// Lets the batch store the deadlines of deliveries as times of day.
+    pub(crate) fn set_clock_lead(&mut self, lead: Nanos) {
+        self.clock_lead = lead;
     }
 
     /// Adds the definition of the stream as JSON.
@@ -123,7 +132,7 @@ impl Batch {
                     sequence,
                     open.deliveries,
                     open.consumer_sequence,
-                    open.due as u64,
+                    open.due.saturating_sub(self.clock_lead).max(0) as u64,
                 ]),
                 None => self.numbers(&[sequence, 0]),
             }
@@ -172,7 +181,9 @@ impl Batch {
         let end = out.len();
         // A batch is often the only trace of a sequence, a removal or an acknowledgement. With a
         // page between its copies, no lost sector or page takes both.
-        out.resize(end + PAGE_BYTES, 0);
+        if !self.is_dense {
+            out.resize(end + PAGE_BYTES, 0);
+        }
         out.extend_from_within(start..end);
         out
     }
@@ -229,6 +240,11 @@ impl Journal {
                 .map_or(FILE_HEAD_BYTES, |(place, _)| place.end),
         );
         journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
+        // A server that ignores the notes may have removed lost messages since the last one.
+        let lost = &mut journal.notes.losses.sequences;
+        if !lost.is_empty() {
+            *lost = lost.without(&lost.without(&journal.expected));
+        }
         journal.length = file.len() as u64;
         journal.has_flaws =
             !has_head || copies != journal.number.saturating_mul(2) || end != file.len();

@@ -105,6 +105,9 @@ impl Runs {
 
     /// Returns the sequences of this set that are not in `other`.
     pub(crate) fn without(&self, other: &Self) -> Self {
+        if other.is_empty() {
+            return self.clone();
+        }
         let whole = 0..self.last.end;
         self.gaps(whole.clone()).union(other).gaps(whole)
     }

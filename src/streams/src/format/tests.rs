@@ -124,3 +124,38 @@ fn gap_among_unsynced_batches_ends_the_journal() {
     let damaged_after_sync = [&torn[..], &[(5, 0, 50)]].concat();
     assert_eq!(decode(&damaged_after_sync), (50, 1));
 }
+
+#[test]
+fn floor_behind_a_missing_batch_is_trusted() {
+    let encode = |number, stream_sequence, floor, changes: &[(u64, bool)]| {
+        let mut batch = Batch::default();
+        batch.define_consumer("c", b"{}");
+        let position = Position {
+            stream_sequence,
+            floor,
+            ..Position::default()
+        };
+        let open = Unacknowledged {
+            deliveries: 1,
+            consumer_sequence: 1,
+            due: 1,
+        };
+        let changes = changes
+            .iter()
+            .map(|(it, is_open)| (*it, is_open.then_some(open)));
+        batch.position("c", position, changes);
+        batch.encode(number, SALT)
+    };
+    let first = encode(1, 3, 0, &[(1, true), (2, true), (3, true)]);
+    let decode = |later: Vec<u8>| {
+        let journal = Journal::decode(&[first.clone(), later].concat(), SALT).unwrap();
+        let consumer = &journal.consumers["c"];
+        let open = Vec::from_iter(consumer.unacknowledged.keys().copied());
+        (consumer.position.stream_sequence, open)
+    };
+    assert_eq!(decode(encode(3, 9, 6, &[(9, true)])), (6, vec![]));
+    assert_eq!(
+        decode(encode(3, 9, 1, &[(3, false), (9, true)])),
+        (3, vec![2])
+    );
+}

@@ -17,6 +17,9 @@ pub use report::{
 /// Nanoseconds since 1970 in UTC, or a duration in nanoseconds.
 pub type Nanos = i64;
 
+/// Smallest change of the system's clock that counts as a step. Smaller ones are evened out.
+pub const CLOCK_STEP_MIN: Nanos = 2_000_000_000;
+
 /// Something that has happened since the last step.
 pub enum Input {
     /// One hand-over from the shard that owns the links.
@@ -31,6 +34,9 @@ pub enum Input {
     Disk(DiskResult),
     /// A reload has changed the options. It never deletes stored data.
     Options(Box<Options>),
+    /// The system's clock has been set. The time of a step never goes back, so that timeouts still
+    /// end. It is now ahead of the time of day by this duration, which can be 0.
+    ClockStep(Nanos),
     /// The server is about to stop. Consumers and pull requests end, but messages are still stored.
     /// [`Phase::Drained`] follows when the last answers have been sent.
     Drain,

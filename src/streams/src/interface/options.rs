@@ -33,6 +33,16 @@ pub enum Mutant {
     RepeatedSync,
     /// Deliveries and the positions of consumers do not wait for the commit of their messages.
     ConsumerAhead,
+    /// The journal records a lost message as removed.
+    LossIsRemoval,
+    /// A segment with an unreadable page takes its stream offline.
+    BadPageIsFatal,
+    /// The two copies of a batch are neighbours.
+    CopiesTogether,
+    /// A journal is not replaced by a snapshot when the disk has no room for its next batch.
+    JournalOnlyGrows,
+    /// Of two directories of a stream, the one that is read first wins.
+    FirstDirectoryWins,
 }
 
 /// Settings that a reload may change.

@@ -66,6 +66,10 @@ struct Jobs {
 pub(crate) struct Runtime {
     setup: Setup,
     now: Cell<Nanos>,
+    /// Duration by which `now` is ahead of the time of day.
+    clock_lead: Cell<Nanos>,
+    /// Number of steps of the system's clock.
+    clock_steps: Cell<u64>,
     task: Cell<TaskId>,
     work: Cell<usize>,
     counter: Cell<u64>,
@@ -112,6 +116,8 @@ impl Runtime {
         Self {
             setup,
             now: Cell::new(0),
+            clock_lead: Cell::new(0),
+            clock_steps: Cell::new(0),
             task: Cell::new(0),
             work: Cell::new(0),
             counter: Cell::new(0),
@@ -122,6 +128,27 @@ impl Runtime {
     /// Returns the time of the current step.
     pub(crate) fn now(&self) -> Nanos {
         self.now.get()
+    }
+
+    /// Returns the time that clients see and files keep. Unlike [`now`](Self::now), it follows a
+    /// clock that is set back.
+    pub(crate) fn time_of_day(&self) -> Nanos {
+        self.now() - self.clock_lead()
+    }
+
+    /// Returns the duration by which [`now`](Self::now) is ahead of the time of day.
+    pub(crate) fn clock_lead(&self) -> Nanos {
+        self.clock_lead.get()
+    }
+
+    /// Returns how often the system's clock has been set since the start.
+    pub(crate) fn clock_steps(&self) -> u64 {
+        self.clock_steps.get()
+    }
+
+    pub(crate) fn note_clock_step(&self, lead: Nanos) {
+        self.clock_lead.set(lead);
+        self.clock_steps.set(self.clock_steps() + 1);
     }
 
     pub(crate) fn set_now(&self, now: Nanos) {

@@ -172,6 +172,10 @@ impl Streams {
                 }
                 self.open_links();
             }
+            Input::ClockStep(lead) => {
+                self.services.runtime().note_clock_step(lead);
+                self.tasks.send_to_all(|| Command::FollowClock);
+            }
             Input::Drain => {
                 self.phase = Phase::Draining;
                 self.tasks.send_to_all(|| Command::Drain);

@@ -224,7 +224,7 @@ impl Streams {
         let task = self.services.runtime().next_id();
         let definition = StreamDefinition {
             account: account.name().to_owned(),
-            created: self.services.runtime().now(),
+            created: self.services.runtime().time_of_day(),
             config,
         };
         self.tasks.spawn(task, |mailbox| {
@@ -245,7 +245,7 @@ impl Streams {
             runtime.next_id(),
             StreamDefinition {
                 account: account.name().to_owned(),
-                created: runtime.now(),
+                created: runtime.time_of_day(),
                 config,
             },
         );

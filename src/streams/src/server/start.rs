@@ -11,7 +11,7 @@ use super::Streams;
 use crate::api::{SECOND, StreamConfig};
 use crate::files::{self, Directory, RESERVE_BYTES, StreamDefinition, Trust};
 use crate::go_format::{self, GoStream};
-use crate::interface::{Disk, Nanos, Phase, Usage};
+use crate::interface::{Disk, Mutant, Nanos, Phase, Usage};
 use crate::runtime::{Job, catch_panic};
 use crate::services::Services;
 use crate::stream::{Command, Stream};
@@ -45,9 +45,12 @@ impl Start {
     pub(super) fn new(services: &Services) -> Self {
         let bytes = services.runtime().scaled(RESERVE_BYTES);
         let seed = services.runtime().random();
+        let mutant = services.runtime().mutant();
         Self::Finding(services.runtime().spawn(move |disk| {
             let found = files::find_streams(disk, Trust::AfterSync).map(|mut directories| {
-                set_duplicates_aside(disk, &mut directories);
+                if mutant != Some(Mutant::FirstDirectoryWins) {
+                    set_duplicates_aside(disk, &mut directories);
+                }
                 let refused = go_format::import_all(disk, &mut directories, seed)
                     .inspect_err(|error| log::error!("{error}"));
                 Some((directories, refused.ok()?))
@@ -160,11 +163,12 @@ impl Streams {
                 .runtime()
                 .spawn(move |disk| files::open(disk, &opened, Trust::AfterSync));
             let found = catch_panic(pin!(job.wait())).await;
-            let found = found.unwrap_or_else(|panic| Err(io::Error::other(panic.to_string())));
             let definition = found
                 .as_ref()
+                .ok()
+                .and_then(|found| found.as_ref().ok())
                 .map(|found| found.definition.clone())
-                .unwrap_or_else(|_| {
+                .unwrap_or_else(|| {
                     let (account, name) = directory.names();
                     StreamDefinition {
                         account,

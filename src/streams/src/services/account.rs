@@ -39,7 +39,7 @@ impl Summary {
             config: config.for_response(),
             created: Time(self.created),
             state: self.state,
-            ts: Time(services.runtime().now()),
+            ts: Time(services.runtime().time_of_day()),
             domain: services.options().domain.clone(),
             mirror: self.origins.pop_if(|_| config.mirror.is_some()),
             sources: self.origins,

@@ -170,7 +170,7 @@ impl Services {
     pub(crate) fn write_advisory(&self, advisory: Advisory, out: &mut Vec<u8>) {
         let (subject, body) = advisory.encode(
             &self.runtime.random_name(22),
-            self.runtime.now(),
+            self.runtime.time_of_day(),
             &self.options().domain,
         );
         protocol::publish(out, subject.as_bytes(), &body);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::file::{File, SECTOR_BYTES};
@@ -20,7 +21,7 @@ pub enum Fault {
     Write,
     /// The sync of a file or a directory fails.
     Sync,
-    /// A read fails.
+    /// A read fails once.
     Read,
 }
 
@@ -45,6 +46,9 @@ struct State {
     planned: BTreeMap<Fault, u64>,
     is_killed: bool,
     capacity: Option<u64>,
+    copies_on_write: bool,
+    /// Whether all reads fail.
+    is_away: bool,
     cache_miss_percent: u64,
     /// A part of the paths whose reads and writes panic.
     panicking: Option<String>,
@@ -176,6 +180,24 @@ impl SimulatedDisk {
         self.state().capacity = bytes;
     }
 
+    /// Sets whether an overwrite needs free space, as on btrfs.
+    pub fn set_copies_on_write(&self, copies_on_write: bool) {
+        self.state().copies_on_write = copies_on_write;
+    }
+
+    /// Lets all reads of some bytes of a file fail. An empty range ends that. Returns whether the
+    /// file exists.
+    pub fn set_unreadable(&self, path: &str, offsets: Range<u64>) -> bool {
+        let mut state = self.state();
+        let file = state.tree.file(path);
+        file.map(|file| file.unreadable = offsets).is_ok()
+    }
+
+    /// Sets whether all reads fail, as during the failover of a network volume.
+    pub fn set_away(&self, is_away: bool) {
+        self.state().is_away = is_away;
+    }
+
     /// Sets how many of 100 calls of [`Disk::read_if_cached`] return nothing or only a part.
     pub fn set_cache_miss_percent(&self, percent: u64) {
         self.state().cache_miss_percent = percent;
@@ -292,7 +314,16 @@ impl Disk for SimulatedDisk {
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.panic_if_planted(path);
         let (mut state, len) = (self.state(), buffer.len());
-        state.begin(Fault::Read, format_args!("read {path} {offset}+{len}"))?;
+        if let Err(error) = state.begin(Fault::Read, format_args!("read {path} {offset}+{len}")) {
+            let kind = state
+                .random
+                .pick(&[ErrorKind::InvalidData, ErrorKind::Other]);
+            return Err(io::Error::new(kind, error));
+        }
+        if state.is_away || state.tree.file(path)?.readable_bytes(offset) < len {
+            state.counts.errors += 1;
+            return Err(io::Error::new(ErrorKind::InvalidData, "input/output error"));
+        }
         let len = state.tree.file(path)?.read(offset, buffer);
         state.counts.read_bytes += len as u64;
         Ok(len)
@@ -305,8 +336,10 @@ impl Disk for SimulatedDisk {
         if state.random.chance(state.cache_miss_percent) {
             len = state.random.index(len) * state.random.index(2);
         }
-        let file = state.tree.file(path);
-        let len = file.map_or(0, |file| file.read(offset, &mut buffer[..len]));
+        let file = state.tree.file(path).ok().filter(|_| !state.is_away);
+        let len = file.map_or(0, |file| {
+            file.read(offset, &mut buffer[..len.min(file.readable_bytes(offset))])
+        });
         state.counts.read_bytes += len as u64;
         len
     }
@@ -323,7 +356,11 @@ impl Disk for SimulatedDisk {
             end -= state.random.index(len + 1);
         }
         let old_len = state.tree.file(path)?.content().len();
-        let len_max = state.len_max(old_len);
+        let len_max = if state.copies_on_write {
+            offset.saturating_add(state.len_max(0))
+        } else {
+            state.len_max(old_len)
+        };
         if end > len_max {
             end = len_max.max(offset);
             state.counts.errors += 1;

@@ -1,5 +1,7 @@
 //! A simulated file, with its page cache and the sectors on the device.
 
+use std::ops::Range;
+
 use super::random::Random;
 
 /// Size of the unit that the device writes completely or not at all.
@@ -55,6 +57,8 @@ pub(super) struct File {
     cache: Vec<u8>,
     image: Image,
     unsynced: Vec<Change>,
+    /// Offsets that cannot be read.
+    pub(super) unreadable: Range<u64>,
 }
 
 impl File {
@@ -67,12 +71,21 @@ impl File {
         Self {
             cache: content,
             image,
-            unsynced: Vec::new(),
+            ..Self::default()
         }
     }
 
     pub(super) fn content(&self) -> &[u8] {
         &self.cache
+    }
+
+    /// Returns how many bytes from `offset` on precede the unreadable ones.
+    pub(super) fn readable_bytes(&self, offset: u64) -> usize {
+        if offset < self.unreadable.end.min(self.cache.len() as u64) {
+            self.unreadable.start.saturating_sub(offset) as usize
+        } else {
+            usize::MAX
+        }
     }
 
     pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
@@ -99,6 +112,9 @@ impl File {
     }
 
     pub(super) fn truncate(&mut self, len: usize) {
+        if len as u64 <= self.unreadable.start {
+            self.unreadable = 0..0;
+        }
         self.cache.resize(len, 0);
         self.unsynced.push(Change::Cut(len));
     }
@@ -142,6 +158,9 @@ impl File {
                 self.image.apply(change);
             }
         }
-        *self = Self::durable(std::mem::take(&mut self.image).into_content());
+        *self = Self {
+            unreadable: self.unreadable.clone(),
+            ..Self::durable(std::mem::take(&mut self.image).into_content())
+        };
     }
 }

@@ -6,6 +6,7 @@
 use super::Store;
 use crate::files::SegmentName;
 use crate::format::{Batch, Losses, Runs};
+use crate::subjects::Filter;
 
 /// Most filters of purges that are kept for lost messages. Each change writes all of them.
 const PURGES_MAX: usize = 256;
@@ -64,12 +65,14 @@ impl Store {
     }
 
     /// Notes that a purge or a rollup has removed all messages below `end` that match a filter.
-    pub(crate) fn remove_lost_matching(&mut self, filter: &[u8], end: u64) {
-        if !self.losses.sequences.overlaps(0..end) {
-            return;
+    pub(crate) fn remove_lost_matching(&mut self, filter: &Filter, end: u64) {
+        if filter.is_everything() || !self.losses.sequences.overlaps(0..end) {
+            return self.remove_lost_below(end);
         }
-        let known = self.losses.purges.entry(filter.to_vec()).or_default();
-        *known = end.max(*known);
+        for pattern in filter.patterns() {
+            let known = self.losses.purges.entry(pattern.to_vec()).or_default();
+            *known = end.max(*known);
+        }
         self.has_new_losses = true;
         if self.losses.purges.len() > PURGES_MAX {
             // No purged message may return, so none does. Recovery sets their files aside.

@@ -42,7 +42,7 @@ pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::api::ApiError;
 use crate::files::{Directory, FoundSegment, SegmentName};
 use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt};
-use crate::interface::Nanos;
+use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::runtime::{Runtime, Share};
 use crate::services::Services;
 
@@ -91,7 +91,10 @@ pub(crate) struct Store {
     /// No message has a lower sequence.
     floor: u64,
     last: u64,
+    /// Time of the last message. It goes back only if the clock has been set back.
     last_time: Nanos,
+    /// Highest time of all messages so far.
+    latest_time: Nanos,
     is_compressed: bool,
     /// Whether entries get their [`Entry::skip`], because the oldest of a subject is often needed.
     has_history: bool,
@@ -134,6 +137,7 @@ impl Store {
             floor: 1,
             last: 0,
             last_time: 0,
+            latest_time: 0,
             is_compressed: false,
             has_history: false,
             removed: Vec::new(),
@@ -189,6 +193,25 @@ impl Store {
         self.last_time
     }
 
+    /// Returns the time for a new message. It is after that of the last one, unless the clock has
+    /// been set back since.
+    #[inline]
+    pub(crate) fn next_time(&self) -> Nanos {
+        let now = self.runtime.time_of_day();
+        if self.last_time.saturating_sub(now) > CLOCK_STEP_MIN {
+            return now;
+        }
+        now.max(self.last_time.saturating_add(1))
+    }
+
+    /// Notes the time of the newest message.
+    #[inline]
+    fn note_time(&mut self, time: Nanos) {
+        if time > self.last_time || self.last_time.saturating_sub(time) > CLOCK_STEP_MIN {
+            self.last_time = time;
+        }
+    }
+
     /// Returns the size of a message as nats-server counts it, from the length of its record.
     pub(crate) fn size(&self, length: usize, has_headers: bool) -> u64 {
         let not_counted = if self.directory.is_some() {
@@ -203,13 +226,15 @@ impl Store {
         self.size(entry.length as usize, entry.flags.has(Flags::HEADERS))
     }
 
-    /// Uses up all sequences to `last` without messages.
+    /// Uses up all sequences to `last` without messages. A `time` of 0 means that it is unknown.
     pub(crate) fn skip_to(&mut self, last: u64, time: Nanos) {
         if last > self.last {
             self.note_removed(self.last + 1..last + 1);
             self.last = last;
         }
-        self.last_time = self.last_time.max(time);
+        if time != 0 {
+            self.note_time(time);
+        }
     }
 
     /// Appends a message whose sequence is above the last one.
@@ -271,7 +296,7 @@ impl Store {
             .unwrap_or_default();
         Segment {
             last: self.last,
-            last_time: self.last_time,
+            last_time: self.latest_time,
             ..Segment::new(name, path.into())
         }
     }
@@ -309,9 +334,13 @@ impl Store {
         }
         self.messages += 1;
         self.bytes += self.size_of(&entry);
-        (self.last, self.last_time) = (entry.sequence, self.last_time.max(entry.time));
+        self.last = entry.sequence;
+        self.note_time(entry.time);
+        self.latest_time = self.latest_time.max(entry.time);
         let segment = self.segments.back_mut().expect("a segment is open");
-        (segment.last, segment.last_time) = (self.last, self.last_time);
+        segment.last = self.last;
+        // The search by time needs rising values, also across a correction of the clock.
+        segment.last_time = self.latest_time;
         segment.live_bytes += entry.length as usize;
         segment.entries.push(entry);
     }
@@ -350,7 +379,10 @@ impl Store {
 
     /// Raises the last sequence to one that the journal already has.
     pub(crate) fn raise_last(&mut self, last: u64, time: Nanos) {
-        (self.last, self.last_time) = (self.last.max(last), self.last_time.max(time));
+        if last >= self.last && time != 0 {
+            self.note_time(time);
+        }
+        self.last = self.last.max(last);
     }
 
     /// Seals the segment that recovery has added last, unless records can safely follow its end.

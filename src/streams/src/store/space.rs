@@ -85,6 +85,15 @@ impl Store {
         self.space.request();
     }
 
+    /// Repeats erasures that have failed. The journal must have the removals of their messages.
+    pub(crate) fn repeat_erasures(&mut self, erasures: &[(SegmentName, u32)]) {
+        for segment in &mut self.segments {
+            segment.is_indexed &= erasures.iter().all(|(name, _)| *name != segment.name);
+        }
+        self.space.request();
+        self.space.erasures.extend(erasures);
+    }
+
     /// Returns neighbouring segments, one of them sparse, whose messages fit into one.
     fn sparse_neighbours(&mut self) -> Option<Range<usize>> {
         let skipped = usize::from(!std::mem::take(&mut self.space.includes_first));

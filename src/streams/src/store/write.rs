@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Store;
 use crate::files::SegmentWrite;
 use crate::format::{Batch, Runs};
+use crate::interface::Mutant;
 
 /// Most zeros by which a segment is extended ahead of small synced writes.
 const ZEROS_MAX: usize = 256 << 10;
@@ -76,24 +77,29 @@ impl Store {
     }
 
     /// Adds the mark, and the removals and losses since the last call, to a batch of the journal.
-    pub(crate) fn take_progress(&mut self, batch: &mut Batch) {
-        let mut removed = std::mem::take(&mut self.removed);
-        removed.push(1..self.floor);
-        self.write_removals(batch, &Runs::from_unordered(removed));
+    /// Returns these removals.
+    pub(crate) fn take_progress(&mut self, batch: &mut Batch) -> Runs {
+        let removed = Runs::from_unordered(std::mem::take(&mut self.removed));
+        self.write_removals(batch, &removed.union(&Runs::from(1..self.floor)));
         self.take_losses(batch);
+        removed.without(&self.losses.sequences)
     }
 
-    /// Adds the mark, and all removals and losses, to a snapshot.
-    pub(crate) fn write_progress(&self, batch: &mut Batch) {
-        self.write_removals(batch, &self.sequences().gaps(1..self.last + 1));
+    /// Adds the mark, and all removals and losses, to a snapshot. Returns the removals.
+    pub(crate) fn write_progress(&self, batch: &mut Batch) -> Runs {
         if !self.losses.sequences.is_empty() {
             batch.losses(&self.losses);
         }
+        self.write_removals(batch, &self.sequences().gaps(1..self.last + 1))
     }
 
-    fn write_removals(&self, batch: &mut Batch, removed: &Runs) {
+    fn write_removals(&self, batch: &mut Batch, absent: &Runs) -> Runs {
         // The journal must go on expecting a lost message, or its file would be deleted as unused.
-        let removed = removed.without(&self.losses.sequences);
+        let removed = match self.runtime.mutant() {
+            Some(Mutant::LossIsRemoval) => absent.union(&self.losses.sequences),
+            _ => absent.without(&self.losses.sequences),
+        };
         batch.progress(self.last, self.last_time, &removed);
+        removed
     }
 }

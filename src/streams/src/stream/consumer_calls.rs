@@ -121,11 +121,11 @@ impl ConsumerCalls<'_> {
         if !config.direct {
             gate.advise_of(&config.name, ConsumerEvent::Created);
         }
-        if config.pause_end() > runtime.now() {
+        if config.pause_end() > runtime.time_of_day() {
             gate.advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
         }
         let definition = ConsumerDefinition {
-            created: runtime.now(),
+            created: runtime.time_of_day(),
             config,
         };
         let id = self.contents.add_consumer(definition, None).await?;
@@ -271,7 +271,7 @@ impl ConsumerCalls<'_> {
         }
         consumers
             .get(id)
-            .info(&context.stream().name, context.now())
+            .info(&context.stream().name, context.runtime().time_of_day())
     }
 
     /// Returns the body of the answer to `CONSUMER.NAMES`.
@@ -299,7 +299,7 @@ impl ConsumerCalls<'_> {
         let info = |id| {
             consumers
                 .get(id)
-                .info(&context.stream().name, context.now())
+                .info(&context.stream().name, context.runtime().time_of_day())
         };
         page.with_details("consumers", ids.into_iter().map(info))
     }
@@ -328,7 +328,7 @@ impl ConsumerCalls<'_> {
                 let pause_until = until.unwrap_or_default();
                 let gate = self.committer.gate();
                 gate.advise_of(name, ConsumerEvent::Pause(pause_until.0));
-                let pause_remaining = (pause_until.0 - self.account.runtime().now()).max(0);
+                let pause_remaining = (pause_until.0 - self.account.runtime().time_of_day()).max(0);
                 let info = PauseInfo {
                     paused: pause_remaining > 0,
                     pause_until,

@@ -17,6 +17,8 @@ pub(crate) enum Command {
     /// Subscriptions of the server have changed.
     CheckInterest,
     Drain,
+    /// The system's clock has been set.
+    FollowClock,
     Stop,
 }
 

@@ -46,7 +46,7 @@ use crate::api::{
     StreamEvent, StreamInfo,
 };
 use crate::commit::Committer;
-use crate::consumer::ConsumerId;
+use crate::consumer::{ConsumerId, Consumers};
 use crate::contents::{Contents, Reading};
 use crate::files::{self, Builder, Directory, Found, StreamDefinition, Trust};
 use crate::go_format::GoStream;
@@ -67,6 +67,12 @@ const ANSWER_LEAD: Nanos = MILLISECOND;
 /// Bytes of answers from which a stream handles no request until they have left.
 const HELD_BYTES_MAX: usize = 16 << 20;
 
+/// Time after which a stream that cannot read its files first tries again. It doubles each time.
+const OUTAGE_DELAY_MIN: Nanos = SECOND;
+
+/// Longest time between two attempts to read the files of a stream.
+const OUTAGE_DELAY_MAX: Nanos = 30 * SECOND;
+
 /// Part of its life that a stream is in.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -86,6 +92,16 @@ struct Timers {
     resume_at: Nanos,
     /// Time at which the stream frees its buffers.
     rest_at: Nanos,
+}
+
+/// What a stream keeps while it is offline because it cannot read its files.
+struct Outage {
+    /// The consumers from before. Those in memory have no other state.
+    consumers: Consumers,
+    /// Time of the next attempt.
+    retry_at: Nanos,
+    /// Time between the last attempt and the next one.
+    delay: Nanos,
 }
 
 /// Why a stream only reserves its name.
@@ -116,6 +132,7 @@ pub(crate) struct Stream {
     subscriptions: Subscriptions,
     backups: Backups,
     reservation: Option<Reservation>,
+    outage: Option<Box<Outage>>,
     timers: Timers,
     buffers: Buffers,
 }
@@ -145,6 +162,7 @@ impl Stream {
             subscriptions: Subscriptions::default(),
             backups: Backups::new(account.clone()),
             reservation: None,
+            outage: None,
             timers: Timers::default(),
             buffers: Buffers::default(),
             contents: Contents::new(&account, created, config, directory),
@@ -192,9 +210,17 @@ impl Stream {
         })
     }
 
-    /// Reads the files of a stream at the start of the server.
-    pub(crate) async fn load(&mut self, directory: Directory, found: io::Result<Found>) {
-        let loaded = catch_panic(pin!(self.recover(directory, found, Trust::AfterSync))).await;
+    /// Reads the files of a stream at the start of the server. `opened` is the result of the job
+    /// that has read its journal.
+    pub(crate) async fn load(
+        &mut self,
+        directory: Directory,
+        opened: Result<io::Result<Found>, Panic>,
+    ) {
+        let loaded = match opened {
+            Ok(found) => catch_panic(pin!(self.recover(directory, found, Trust::AfterSync))).await,
+            Err(panic) => Err(panic),
+        };
         if let Err(panic) = loaded {
             self.contain(panic);
         }
@@ -248,7 +274,7 @@ impl Stream {
     /// Returns the state of the consumers whose names are not before `first`.
     pub(crate) fn consumer_infos(&self, first: &str) -> impl Iterator<Item = ConsumerInfo> {
         let consumers = self.contents.consumers().visible_from(first);
-        consumers.map(|it| it.info(&self.contents.config().name, self.runtime().now()))
+        consumers.map(|it| it.info(&self.contents.config().name, self.runtime().time_of_day()))
     }
 
     /// Returns when the stream needs a turn without new input.
@@ -266,6 +292,7 @@ impl Stream {
         }
         timer
             .min(self.backups.next_timer())
+            .min(self.next_attempt())
             .min(self.contents.next_id_timer())
             .min(self.committer.next_commit(&self.contents.unwritten()))
     }
@@ -282,6 +309,14 @@ impl Stream {
     #[inline]
     fn runtime(&self) -> &Runtime {
         self.contents.runtime()
+    }
+
+    /// Returns when an offline stream tries to read its files again.
+    fn next_attempt(&self) -> Nanos {
+        match (&self.outage, self.stage) {
+            (Some(outage), Stage::Detached | Stage::Serving) => outage.retry_at,
+            _ => NEVER,
+        }
     }
 
     fn directory(&self) -> Option<Directory> {
@@ -337,6 +372,12 @@ impl Stream {
     async fn prepare(&mut self) {
         if let Err(fault) = self.poll_disk() {
             self.handle_fault(fault).await;
+        }
+        if self.next_attempt() <= self.runtime().now() {
+            Box::pin(self.recover_again(&ApiError::read_failed())).await;
+            if self.is_serving() {
+                self.attach();
+            }
         }
         self.contents.forget_old_ids();
         if self.contents.next_expiry() <= self.runtime().now() {
@@ -443,7 +484,7 @@ impl Stream {
                     .check_accepting(&self.contents, &self.committer)
                     .is_ok()
             {
-                self.committer.demand_journal();
+                self.committer.demand_sync();
                 self.commit_now().await?;
             }
         }
@@ -553,6 +594,13 @@ impl Stream {
                 self.abort_transfers().await;
                 if !self.has_ended() {
                     self.attach();
+                }
+            }
+            Command::FollowClock => {
+                self.contents.follow_clock();
+                // The journal has the deadlines of deliveries by the old clock.
+                if self.runtime().clock_lead() > 0 && self.contents.consumers().count() > 0 {
+                    self.committer.request_snapshot();
                 }
             }
             Command::Drain => {
@@ -822,6 +870,9 @@ impl Stream {
             .contents
             .with_consumers(&self.account, self.committer.gate());
         clients.close(&mut context);
+        if let Some(outage) = self.outage.take() {
+            outage.consumers.close(&mut context);
+        }
         self.sources.stop();
     }
 
@@ -1042,7 +1093,7 @@ impl Stream {
         };
         // A failed sync is never repeated: Linux would report a success for pages that it has
         // dropped. The files are then read as they are, without what that commit has added.
-        let health = self.committer.health();
+        let health = self.committer.health_of_files();
         let trust = match health.is_writing() {
             true => Trust::AfterSync,
             false => Trust::AsTheyAre,
@@ -1052,7 +1103,18 @@ impl Stream {
         let job = self
             .runtime()
             .spawn(move |disk| files::open_until(disk, &opened, trust, end));
-        let found = job.wait().await;
+        let found = job.wait().await.and_then(|found| {
+            // A stream whose journal was unreadable at the start is listed by its directory's name.
+            let definition = &found.definition;
+            if definition.account != self.account.name()
+                || definition.config.name != self.contents.config().name
+            {
+                return Err(io::Error::other(
+                    "its journal has other names than its directory, and needs a restart",
+                ));
+            }
+            Ok(found)
+        });
         self.recover(directory, found, trust).await;
     }
 
@@ -1061,15 +1123,19 @@ impl Stream {
         self.backups.abort(&self.contents, self.committer.gate());
         self.sources.stop();
         // The consumers that have clients must not see the removals that recovery repeats.
-        let clients = self.contents.take_consumers();
+        let (clients, delay) = match self.outage.take() {
+            Some(outage) => (outage.consumers, OUTAGE_DELAY_MAX.min(2 * outage.delay)),
+            None => (self.contents.take_consumers(), OUTAGE_DELAY_MIN),
+        };
         let reading = Reading {
             trust,
             written: self.committer.written(),
         };
-        let mut result = self.contents.recover(directory, found, reading).await;
+        let result = self.contents.recover(directory, found, reading).await;
         if let Ok(recovery) = &result {
             self.committer
                 .resume(&recovery.journal, self.contents.store().last());
+            self.committer.summary().borrow_mut().created = self.contents.created();
             if recovery.has_decisions {
                 self.committer.record_recovery();
             }
@@ -1078,17 +1144,29 @@ impl Stream {
         let (consumers, store, mut context) = self
             .contents
             .with_consumers(&self.account, self.committer.gate());
-        if result.is_err() {
-            clients.close(&mut context);
-        } else if let Err(fault) = consumers.take_over(clients, store, &mut context).await {
-            result = Err(fault);
-        }
-        if let Err(fault) = result {
-            self.go_offline(fault.to_string());
-        }
+        let (fault, mut consumers) = match result {
+            Ok(_) => match consumers.take_over(clients, store, &mut context).await {
+                Ok(()) => return,
+                Err(fault) => (fault, consumers.take()),
+            },
+            Err(fault) => {
+                // These come from the unfinished recovery, and have no clients.
+                drop(consumers.take());
+                (fault, clients)
+            }
+        };
+        // The error may pass, so the clients must not be told that their consumers are deleted.
+        consumers.disconnect(&mut context);
+        self.go_offline(fault.to_string());
+        self.outage = Some(Box::new(Outage {
+            consumers,
+            retry_at: self.runtime().now() + delay,
+            delay,
+        }));
     }
 
-    /// Refuses everything but the deletion. The files stay as they are.
+    /// Refuses everything but the deletion, and ends the attempts of an [`Outage`]. The files stay as
+    /// they are.
     fn go_offline(&mut self, reason: String) {
         self.committer.go_offline(reason);
         self.close_clients();

@@ -56,6 +56,10 @@ impl Filter {
         self.patterns.is_empty()
     }
 
+    pub(crate) fn patterns(&self) -> &[Box<[u8]>] {
+        &self.patterns
+    }
+
     /// Returns the subjects if no pattern has a wildcard.
     pub(crate) fn literals(&self) -> Option<&[Box<[u8]>]> {
         self.is_literal.then_some(&self.patterns)

@@ -47,6 +47,7 @@ impl World<'_> {
             32..34 => disk.plan(Fault::Read, self.random.below(4)),
             34..40 => disk.set_capacity(Some(disk.used_bytes() + self.random.below(3000))),
             40..46 => self.damage(),
+            58..66 => self.try_on_a_copy(),
             _ => {}
         }
         self.traffic();
@@ -177,6 +178,15 @@ impl World<'_> {
         self.failed_syncs.clone()
     }
 
+    /// Stops the server for a trial on a copy of its disk.
+    fn try_on_a_copy(&mut self) {
+        self.restart();
+        self.server.stop();
+        self.collect();
+        self.trial();
+        self.start();
+    }
+
     /// Changes a byte of a file, or cuts or removes a file, while the server is stopped.
     fn damage(&mut self) {
         self.restart();
@@ -200,7 +210,7 @@ impl World<'_> {
         }
     }
 
-    /// Returns how many messages the damage may cost. Nothing can replace the end of a journal.
+    /// Returns how many messages the damage may cost. Nothing can replace a cut journal.
     fn damage_file(&mut self, path: &str, mut content: Vec<u8>) -> usize {
         let mut offset = self.random.index(content.len());
         if path.ends_with("journal") || self.random.chance(70) {

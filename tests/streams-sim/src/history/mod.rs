@@ -4,6 +4,7 @@ mod answers;
 mod audit;
 mod faults;
 mod requests;
+mod trials;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,12 +15,17 @@ pub use self::world::Tally;
 use self::world::World;
 
 /// All faults that can be planted in the streams.
-pub const MUTANTS: [Mutant; 5] = [
+pub const MUTANTS: [Mutant; 10] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
     Mutant::RepeatedSync,
     Mutant::ConsumerAhead,
+    Mutant::LossIsRemoval,
+    Mutant::BadPageIsFatal,
+    Mutant::CopiesTogether,
+    Mutant::JournalOnlyGrows,
+    Mutant::FirstDirectoryWins,
 ];
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.

@@ -23,6 +23,8 @@ fn histories_keep_all_promises() {
         "kills during recovery",
         "power failures",
         "unanswered changes",
+        "unreadable pages",
+        "zeroed sectors and pages",
     ] {
         assert!(tally.get(event) >= Some(&2), "few {event}: {tally:?}");
     }

@@ -5,6 +5,7 @@
 mod acknowledgements;
 mod advisories;
 mod backups;
+mod clock;
 mod copies;
 mod crashes;
 mod direct_gets;
@@ -18,6 +19,7 @@ mod priorities;
 mod publishing;
 mod pulls;
 mod pushes;
+mod recovery;
 
 use serde_json::{Value, json};
 
