@@ -1,4 +1,7 @@
-//! Subscriptions of all accounts, and the import of the API from the system account.
+//! Subscriptions of all accounts, and the imports between them.
+//!
+//! Each account imports the API from the system account. `B` imports just what a mirror needs from
+//! `A`: its API as `A.API.>`, the answers to flow control, and the deliveries on `out.>`.
 
 use gnatsd_streams::interface::{LinkId, Receivers};
 
@@ -38,9 +41,21 @@ pub(crate) struct Router {
 fn resolve<'a>(account: &'a str, subject: &'a str) -> (&'a str, &'a str) {
     let rest = subject
         .strip_prefix("_R_.")
-        .filter(|_| account == SYSTEM_ACCOUNT);
+        .filter(|rest| account == SYSTEM_ACCOUNT || rest.starts_with("B.$JSC."));
     rest.and_then(|rest| rest.split_once('.'))
-        .unwrap_or((account, subject))
+        .map_or((account, subject), |(account, subject)| {
+            resolve(account, subject)
+        })
+}
+
+/// Returns the account and the subject to which an import between `A` and `B` leads.
+fn crossing(account: &str, subject: &str) -> Option<(&'static str, String)> {
+    match account {
+        "A" if subject.starts_with("out.") => Some(("B", subject.to_owned())),
+        "B" if subject.starts_with("$JS.FC.") => Some(("A", subject.to_owned())),
+        "B" => Some(("A", format!("$JS.API.{}", subject.strip_prefix("A.API.")?))),
+        _ => None,
+    }
 }
 
 fn is_imported(subject: &str) -> bool {
@@ -80,11 +95,14 @@ impl Router {
 
     pub(crate) fn has_receivers(&self, account: &str, subject: &str, kind: &Receivers) -> bool {
         let (account, subject) = resolve(account, subject);
-        self.matching(account, subject).any(|it| match kind {
-            Receivers::Any => true,
-            Receivers::Literal => it.subject == subject && it.queue.is_empty(),
-            Receivers::Group(name) => it.subject == subject && it.queue.as_bytes() == &**name,
-        })
+        let has_importers = crossing(account, subject)
+            .is_some_and(|(other, subject)| self.has_receivers(other, &subject, kind));
+        has_importers
+            || self.matching(account, subject).any(|it| match kind {
+                Receivers::Any => true,
+                Receivers::Literal => it.subject == subject && it.queue.is_empty(),
+                Receivers::Group(name) => it.subject == subject && it.queue.as_bytes() == &**name,
+            })
     }
 
     /// Returns the copies of a message with their receivers. The first member of a queue group
@@ -103,6 +121,16 @@ impl Router {
                 (copy.subject, copy.reply) = (shown.to_owned(), reply.to_owned());
                 copies.push((subscription.owner.clone(), copy));
             }
+        }
+        if let Some((other, subject)) = crossing(account, subject) {
+            let mut imported = Message {
+                subject,
+                ..message.clone()
+            };
+            if other == "A" && !reply.is_empty() {
+                imported.reply = format!("_R_.{account}.{reply}");
+            }
+            copies.extend(self.route(other, &imported));
         }
         if account != SYSTEM_ACCOUNT && is_imported(subject) {
             let info = format!(r#"{{"acc":"{account}"}}"#);

@@ -102,7 +102,10 @@ pub(super) fn find_overlap(
     sorted.sort_unstable();
     for (rank, &(prefix, a)) in sorted.iter().enumerate() {
         let followers = sorted[rank + 1..].iter();
-        for &(_, b) in followers.take_while(|other| other.0.starts_with(prefix)) {
+        let is_literal = prefix.len() == text(a).len();
+        let may_overlap =
+            |other: &str| other == prefix || (!is_literal && other.starts_with(prefix));
+        for &(_, b) in followers.take_while(|other| may_overlap(other.0)) {
             if comparisons.overlap(text(a), text(b))? && is_wanted(a, b) {
                 return Ok(Some((a.min(b), a.max(b))));
             }

@@ -4,6 +4,7 @@ use super::lifetimes::Lifetimes;
 use super::{Cause, Contents};
 use crate::api::{Discard, PublishHeaders, PurgeRequest, Retention, StreamConfig};
 use crate::format::{Entry, Flags, Record, SEQUENCE_MAX};
+use crate::interface::Mutant;
 use crate::store::{Fault, SubjectId};
 use crate::subjects::Filter;
 
@@ -148,11 +149,12 @@ impl Contents {
     pub(crate) async fn remove_done(&mut self) -> Result<(), Fault> {
         for place in 0..self.done.len() {
             if let Some(entry) = self.store.entry(self.done[place]).await?
-                && self.consumers.release(
+                && (self.consumers.release(
                     entry.sequence,
                     self.store.subjects().name(entry.subject),
                     self.config.retention,
-                )
+                ) || (self.runtime.mutant() == Some(Mutant::JobLeavesEarly)
+                    && self.config.retention == Retention::WorkQueue))
             {
                 self.remove(&entry, Cause::Finished).await;
             }

@@ -43,6 +43,12 @@ pub enum Mutant {
     JournalOnlyGrows,
     /// Of two directories of a stream, the one that is read first wins.
     FirstDirectoryWins,
+    /// A mirror stores copies whose sequences a purge has used up.
+    MirrorGoesBack,
+    /// A work queue removes a message when any consumer is done with it.
+    JobLeavesEarly,
+    /// The origin of a mirror or source in another account does not wait for the copies.
+    UnconfirmedCopies,
 }
 
 /// Settings that a reload may change.

@@ -119,7 +119,7 @@ impl Streams {
             Ok(request) => return self.dispatch(account, caller, request),
             Err(error) => error,
         };
-        caller.answer(&account, Err(error), Vec::new());
+        caller.answer(account, Err(error), Vec::new());
     }
 
     pub(super) fn dispatch(&mut self, account: &Rc<Account>, caller: Caller, mut request: Request) {
@@ -157,7 +157,7 @@ impl Streams {
             }
             Err(error) => Err(error),
         };
-        caller.answer(&account, answer, Vec::new());
+        caller.answer(account, answer, Vec::new());
     }
 
     fn handler(&mut self, account: &Account, request: &mut Request) -> Result<Handler, ApiError> {

@@ -9,6 +9,7 @@ use crate::api::{self, ApiError, Discard, PublishHeaders, StreamConfig, SubjectT
 use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, Successor};
 use crate::format::{Flags, Record};
+use crate::interface::Mutant;
 use crate::links::protocol::Message;
 use crate::runtime::Share;
 use crate::services::{Account, Scopes};
@@ -137,7 +138,8 @@ impl Intake {
         mut record: Record<'_>,
     ) -> Result<(), Failure> {
         self.check_accepting(contents, committer)?;
-        if record.sequence <= contents.store().last() {
+        let may_go_back = self.account.runtime().mutant() == Some(Mutant::MirrorGoesBack);
+        if record.sequence <= contents.store().last() && !may_go_back {
             // A purge has moved the mirror beyond this message.
             return Ok(());
         }

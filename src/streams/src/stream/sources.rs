@@ -22,7 +22,7 @@ use crate::api::{
 use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, SourcePosition, source_key};
 use crate::format::{Record, SEQUENCE_MAX};
-use crate::interface::Nanos;
+use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{self, Headers, Message};
 use crate::links::{Address, Purpose};
 use crate::runtime::NEVER;
@@ -112,7 +112,9 @@ impl SourceReader {
     fn start(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) {
         self.stop(account);
         let runtime = account.runtime();
-        if self.consumer.is_empty() {
+        let is_confirming =
+            self.source.external.is_none() || runtime.mutant() != Some(Mutant::UnconfirmedCopies);
+        if self.consumer.is_empty() || !is_confirming {
             self.consumer = runtime.random_name(12);
         }
         self.confirmed = position.sequence;
@@ -127,7 +129,7 @@ impl SourceReader {
             flow_control: true,
             idle_heartbeat: SECOND,
             direct: true,
-            sourcing: true,
+            sourcing: is_confirming,
             ..ConsumerConfig::default()
         };
         self.set_start(position.sequence, &mut config);
@@ -395,7 +397,7 @@ impl Sources {
             // At a start, the request can precede the subscription of the API. Until the consumer
             // exists, the origin keeps no message for it.
             reader.stop(&self.account);
-            reader.retry_delay += MILLISECOND + reader.retry_delay;
+            reader.retry_delay = 2 * reader.retry_delay + MILLISECOND;
             reader.due = self.account.runtime().now() + reader.retry_delay;
         } else {
             reader.retry(Some(error), &self.account);

@@ -3,6 +3,7 @@
 mod answers;
 mod audit;
 mod faults;
+mod relay;
 mod requests;
 mod trials;
 mod world;
@@ -15,7 +16,7 @@ pub use self::world::Tally;
 use self::world::World;
 
 /// All faults that can be planted in the streams.
-pub const MUTANTS: [Mutant; 10] = [
+pub const MUTANTS: [Mutant; 13] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
@@ -26,6 +27,9 @@ pub const MUTANTS: [Mutant; 10] = [
     Mutant::CopiesTogether,
     Mutant::JournalOnlyGrows,
     Mutant::FirstDirectoryWins,
+    Mutant::MirrorGoesBack,
+    Mutant::JobLeavesEarly,
+    Mutant::UnconfirmedCopies,
 ];
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
@@ -36,6 +40,7 @@ pub fn run(
     tally: &mut Tally,
 ) -> Result<(), String> {
     let history = AssertUnwindSafe(|| {
+        relay::run(seed, mutant, is_traced, tally);
         let mut world = World::new(seed, mutant, is_traced, tally);
         for _ in 0..6 + world.random.below(14) {
             world.round();

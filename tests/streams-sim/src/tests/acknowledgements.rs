@@ -180,3 +180,28 @@ fn message_outlives_a_crashed_consumer_by_ten_seconds() {
     server.advance(2 * SECOND);
     assert_eq!(server.payloads("S"), NOTHING);
 }
+
+#[test]
+fn lowered_max_deliver_ends_a_queued_message() {
+    let mut server = with_consumer(1, json!({}));
+    for _ in 0..3 {
+        let delivered = server.fetch("S.C", 1).remove(0);
+        server.acknowledge(&delivered, "-NAK");
+    }
+    let advisories = server.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.S.C");
+    server.add_consumer("S", "C", json!({"max_deliver": 2}));
+    assert_eq!(server.fetch("S.C", 1), []);
+    assert_eq!(server.received(advisories).len(), 1);
+}
+
+#[test]
+fn consumer_without_acknowledgements_confirms_none() {
+    let mut server = with_consumer(1, json!({"ack_policy": "none"}));
+    let delivered = server.fetch("S.C", 1).remove(0);
+    assert_eq!(
+        server
+            .request(Message::new(&delivered.reply, "-NAK"))
+            .status(),
+        "503"
+    );
+}

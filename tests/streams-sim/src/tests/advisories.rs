@@ -80,3 +80,20 @@ fn naks_and_sampled_acknowledgements_are_announced() {
         2
     );
 }
+
+#[test]
+fn end_of_a_pause_has_one_advisory() {
+    let mut server = with_consumer(0, json!({}));
+    let inbox = server.subscribe("$JS.EVENT.ADVISORY.CONSUMER.PAUSE.S.C");
+    for is_resumed_early in [false, true] {
+        let until = time_text(server.now() + 2 * SECOND);
+        server.api("CONSUMER.PAUSE.S.C", json!({"pause_until": until}));
+        if is_resumed_early {
+            server.api("CONSUMER.PAUSE.S.C", Value::Null);
+        }
+        server.advance(3 * SECOND);
+        let advisories = server.take(inbox);
+        let states = advisories.iter().map(|it| it.json()["paused"].take());
+        assert_eq!(Vec::from_iter(states), [true, false]);
+    }
+}

@@ -102,3 +102,65 @@ fn mirror_gets_a_value_whose_replacement_is_not_written() {
     server.advance(10 * SECOND);
     assert_eq!(server.payloads("M"), ["old", "other"]);
 }
+
+#[test]
+fn mirror_goes_on_behind_a_purge_beyond_its_end() {
+    let mut server = with_stream(json!({}));
+    server.add_stream(
+        "M",
+        json!({"mirror": {"name": "S"}, "max_msgs_per_subject": 3}),
+    );
+    server.fill([1]);
+    server.advance(SECOND);
+    server.api("STREAM.PURGE.M", json!({"seq": 5}));
+    server.fill(2..=3);
+    server.advance(SECOND);
+    assert_eq!(server.state("M")["last_seq"], 4);
+    server.fill(4..=6);
+    server.advance(SECOND);
+    assert_eq!(server.payloads("M"), ["5", "6"]);
+}
+
+#[test]
+fn new_mirror_has_the_last_sequence_of_its_purged_origin() {
+    let mut server = with_stream(json!({}));
+    server.fill(1..=3);
+    server.api("STREAM.PURGE.S", Value::Null);
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    server.advance(SECOND);
+    assert_eq!(server.state("M")["last_seq"], 3);
+}
+
+#[test]
+fn source_with_a_blank_in_its_transform_copies_once() {
+    let mut server = with_stream(json!({}));
+    let rule = json!({"src": "s.*", "dest": "to.{{partition(3, 1)}}"});
+    server.add_stream(
+        "M",
+        json!({"sources": [{"name": "S", "subject_transforms": [rule]}]}),
+    );
+    for number in 1..=3 {
+        server.fill([number]);
+        server.advance(10 * MILLISECOND);
+    }
+    server.crash();
+    server.advance(SECOND);
+    assert_eq!(server.payloads("M"), ["1", "2", "3"]);
+}
+
+#[test]
+fn returning_source_goes_on_unless_its_start_is_new() {
+    for (start, expected) in [(0, &[][..]), (1, &[]), (2, &["2", "3"])] {
+        let mut server = with_stream(json!({}));
+        let sourcing = |start| json!({"sources": [{"name": "S", "opt_start_seq": start}]});
+        server.fill(1..=3);
+        server.add_stream("M", sourcing(1));
+        server.advance(SECOND);
+        server.api("STREAM.UPDATE.M", stream_config("M", json!({})));
+        server.api("STREAM.PURGE.M", Value::Null);
+        server.restart();
+        server.api("STREAM.UPDATE.M", stream_config("M", sourcing(start)));
+        server.advance(SECOND);
+        assert_eq!(server.payloads("M"), expected);
+    }
+}

@@ -15,6 +15,9 @@ fn histories_keep_all_promises() {
     for event in [
         "changed bytes",
         "compared copies",
+        "copies of interest streams",
+        "copies of other accounts",
+        "copies of work queues",
         "cut or removed files",
         "deleted streams",
         "drained consumers",
@@ -22,6 +25,7 @@ fn histories_keep_all_promises() {
         "full disks",
         "kills during recovery",
         "power failures",
+        "purges beyond the end of a mirror",
         "unanswered changes",
         "unreadable pages",
         "zeroed sectors and pages",

@@ -100,3 +100,40 @@ fn scheduled_message_displaces_only_its_schedule() {
     server.advance(5 * SECOND);
     assert_eq!(server.payloads("S"), ["1", "due"]);
 }
+
+#[test]
+fn later_message_on_its_subject_cancels_a_schedule() {
+    for restarts in 0..3 {
+        let mut server = with_stream(json!({"allow_msg_schedules": true}));
+        let time = time_text(server.now() + 10 * SECOND);
+        let schedule = Message::new("s.timer", "remind")
+            .with("Nats-Schedule", format!("@at {time}"))
+            .with("Nats-Schedule-Target", "s.due");
+        server.store(schedule);
+        server.put("s.timer", "cancelled");
+        match restarts {
+            0 => {}
+            1 => server.crash(),
+            _ => server.restart(),
+        }
+        server.advance(20 * SECOND);
+        assert_eq!(server.payloads("S"), ["remind", "cancelled"]);
+    }
+}
+
+#[test]
+fn copies_expire_after_lifetimes_are_turned_on() {
+    let mut server = with_stream(json!({"allow_msg_ttl": true}));
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    for ttl in ["2s", "20s"] {
+        server.store(Message::new("s.a", ttl).with("Nats-TTL", ttl));
+    }
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("M"), ["2s", "20s"]);
+    let config = json!({"mirror": {"name": "S"}, "allow_msg_ttl": true});
+    server.api("STREAM.UPDATE.M", stream_config("M", config));
+    assert_eq!(server.payloads("M"), ["20s"]);
+    server.restart();
+    server.advance(20 * SECOND);
+    assert_eq!(server.payloads("M"), NOTHING);
+}

@@ -138,3 +138,39 @@ fn accounts_have_their_own_streams() {
     server.use_account("other");
     assert_eq!(server.stream_code("S", json!({})), 10039);
 }
+
+#[test]
+fn stream_may_ask_for_batches_but_refuses_their_messages() {
+    let mut server = Server::default();
+    let config = stream_config("S", json!({"allow_atomic": true, "allow_batched": true}));
+    let create =
+        |level| Message::api("STREAM.CREATE.S", &config).with("Nats-Required-Api-Level", level);
+    assert_eq!(server.code(create(5)), 10185);
+    assert_eq!(server.code(create(4)), 0);
+    let info = server.api("STREAM.INFO.S", Value::Null);
+    assert_eq!(info["config"]["allow_atomic"], Value::Null);
+    assert_eq!(info["cluster"], json!({"leader": "simulated"}));
+    assert_eq!(
+        server.code(Message::new("s.a", "").with("Nats-Batch-Id", "x")),
+        10174
+    );
+    let mut fast = Message::new("s.a", "");
+    fast.reply = "inbox.id.10.ok.1.0.$FI".to_owned();
+    let inbox = server.subscribe("inbox.>");
+    server.send(&fast);
+    assert_eq!(server.received(inbox)[0].json()["error"]["err_code"], 10205);
+    assert_eq!(server.put("s.a", ""), 1);
+}
+
+#[test]
+fn error_for_deleting_a_missing_message_depends_on_the_storage() {
+    for (storage, code) in [("file", 10057), ("memory", 10043)] {
+        let mut server = with_stream(json!({"storage": storage}));
+        server.fill([1]);
+        server.api("STREAM.MSG.DELETE.S", json!({"seq": 1}));
+        for sequence in [1, 2] {
+            let request = Message::api("STREAM.MSG.DELETE.S", &json!({"seq": sequence}));
+            assert_eq!(server.code(request), code);
+        }
+    }
+}

@@ -226,3 +226,40 @@ fn restart_keeps_ephemeral_consumers_and_drops_what_is_in_memory() {
         json!(["C"])
     );
 }
+
+#[test]
+fn pull_survives_a_reconnect_of_its_client() {
+    let mut server = with_consumer(0, json!({}));
+    let inbox = server.subscribe("work");
+    let mut pull = Message::api("CONSUMER.MSG.NEXT.S.C", &json!({"batch": 1}));
+    pull.reply = "work".to_owned();
+    server.send(&pull);
+    server.advance(SECOND);
+    server.unsubscribe(inbox);
+    server.advance(SECOND);
+    let inbox = server.subscribe("work");
+    server.fill([1]);
+    assert_eq!(server.texts(inbox), ["1"]);
+}
+
+#[test]
+fn pull_of_a_lost_client_keeps_no_consumer_alive() {
+    let mut server = with_consumer(0, json!({"inactive_threshold": 2 * SECOND}));
+    let inbox = server.pull("S.C", json!({"batch": 1}));
+    server.advance(10 * SECOND);
+    server.unsubscribe(inbox);
+    server.advance(1900 * MILLISECOND);
+    assert_eq!(server.state("S")["consumer_count"], 1);
+    server.advance(1200 * MILLISECOND);
+    assert_eq!(server.state("S")["consumer_count"], 0);
+}
+
+#[test]
+fn update_by_name_keeps_a_consumer_durable() {
+    let mut server = with_consumer(1, json!({}));
+    server.add_consumer("S", "C", json!({"durable_name": "", "max_ack_pending": 7}));
+    server.advance(60 * SECOND);
+    let config = server.consumer()["config"].take();
+    assert_eq!(config["durable_name"], "C");
+    assert_eq!(config["max_ack_pending"], 7);
+}

@@ -203,3 +203,68 @@ fn backlog_of_a_new_consumer_follows_the_answer_after_a_pause() {
     assert!(!server.has_received(inbox));
     assert_eq!(server.texts(inbox), ["1"]);
 }
+
+#[test]
+fn subscriber_is_found_whenever_it_arrives_during_the_creation() {
+    for turns in 0..60 {
+        let mut server = Server::new(Settings {
+            seed: turns,
+            ..Settings::default()
+        });
+        server.add_stream("S", json!({}));
+        server.add_stream("OTHER", json!({}));
+        server.add_consumer("OTHER", "idle", json!({"deliver_subject": "nobody"}));
+        server.fill([1]);
+        server.advance(SECOND);
+        server.set_disk_hanging(true);
+        server.send(&consumer_request(
+            "S",
+            "C",
+            json!({"deliver_subject": "to"}),
+        ));
+        for _ in 0..turns {
+            server.turn();
+        }
+        let inbox = server.subscribe("to");
+        server.advance(SECOND);
+        server.set_disk_hanging(false);
+        assert_eq!(server.texts(inbox), ["1"], "after {turns} turns");
+    }
+}
+
+#[test]
+fn redeliveries_do_not_delay_a_replay() {
+    let mut server = with_stream(json!({}));
+    server.fill([1]);
+    server.advance(2 * SECOND);
+    server.fill([2]);
+    let inbox = server.subscribe("to");
+    let config =
+        json!({"deliver_subject": "to", "replay_policy": "original", "ack_wait": SECOND / 2});
+    server.add_consumer("S", "C", config);
+    server.advance(1900 * MILLISECOND);
+    assert_eq!(server.texts(inbox), ["1"; 4]);
+    server.advance(200 * MILLISECOND);
+    assert!(server.texts(inbox).contains(&"2".to_owned()));
+}
+
+#[test]
+fn burst_of_a_rate_limit_is_the_largest_message_of_the_stream() {
+    let mut server = with_stream(json!({"max_msg_size": 100}));
+    server.fill(1..=50);
+    let inbox = server.subscribe("to");
+    server.add_consumer(
+        "S",
+        "C",
+        json!({"deliver_subject": "to", "rate_limit_bps": 800}),
+    );
+    assert_eq!(server.texts(inbox).len(), 3);
+}
+
+#[test]
+fn tiny_ack_wait_causes_one_redelivery_in_a_millisecond() {
+    let mut server = with_consumer(1, json!({"deliver_subject": "to", "ack_wait": 30}));
+    let inbox = server.subscribe("to");
+    server.advance(40 * MILLISECOND);
+    assert!((30..=51).contains(&server.texts(inbox).len()));
+}
