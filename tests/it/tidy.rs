@@ -3,6 +3,7 @@
 mod engine;
 mod loops;
 mod pages;
+mod streams;
 mod structure;
 
 use std::collections::HashSet;

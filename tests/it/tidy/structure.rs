@@ -282,7 +282,7 @@ fn circle(mut arrows: BTreeMap<String, BTreeSet<String>>) -> BTreeMap<String, BT
 }
 
 /// Folders in which the ban on import cycles also applies to individual files.
-const FOLDERS_WITHOUT_CIRCLES: [&str; 10] = [
+const FOLDERS_WITHOUT_CIRCLES: [&str; 11] = [
     "shards/src/",
     "src/config/",
     "src/core/src/client/",
@@ -292,6 +292,7 @@ const FOLDERS_WITHOUT_CIRCLES: [&str; 10] = [
     "src/listen/",
     "src/run/",
     "src/shard/",
+    "src/streams/src/",
     "src/websocket/",
 ];
 

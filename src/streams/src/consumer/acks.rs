@@ -393,3 +393,65 @@ impl AckState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the state after the deliveries of the messages 1 to 3, due at 10, 20 and 30.
+    fn with_three_deliveries() -> AckState {
+        let mut acks = AckState::new(Position::default(), BTreeMap::new(), true);
+        for sequence in 1..=3 {
+            acks.deliver(sequence, Some(10 * sequence.cast_signed()));
+        }
+        acks
+    }
+
+    #[test]
+    fn floor_waits_for_the_oldest_open_message() {
+        let mut acks = with_three_deliveries();
+        let floors = [2, 1, 3].map(|sequence| {
+            assert!(acks.close(sequence).is_some());
+            acks.check_invariants();
+            acks.position().floor
+        });
+        assert_eq!(floors, [0, 2, 3]);
+        assert_eq!(acks.close(2), None);
+        assert_eq!(acks.next_deadline(), NEVER);
+    }
+
+    #[test]
+    fn only_overdue_messages_are_delivered_again() {
+        let mut acks = with_three_deliveries();
+        acks.postpone(1, 40);
+        assert_eq!(acks.pop_overdue(25), Some(2));
+        acks.queue(2);
+        assert_eq!(acks.pop_overdue(25), None);
+        assert_eq!(acks.next_queued(), Some((2, 1)));
+        acks.deliver(2, Some(50));
+        acks.check_invariants();
+        assert_eq!(acks.next_queued(), None);
+        assert_eq!(acks.redelivered_count(), 1);
+        assert_eq!(acks.position().consumer_sequence, 4);
+    }
+
+    #[test]
+    fn given_up_message_stays_unacknowledged() {
+        let mut acks = with_three_deliveries();
+        acks.give_up(1, true);
+        assert_eq!(acks.open_count(), 2);
+        assert_eq!(acks.position().floor, 0);
+        assert!(acks.is_unacknowledged(1));
+        assert!(acks.close(1).is_some());
+        assert!(!acks.is_unacknowledged(1));
+    }
+
+    #[test]
+    fn acknowledgement_of_a_written_delivery_is_a_change() {
+        let mut acks = with_three_deliveries();
+        acks.take_changes("C", &mut Batch::default());
+        assert!(!acks.has_unwritten_changes());
+        acks.close(2);
+        assert!(acks.has_unwritten_changes());
+    }
+}

@@ -152,3 +152,32 @@ impl Ids {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn id_is_found_until_its_time_is_forgotten() {
+        let mut ids = Ids::default();
+        let name = |number: u64| "x".repeat(number as usize % 7) + &number.to_string();
+        for number in 1..=200 {
+            ids.add(name(number).as_bytes(), number, number.cast_signed(), true);
+            ids.forget(number.cast_signed() - 50);
+        }
+        for number in 1..=200 {
+            let expected = (number > 150).then_some(number);
+            assert_eq!(ids.find(name(number).as_bytes()), expected);
+        }
+        assert_eq!(ids.oldest_time(), Some(151));
+    }
+
+    #[test]
+    fn last_id_outlives_the_window_but_not_the_next_message() {
+        let mut ids = Ids::default();
+        ids.add(b"old", 5, 0, false);
+        assert_eq!(ids.find(b"old"), None);
+        assert_eq!(ids.last(5), b"old");
+        assert_eq!(ids.last(6), b"");
+    }
+}

@@ -124,3 +124,33 @@ impl Subjects {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(subjects: &mut Subjects, name: &str) -> SubjectId {
+        let id = subjects.intern(name.as_bytes());
+        subjects.get_mut(id).count += 1;
+        id
+    }
+
+    #[test]
+    fn names_and_ids_stay_while_other_subjects_come_and_go() {
+        let mut subjects = Subjects::default();
+        let first = add(&mut subjects, "first");
+        let mut second = None;
+        for number in 0..5000 {
+            let id = add(&mut subjects, &format!("passing.{number}"));
+            second.get_or_insert_with(|| add(&mut subjects, "second"));
+            subjects.get_mut(id).count = 0;
+            subjects.release(id);
+        }
+        assert_eq!(subjects.count(), 2);
+        assert_eq!(subjects.id_end(), 3);
+        assert!(subjects.names.len() < 10_000);
+        assert_eq!(add(&mut subjects, "first"), first);
+        assert_eq!(subjects.find(b"second"), second);
+        assert_eq!(subjects.find(b"passing.4999"), None);
+    }
+}
