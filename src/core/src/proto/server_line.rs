@@ -5,6 +5,8 @@
 
 use memchr::{memchr, memchr3};
 
+use super::canonical::{Sizes, split_word};
+
 /// Most digits of a size. The server can add headers to the largest message of a client.
 const SIZE_DIGITS_MAX: usize = super::SIZE_DIGITS_MAX + 1;
 
@@ -46,6 +48,13 @@ impl<'a> ServerLine<'a> {
     /// Returns an error for every other line, also if only its blanks or its end differ.
     #[inline]
     pub fn parse(input: &'a [u8]) -> Result<Option<(Self, usize)>, Malformed> {
+        match MessageLine::parse_usual(input) {
+            Some((line, length)) => Ok(Some((ServerLine::Message(line), length))),
+            None => Self::parse_any(input),
+        }
+    }
+
+    fn parse_any(input: &'a [u8]) -> Result<Option<(Self, usize)>, Malformed> {
         let Some(end) = memchr3(b'\r', b'\n', b'\t', input) else {
             return Ok(None);
         };
@@ -65,7 +74,32 @@ impl<'a> ServerLine<'a> {
 }
 
 impl<'a> MessageLine<'a> {
+    /// Parses a complete line without control characters whose sizes have at most seven digits.
     #[inline]
+    fn parse_usual(input: &'a [u8]) -> Option<(Self, usize)> {
+        let (rest, has_headers) = match input.strip_prefix(b"MSG ") {
+            Some(rest) => (rest, false),
+            None => (input.strip_prefix(b"HMSG ")?, true),
+        };
+        let (subject, rest) = split_word(rest)?;
+        let (sid, rest) = split_word(rest)?;
+        let (reply, sizes) = match Sizes::parse(rest, has_headers) {
+            Some(sizes) => (&[][..], sizes),
+            None => {
+                let (reply, rest) = split_word(rest)?;
+                (reply, Sizes::parse(rest, has_headers)?)
+            }
+        };
+        let line = Self {
+            subject,
+            sid,
+            reply,
+            header_size: sizes.headers.map_or(0, |headers| headers.len),
+            size: sizes.size,
+        };
+        Some((line, input.len() - sizes.rest.len()))
+    }
+
     fn parse(mut rest: &'a [u8], has_headers: bool) -> Option<ServerLine<'a>> {
         let size = take_size(&mut rest)?;
         let header_size = match has_headers {
@@ -124,6 +158,22 @@ mod tests {
             size: 14,
         });
         assert_eq!(ServerLine::parse(input), Ok(Some((line, input.len()))));
+    }
+
+    #[test]
+    fn fast_path_agrees_with_the_general_parser() {
+        let words = ["", "a", "7", "007", "12345678", "a\0", "a\tb", "\r", "\n"];
+        for verb in ["MSG", "HMSG"] {
+            let mut lines = vec![verb.to_owned()];
+            for _ in 0..5 {
+                let longer = |line| words.map(|word| format!("{line} {word}"));
+                lines = lines.into_iter().flat_map(longer).collect();
+                for line in &lines {
+                    let input = format!("{line}\r\n").into_bytes();
+                    assert_eq!(ServerLine::parse(&input), ServerLine::parse_any(&input));
+                }
+            }
+        }
     }
 
     #[test]

@@ -9,6 +9,15 @@ use crate::store::{Fault, SubjectId};
 use crate::subjects::Filter;
 
 impl Contents {
+    /// Returns whether [`displace`](Self::displace) can have work.
+    #[inline]
+    pub(crate) fn may_displace(&self, entry: &Entry, record: &Record) -> bool {
+        self.config.allow_msg_schedules
+            || record.flags.has(Flags::REMOVES)
+            || self.store.subjects().get(entry.subject).count > self.limits.messages_per_subject
+            || self.must_discard()
+    }
+
     /// Removes what a new message displaces. Recovery repeats this for the messages after the mark.
     pub(crate) async fn displace(
         &mut self,

@@ -85,9 +85,13 @@ pub(crate) fn parse(input: &[u8]) -> Result<(Operation<'_>, usize), Unread> {
 /// Returns whether a reader of a protocol line would split `text` into several words.
 #[inline]
 pub(crate) fn has_separator(text: &[u8]) -> bool {
-    // The search for the smallest byte has no branch, and usually settles the question.
-    text.iter().fold(u8::MAX, |least, byte| least.min(*byte)) <= b' '
-        && text.iter().any(|byte| b" \t\r\n".contains(byte))
+    // The test for small bytes takes sixteen at once, and usually settles the question.
+    let is_suspect = |part: &[u8; 16]| part.iter().fold(false, |is, byte| is | (*byte <= b' '));
+    let may_have = match text.last_chunk() {
+        Some(last) => is_suspect(last) || text.as_chunks().0.iter().any(is_suspect),
+        None => text.iter().any(|byte| *byte <= b' '),
+    };
+    may_have && text.iter().any(|byte| b" \t\r\n".contains(byte))
 }
 
 impl Message<'_> {
@@ -208,18 +212,22 @@ impl<'a> Headers<'a> {
     /// Adds the field `Nats-<name>`, whose value `write` appends. Line ends in it become blanks.
     #[inline]
     pub(crate) fn with(self, name: &str, write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        self.with_one_line(name, |out| {
+            let start = out.len();
+            write(out);
+            if has_separator(&out[start..]) {
+                let ends = out[start..].iter_mut().filter(|it| b"\r\n".contains(it));
+                ends.for_each(|end| *end = b' ');
+            }
+        })
+    }
+
+    #[inline]
+    fn with_one_line(self, name: &str, write: impl FnOnce(&mut Vec<u8>)) -> Self {
         self.0.extend_from_slice(b"Nats-");
         self.0.extend_from_slice(name.as_bytes());
         self.0.extend_from_slice(b": ");
-        let start = self.0.len();
         write(self.0);
-        for byte in &mut self.0[start..] {
-            *byte = if matches!(*byte, b'\r' | b'\n') {
-                b' '
-            } else {
-                *byte
-            };
-        }
         self.0.extend_from_slice(b"\r\n");
         self
     }
@@ -238,7 +246,7 @@ impl<'a> Headers<'a> {
     #[inline]
     pub(crate) fn number(self, name: &str, value: impl Into<Option<u64>>) -> Self {
         match value.into() {
-            Some(value) => self.with(name, |out| put_number(out, value)),
+            Some(value) => self.with_one_line(name, |out| put_number(out, value)),
             None => self,
         }
     }
@@ -306,6 +314,18 @@ mod tests {
         assert_eq!(out, b"PUB a\0 0\r\n\r\n");
         let headers = Headers::copy(&mut out, b"", &[]).text("A", "x\r\nB: c");
         assert_eq!(headers.end(), b"NATS/1.0\r\nNats-A: x  B: c\r\n\r\n");
+    }
+
+    #[test]
+    fn separator_is_found_at_every_place() {
+        for length in 0..50 {
+            assert!(!has_separator(&vec![0; length]));
+            for place in 0..length {
+                let mut text = vec![b'a'; length];
+                text[place] = b" \t\r\n"[place % 4];
+                assert!(has_separator(&text), "{text:?}");
+            }
+        }
     }
 
     #[test]

@@ -62,6 +62,9 @@ struct Arrival {
     is_overflow: bool,
 }
 
+/// The sid of the previous message in the same input, with its address. That has been checked.
+type Previous<'a> = Option<(&'a [u8], Address)>;
+
 impl Streams {
     pub(super) fn handle_events(&mut self, mut events: Vec<LinkEvent>, interest_version: u64) {
         let services = self.services.clone();
@@ -118,7 +121,7 @@ impl Streams {
         while !partial.is_empty() {
             match protocol::parse(&partial) {
                 Ok((operation, _)) => {
-                    self.handle_operation(arrival, operation)?;
+                    self.handle_operation(arrival, operation, &mut None)?;
                     partial = Vec::new();
                 }
                 Err(Unread::Malformed) => return Err(Malformed),
@@ -133,10 +136,11 @@ impl Streams {
                 }
             }
         }
+        let mut previous = None;
         loop {
             match protocol::parse(bytes) {
                 Ok((operation, length)) => {
-                    self.handle_operation(arrival, operation)?;
+                    self.handle_operation(arrival, operation, &mut previous)?;
                     bytes = &bytes[length..];
                 }
                 Err(Unread::Malformed) => return Err(Malformed),
@@ -152,15 +156,20 @@ impl Streams {
 
     /// Passes a message to its stream. It is an error if its sid does not belong to its link.
     #[inline]
-    fn handle_operation(
+    fn handle_operation<'a>(
         &mut self,
         arrival: Arrival,
-        operation: Operation,
+        operation: Operation<'a>,
+        previous: &mut Previous<'a>,
     ) -> Result<(), Malformed> {
         let Operation::Message(sid, message) = operation else {
             self.services.links().note_pong(arrival.link);
             return Ok(());
         };
+        if let Some((_, address)) = previous.filter(|(known, _)| *known == sid) {
+            self.pass_to_stream(arrival, address, message);
+            return Ok(());
+        }
         let address = Address::parse(sid).ok_or(Malformed)?;
         if address.purpose == Purpose::Api {
             if arrival.link != self.services.api_link() {
@@ -174,7 +183,10 @@ impl Streams {
             .links()
             .has_subscribed(address.task, arrival.link)
         {
-            Some(true) => self.pass_to_stream(arrival, address, message),
+            Some(true) => {
+                *previous = Some((sid, address));
+                self.pass_to_stream(arrival, address, message);
+            }
             Some(false) => return Err(Malformed),
             // The stream has ended while the message was on its way.
             None => {}

@@ -266,7 +266,10 @@ impl Intake {
             republish(rule, contents, committer.gate(), &record).await?;
         }
         let entry = contents.append(record);
-        contents.displace(&entry, record).await
+        if contents.may_displace(&entry, &record) {
+            contents.displace(&entry, record).await?;
+        }
+        Ok(())
     }
 }
 
