@@ -2,7 +2,6 @@
 //! wakes exactly one of them, and that is the one that has worked last.
 
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread::{self, Thread};
 
@@ -14,8 +13,8 @@ use super::gauges::JobTimes;
 /// Most disk threads.
 const THREADS_MAX: usize = 16;
 
-/// Number of a thread, and the result or the panic of its job.
-type Finished = (usize, thread::Result<DiskResult>);
+/// Number of a thread, and the result of its job.
+type Finished = (usize, DiskResult);
 
 /// The disk threads, and the jobs that wait for one.
 pub(super) struct DiskPool {
@@ -63,12 +62,9 @@ impl DiskPool {
     }
 
     /// Appends the results of the finished jobs to `input`.
-    ///
-    /// # Panics
-    /// If a job has panicked.
     pub(super) fn take_results(&mut self, input: &mut Vec<Input>) {
         for (number, result) in self.finished.1.try_iter() {
-            input.push(Input::Disk(result.unwrap_or_else(|it| resume_unwind(it))));
+            input.push(Input::Disk(result));
             self.idle.push(number);
         }
     }
@@ -84,7 +80,8 @@ impl DiskPool {
         let work = move || loop {
             match jobs.try_recv() {
                 Ok(job) => {
-                    let result = catch_unwind(AssertUnwindSafe(|| job.run(&*disk)));
+                    // A panic of the job is a part of its result.
+                    let result = job.run(&*disk);
                     times.end(number);
                     let _ = finished.send((number, result));
                     owner.unpark();

@@ -17,7 +17,7 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 /// Notice that gives the start another 30 s.
 const LOADING: &str = "EXTEND_TIMEOUT_USEC=30000000";
 
-/// Fatal error after a panic of the stream thread or of a disk thread.
+/// Fatal error after a panic of the stream thread that no single stream has contained.
 pub(super) const FAILED: &str = "a thread of JetStream has failed";
 
 /// Fatal error that follows the lines with the causes and their remedies.

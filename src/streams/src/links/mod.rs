@@ -293,6 +293,16 @@ impl Links {
         self.state.get().charged.answers > ANSWER_BYTES_MAX
     }
 
+    /// Returns whether a further answer has room. If not, the current task is woken when it may.
+    #[inline]
+    pub(crate) fn has_room_or_wakes(&self) -> bool {
+        let is_congested = self.is_congested();
+        if is_congested {
+            self.wake_on_room();
+        }
+        !is_congested
+    }
+
     /// Lets the current task be woken when any link has more room.
     pub(crate) fn wake_on_room(&self) {
         self.state.change(|state| {

@@ -214,10 +214,12 @@ impl Tasks {
         // A turn that has waited may have missed a reason to wake, so another one follows it.
         let was_waiting = task.turn.is_some();
         if let Some(mut stream) = task.stream.take() {
-            task.turn = Some(Box::pin(async move {
+            // With the allocation first, the kilobytes of the future are not copied into it.
+            let turn = Box::write(Box::new_uninit(), async move {
                 stream.turn().await;
                 Some(stream)
-            }));
+            });
+            task.turn = Some(Box::into_pin(turn));
         }
         let polled = task
             .turn

@@ -1,21 +1,115 @@
 //! Requests of the API that concern a stream as a whole.
 
+use serde_json::json;
+
+use super::consumer_calls::ConsumerCalls;
 use super::failure::{Failure, refuse_if};
+use super::sources::Sources;
 use crate::api::{
-    ApiError, ClusterInfo, DeleteRequest, InfoRequest, Page, PurgeRequest, SUBJECTS_PAGE, Storage,
-    StreamConfig, StreamInfo,
+    self, ApiError, ClusterInfo, DeleteRequest, InfoRequest, Page, PurgeRequest, Request,
+    SUBJECTS_PAGE, Storage, StreamCall, StreamConfig, StreamInfo,
 };
 use crate::commit::Committer;
+use crate::consumer::ConsumerId;
 use crate::contents::Contents;
-use crate::services::Account;
-use crate::store::Store;
+use crate::services::{Account, Caller, Summary};
+use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
 /// Most sequences in the list of deleted messages.
 const DELETED_MAX: usize = 1_000_000;
 
+/// The successful answer to a request of the API.
+pub(super) struct Reply {
+    pub(super) body: Vec<u8>,
+    /// The stored push consumer that the request has created.
+    pub(super) new_push_consumer: Option<ConsumerId>,
+}
+
+impl Reply {
+    pub(super) fn new(caller: &Caller, body: &impl serde::Serialize) -> Self {
+        Self {
+            body: api::response(caller.kind, body),
+            new_push_consumer: None,
+        }
+    }
+}
+
+/// Answers a request that needs no commit, no loss and no backup. The turn answers the others.
+pub(super) async fn answer(
+    caller: &Caller,
+    request: Request,
+    account: &Account,
+    contents: &mut Contents,
+    committer: &mut Committer,
+    sources: &Sources,
+) -> Result<Reply, Failure> {
+    let call = match request {
+        Request::Stream(_, call) => call,
+        Request::StreamCreate(request) => {
+            let differs = request.config != **contents.config();
+            refuse_if(differs, ApiError::STREAM_NAME_IN_USE)?;
+            let mut info = info(account, contents, sources).await?;
+            info.did_create = true;
+            return Ok(Reply::new(caller, &info));
+        }
+        _ => return Err(ApiError::BAD_REQUEST.into()),
+    };
+    let mut consumers = ConsumerCalls {
+        account,
+        contents,
+        committer,
+    };
+    let body = match call {
+        StreamCall::Info(request) => {
+            let mut info = info(account, contents, sources).await?;
+            add_details(&mut info, contents, &request).await;
+            return Ok(Reply::new(caller, &info));
+        }
+        StreamCall::ConsumerCreate(request) => {
+            let created = consumers.create(*request).await?;
+            return Ok(Reply {
+                new_push_consumer: created.new_push_consumer,
+                ..Reply::new(caller, &created.info)
+            });
+        }
+        StreamCall::Consumer(name, call) => {
+            return Ok(Reply {
+                body: consumers.call(caller.kind, &name, call).await?,
+                new_push_consumer: None,
+            });
+        }
+        StreamCall::ConsumerNames(offset) => consumers.names(offset),
+        StreamCall::ConsumerList(offset) => consumers.list(offset).await,
+        StreamCall::Purge(request) => {
+            json!({ "success": true, "purged": purge(contents, committer, &request).await? })
+        }
+        StreamCall::DeleteMessage(request) => {
+            delete_message(contents, committer, &request).await?;
+            json!({ "success": true })
+        }
+        StreamCall::Get(_) | StreamCall::Snapshot(_) => return Err(ApiError::BAD_REQUEST.into()),
+    };
+    Ok(Reply::new(caller, &body))
+}
+
+/// Returns the configuration and the state of a stream, with all changes so far.
+pub(super) async fn info(
+    account: &Account,
+    contents: &mut Contents,
+    sources: &Sources,
+) -> Result<StreamInfo, Fault> {
+    let summary = Summary {
+        state: contents.state().await?,
+        origins: sources.infos(),
+        created: contents.created(),
+        ..Summary::default()
+    };
+    Ok(summary.into_info(contents.config(), account.services()))
+}
+
 /// Adds to the state of a stream what only `STREAM.INFO` reports.
-pub(super) async fn add_details(info: &mut StreamInfo, contents: &Contents, request: &InfoRequest) {
+async fn add_details(info: &mut StreamInfo, contents: &Contents, request: &InfoRequest) {
     let store = contents.store();
     info.page = Some(Page::default());
     info.cluster = Some(ClusterInfo {
@@ -76,7 +170,7 @@ pub(super) fn check_update(
 }
 
 /// Handles `STREAM.PURGE`, and returns the number of removed messages.
-pub(super) async fn purge(
+async fn purge(
     contents: &mut Contents,
     committer: &mut Committer,
     request: &PurgeRequest,
@@ -93,7 +187,7 @@ pub(super) async fn purge(
 }
 
 /// Handles `STREAM.MSG.DELETE`. For an erasure, no disk job of the stream may run.
-pub(super) async fn delete_message(
+async fn delete_message(
     contents: &mut Contents,
     committer: &mut Committer,
     request: &DeleteRequest,

@@ -12,12 +12,17 @@ use crate::commit::Committer;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
 use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
+use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
 use crate::services::Account;
 use crate::store::{Fault, Store};
 
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
 const HIDDEN_CONSUMERS: usize = 1024;
+
+/// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
+/// the handler before `Subscribe` has returned.
+const ANSWER_LEAD: Nanos = api::MILLISECOND;
 
 /// Result of `CONSUMER.CREATE`.
 pub(super) struct Created {
@@ -398,21 +403,17 @@ impl ConsumerCalls<'_> {
     }
 
     /// Handles an acknowledgement. Returns the body of the pull request that `+NXT` contains.
-    #[inline]
-    pub(super) async fn acknowledge<'m>(
+    ///
+    /// The caller then removes the messages that are done.
+    pub(super) fn acknowledge<'m>(
         &mut self,
         id: ConsumerId,
         message: Message<'m>,
-    ) -> Result<Option<&'m [u8]>, Fault> {
+    ) -> Option<&'m [u8]> {
         let (consumers, _, mut context) = self.parts();
-        let Some([deliveries, stream_seq, consumer_seq]) =
-            api::subjects::delivery_numbers(message.subject)
-        else {
-            return Ok(None);
-        };
-        let Some(consumer) = consumers.wake(id) else {
-            return Ok(None);
-        };
+        let [deliveries, stream_seq, consumer_seq] =
+            api::subjects::delivery_numbers(message.subject)?;
+        let consumer = consumers.wake(id)?;
         let delivery = Delivery {
             consumer_seq,
             stream_seq,
@@ -421,11 +422,8 @@ impl ConsumerCalls<'_> {
         let ack = Ack::parse(message.payload);
         let is_known = consumer.acknowledge(delivery, &ack, &mut context);
         let is_durable = consumer.is_stored() || context.stream().retention != Retention::Limits;
-        if self.contents.has_done_messages() {
-            self.contents.remove_done().await?;
-        }
         if let Ack::Next(body) = ack {
-            return Ok(Some(body));
+            return Some(body);
         }
         // A confirmation is a promise, so a stream that cannot write sends none.
         if is_known
@@ -437,7 +435,59 @@ impl ConsumerCalls<'_> {
             }
             protocol::publish(self.committer.gate().events(), message.reply, b"");
         }
-        Ok(None)
+        None
+    }
+
+    /// Delays the first deliveries of a push consumer whose creation has just been answered.
+    pub(super) fn hold_backlog(&mut self, id: ConsumerId) {
+        let (consumers, _, context) = self.parts();
+        if let Some(consumer) = consumers.wake(id) {
+            consumer.hold_backlog(context.now() + ANSWER_LEAD);
+        }
+    }
+
+    /// Publishes the advisories for unacknowledged messages that have left the stream.
+    #[inline]
+    pub(super) fn advise_of_removals(&mut self) {
+        if self.contents.consumers().has_removals_to_advise() {
+            let (consumers, _, mut context) = self.parts();
+            consumers.advise_of_removals(&mut context);
+        }
+    }
+
+    /// See [`Consumers::ask_all`].
+    pub(super) fn check_interest(&mut self) {
+        let (consumers, store, context) = self.parts();
+        consumers.ask_all(store, &context);
+    }
+
+    /// See [`Consumers::disconnect`].
+    pub(super) fn disconnect(&mut self) {
+        let (consumers, _, mut context) = self.parts();
+        consumers.disconnect(&mut context);
+    }
+
+    /// See [`Consumers::reconnect`].
+    pub(super) fn reconnect(&mut self) {
+        let (consumers, _, mut context) = self.parts();
+        consumers.reconnect(&mut context);
+    }
+
+    /// See [`Consumers::close`].
+    pub(super) fn close(&mut self, old: Consumers) {
+        old.close(&mut self.parts().2);
+    }
+
+    /// Disconnects consumers that are no part of the contents, and returns them.
+    pub(super) fn set_aside(&mut self, mut old: Consumers) -> Consumers {
+        old.disconnect(&mut self.parts().2);
+        old
+    }
+
+    /// See [`Consumers::take_over`].
+    pub(super) async fn take_over(&mut self, old: Consumers) -> Result<(), Fault> {
+        let (consumers, store, mut context) = self.parts();
+        consumers.take_over(old, store, &mut context).await
     }
 
     /// Serves the consumers that have work, and deletes those that are inactive.

@@ -6,11 +6,12 @@
 //!
 //! | file | content |
 //! | --- | --- |
+//! | `stage.rs` | where the stream is in its life, and the timers of the turn |
 //! | `mailbox.rs`, `subscriptions.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources.rs` | messages of publishers and of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
-//! | `backup.rs`, `restore.rs` | backups |
-//! | `writing.rs` | the exchange between the contents and the committer |
+//! | `backup.rs`, `restore.rs`, `reservation.rs` | backups |
+//! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
 
 mod backup;
 mod calls;
@@ -20,8 +21,11 @@ mod failure;
 mod get;
 mod mailbox;
 mod publish;
+mod reading;
+mod reservation;
 mod restore;
 mod sources;
+mod stage;
 mod subscriptions;
 mod writing;
 
@@ -32,92 +36,36 @@ use std::rc::Rc;
 use serde_json::json;
 
 use self::backup::Backups;
+use self::calls::Reply;
 use self::consumer_calls::ConsumerCalls;
 use self::failure::{Failure, refuse_if};
 use self::get::DirectGet;
 pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
+use self::reading::Outage;
+use self::reservation::Reservation;
 use self::restore::{Restore, Step};
 use self::sources::Sources;
+use self::stage::{Stage, Timers};
 use self::subscriptions::Subscriptions;
-use self::writing::CommitJob;
+use self::writing::Writer;
 use crate::api::{
-    self, ApiError, ConsumerInfo, MILLISECOND, Request, SECOND, StreamCall, StreamConfig,
-    StreamEvent, StreamInfo,
+    ApiError, ConsumerInfo, Request, StreamCall, StreamConfig, StreamEvent, StreamInfo,
 };
 use crate::commit::Committer;
-use crate::consumer::{ConsumerId, Consumers};
+use crate::consumer::ConsumerId;
 use crate::contents::{Contents, Reading};
-use crate::files::{self, Builder, Directory, Found, StreamDefinition, Trust};
+use crate::files::{Directory, Found, StreamDefinition, Trust};
 use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::links::{Address, Purpose};
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
-use crate::services::{Account, Caller, Summary};
+use crate::services::{Account, Caller};
 use crate::store::Fault;
-
-/// Time without input after which a stream frees its buffers.
-const REST_AFTER: Nanos = 2 * SECOND;
-
-/// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
-/// the handler before `Subscribe` has returned.
-const ANSWER_LEAD: Nanos = MILLISECOND;
 
 /// Bytes of answers from which a stream handles no request until they have left.
 const HELD_BYTES_MAX: usize = 16 << 20;
-
-/// Time after which a stream that cannot read its files first tries again. It doubles each time.
-const OUTAGE_DELAY_MIN: Nanos = SECOND;
-
-/// Longest time between two attempts to read the files of a stream.
-const OUTAGE_DELAY_MAX: Nanos = 30 * SECOND;
-
-/// Part of its life that a stream is in.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// The server is starting, or the account does not have JetStream. Nothing expires.
-    Detached,
-    Serving,
-    /// Messages are still stored, but no longer delivered.
-    Draining,
-    /// The stream is deleted, or the server has stopped.
-    Ended,
-}
-
-/// The times that belong to the turn itself.
-#[derive(Default)]
-struct Timers {
-    /// Expiry and deliveries wait until this time after a failed read.
-    resume_at: Nanos,
-    /// Time at which the stream frees its buffers.
-    rest_at: Nanos,
-}
-
-/// What a stream keeps while it is offline because it cannot read its files.
-struct Outage {
-    /// The consumers from before. Those in memory have no other state.
-    consumers: Consumers,
-    /// Time of the next attempt.
-    retry_at: Nanos,
-    /// Time between the last attempt and the next one.
-    delay: Nanos,
-}
-
-/// Why a stream only reserves its name.
-enum Reservation {
-    /// A client is sending a backup.
-    Restore(Box<Restore>),
-    /// This stream of nats-server could not be imported.
-    Go(GoStream),
-}
-
-/// The successful answer to a request of the API.
-struct Reply {
-    body: Vec<u8>,
-    /// The stored push consumer that the request has created.
-    new_push_consumer: Option<ConsumerId>,
-}
 
 /// A stream with its consumers.
 pub(crate) struct Stream {
@@ -126,12 +74,12 @@ pub(crate) struct Stream {
     stage: Stage,
     contents: Contents,
     committer: Committer,
-    commit_job: Option<CommitJob>,
+    writer: Writer,
     intake: Intake,
     sources: Sources,
     subscriptions: Subscriptions,
     backups: Backups,
-    reservation: Option<Reservation>,
+    reservation: Reservation,
     outage: Option<Box<Outage>>,
     timers: Timers,
     buffers: Buffers,
@@ -156,12 +104,12 @@ impl Stream {
             mailbox,
             stage: Stage::Detached,
             committer: Committer::new(account.clone(), &config.name, created),
-            commit_job: None,
+            writer: Writer::new(account.clone()),
             intake: Intake::new(account.clone(), &config),
             sources: Sources::new(account.clone()),
             subscriptions: Subscriptions::default(),
             backups: Backups::new(account.clone()),
-            reservation: None,
+            reservation: Reservation::None,
             outage: None,
             timers: Timers::default(),
             buffers: Buffers::default(),
@@ -187,18 +135,9 @@ impl Stream {
     }
 
     async fn try_to_create(&mut self) -> Result<StreamInfo, Failure> {
-        let definition = self.contents.definition();
-        let last = definition.config.first_seq.saturating_sub(1);
+        let last = self.contents.config().first_seq.saturating_sub(1);
         if let Some(directory) = self.directory() {
-            let new = directory.clone();
-            let job = self.runtime().spawn(move |disk| {
-                Builder::new(disk, new.clone(), definition)?.finish(last, 0)?;
-                files::open(disk, &new, Trust::AsTheyAre).inspect_err(|_| drop(new.delete(disk)))
-            });
-            let found = job.wait().await.map_err(|error| {
-                log::error!("{} cannot be created: {error}", self.contents.name());
-                ApiError::stream_create(error.kind())
-            })?;
+            let found = reading::create(&self.contents, directory.clone(), last).await?;
             self.recover(directory, Ok(found), Trust::AsTheyAre).await;
         }
         self.contents.skip_to(last, 0);
@@ -236,7 +175,7 @@ impl Stream {
         );
         let answer = restore.invite(bytes, self.committer.gate());
         match answer {
-            Ok(_) => self.reservation = Some(Reservation::Restore(Box::new(restore))),
+            Ok(_) => self.reservation = Reservation::Restore(Box::new(restore)),
             Err(_) => self.end(),
         }
         let answer = answer.and_then(|body| caller.success(&body));
@@ -246,7 +185,7 @@ impl Stream {
     /// Keeps the name of a stream that could not be imported, until a client deletes it.
     pub(crate) fn reserve(&mut self, stream: GoStream, reason: String) {
         self.go_offline(reason);
-        self.reservation = Some(Reservation::Go(stream));
+        self.reservation = Reservation::Go(stream);
     }
 
     pub(crate) fn account(&self) -> &Rc<Account> {
@@ -279,15 +218,15 @@ impl Stream {
 
     /// Returns when the stream needs a turn without new input.
     pub(crate) fn next_timer(&self) -> Nanos {
-        let mut timer = self.timers.rest_at;
+        let mut timer = self.timers.rest_at();
         if self.is_serving() {
             let consumers = self.contents.consumers().next_timer();
             let service = consumers
                 .min(self.contents.next_expiry())
                 .min(self.sources.next_timer());
-            timer = timer.min(service.max(self.timers.resume_at));
+            timer = timer.min(service.max(self.timers.resume_at()));
         }
-        if let Some(Reservation::Restore(restore)) = &self.reservation {
+        if let Reservation::Restore(restore) = &self.reservation {
             timer = timer.min(restore.timer());
         }
         timer
@@ -314,7 +253,7 @@ impl Stream {
     /// Returns when an offline stream tries to read its files again.
     fn next_attempt(&self) -> Nanos {
         match (&self.outage, self.stage) {
-            (Some(outage), Stage::Detached | Stage::Serving) => outage.retry_at,
+            (Some(outage), Stage::Detached | Stage::Serving) => outage.retry_at(),
             _ => NEVER,
         }
     }
@@ -349,7 +288,7 @@ impl Stream {
         prepared.unwrap_or_else(|panic| drop(self.contain(panic)));
         let mut items = self.mailbox.take();
         if !items.is_empty() {
-            self.timers.rest_at = self.runtime().now() + REST_AFTER;
+            self.timers.note_input(self.runtime().now());
             // The input behind a panic is still handled. It may hold the command to stop.
             let mut input = items.drain();
             loop {
@@ -370,7 +309,10 @@ impl Stream {
 
     /// Catches up with the disk and the time, so that the input sees no expired message or id.
     async fn prepare(&mut self) {
-        if let Err(fault) = self.poll_disk() {
+        if let Err(fault) = self
+            .writer
+            .poll_disk(&mut self.contents, &mut self.committer)
+        {
             self.handle_fault(fault).await;
         }
         if self.next_attempt() <= self.runtime().now() {
@@ -397,19 +339,19 @@ impl Stream {
                 Item::Message(address, message) => {
                     let work = 20 + message.payload.len() / 32 + message.headers.len() / 4;
                     self.runtime().pace(work).await;
-                    self.receive(address, message).await
+                    self.receive(address, &message).await
                 }
             };
             if let Err(fault) = result {
                 self.handle_fault(fault).await;
             }
-            self.advise_of_removals();
+            self.consumers().advise_of_removals();
         }
     }
 
     /// Does the work that follows from the input, and starts a commit if one is due.
     async fn finish(&mut self) {
-        if self.reservation.is_some() {
+        if matches!(self.reservation, Reservation::Restore(_)) {
             Box::pin(self.serve_restore()).await;
         }
         if !self.backups.is_empty()
@@ -432,26 +374,15 @@ impl Stream {
 
     /// Sends the output that waits for no commit.
     fn flush(&mut self) {
-        self.advise_of_removals();
+        self.consumers().advise_of_removals();
         self.committer
             .flush(self.contents.store().unwritten_bytes());
-    }
-
-    /// Publishes the advisories for unacknowledged messages that have left the stream.
-    #[inline]
-    fn advise_of_removals(&mut self) {
-        if self.contents.consumers().has_removals_to_advise() {
-            let (consumers, _, mut context) = self
-                .contents
-                .with_consumers(&self.account, self.committer.gate());
-            consumers.advise_of_removals(&mut context);
-        }
     }
 
     /// Runs the timers and serves the consumers.
     async fn serve(&mut self) {
         while self.is_serving()
-            && self.timers.resume_at <= self.runtime().now()
+            && self.timers.resume_at() <= self.runtime().now()
             && let Err(fault) = self.try_to_serve().await
         {
             self.handle_fault(fault).await;
@@ -477,7 +408,7 @@ impl Stream {
             .expire(&mut self.contents, &mut self.committer)
             .await?;
         if self.contents.store().messages() < before {
-            self.timers.rest_at = self.timers.rest_at.min(self.runtime().now() + REST_AFTER);
+            self.timers.plan_rest(self.runtime().now());
             if must_commit
                 && self
                     .intake
@@ -493,8 +424,7 @@ impl Stream {
 
     /// Frees the buffers of an idle stream.
     fn rest(&mut self) {
-        if self.timers.rest_at <= self.runtime().now() && self.mailbox.is_empty() {
-            self.timers.rest_at = NEVER;
+        if self.mailbox.is_empty() && self.timers.take_rest(self.runtime().now()) {
             self.contents.rest();
             self.mailbox.rest();
             self.buffers = Buffers::default();
@@ -503,7 +433,8 @@ impl Stream {
 
     // Messages and commands
 
-    async fn receive(&mut self, address: Address, message: Message<'_>) -> Result<(), Fault> {
+    async fn receive(&mut self, address: Address, message: &Message<'_>) -> Result<(), Fault> {
+        let message = *message;
         let id = address.id;
         let contents = &mut self.contents;
         let committer = &mut self.committer;
@@ -520,7 +451,11 @@ impl Stream {
             }
             _ if self.stage == Stage::Ended || committer.health().is_offline() => {}
             Purpose::Acknowledgement => {
-                if let Some(payload) = self.consumers().acknowledge(id, message).await? {
+                let next = self.consumers().acknowledge(id, message);
+                if self.contents.has_done_messages() {
+                    self.contents.remove_done().await?;
+                }
+                if let Some(payload) = next {
                     Box::pin(self.pull(id, Message { payload, ..message })).await;
                 }
             }
@@ -546,7 +481,13 @@ impl Stream {
             Purpose::Backup => self
                 .backups
                 .confirm_chunk(id, message, contents, committer.gate()),
-            Purpose::Restore => Box::pin(self.receive_chunk(message)).await,
+            Purpose::Restore => {
+                if let Reservation::Restore(restore) = &mut self.reservation
+                    && let Err(error) = Box::pin(restore.receive(message, committer.gate())).await
+                {
+                    Box::pin(self.end_restore(Err(error))).await;
+                }
+            }
             Purpose::Api => {}
         }
         Ok(())
@@ -584,12 +525,7 @@ impl Stream {
     async fn obey(&mut self, command: Command) -> Result<(), Fault> {
         match command {
             Command::Api(caller, request) => return self.call(caller, request).await,
-            Command::CheckInterest => {
-                let (consumers, store, context) = self
-                    .contents
-                    .with_consumers(&self.account, self.committer.gate());
-                consumers.ask_all(store, &context);
-            }
+            Command::CheckInterest => self.consumers().check_interest(),
             Command::Attach => {
                 self.abort_transfers().await;
                 if !self.has_ended() {
@@ -606,10 +542,7 @@ impl Stream {
             Command::Drain => {
                 self.stage = Stage::Draining;
                 self.abort_transfers().await;
-                let (consumers, _, mut context) = self
-                    .contents
-                    .with_consumers(&self.account, self.committer.gate());
-                consumers.disconnect(&mut context);
+                self.consumers().disconnect();
             }
             Command::Stop => {
                 // The stage comes first, so that the server also stops after a panic.
@@ -632,10 +565,7 @@ impl Stream {
         } else {
             Stage::Detached
         };
-        let (consumers, _, mut context) = self
-            .contents
-            .with_consumers(&self.account, self.committer.gate());
-        consumers.reconnect(&mut context);
+        self.consumers().reconnect();
         self.sources.stop();
         self.update_subscriptions();
     }
@@ -691,12 +621,7 @@ impl Stream {
         self.committer.gate().answer(caller, answer);
         if let Some(id) = new_push_consumer {
             self.commit_now().await?;
-            let (consumers, _, context) = self
-                .contents
-                .with_consumers(&self.account, self.committer.gate());
-            if let Some(consumer) = consumers.wake(id) {
-                consumer.hold_backlog(context.now() + ANSWER_LEAD);
-            }
+            self.consumers().hold_backlog(id);
         }
         self.flush();
         self.runtime().pace(0).await;
@@ -704,65 +629,20 @@ impl Stream {
     }
 
     async fn answer(&mut self, caller: &Caller, request: Request) -> Result<Reply, Failure> {
-        let kind = caller.kind;
-        if let Some(Reservation::Restore(_)) = self.reservation {
-            let is_creation = matches!(request, Request::StreamCreate(_));
-            refuse_if(is_creation, ApiError::STREAM_NAME_IN_USE)?;
-            return Err(ApiError::STREAM_NOT_FOUND.into());
-        }
+        self.reservation.check(&request)?;
         if self.is_offline() && !matches!(request, Request::StreamDelete(_)) {
             self.committer.health().check_changeable()?;
         }
-        let mut new_push_consumer = None;
+        if matches!(&request, Request::Stream(_, StreamCall::DeleteMessage(it)) if !it.no_erase) {
+            // A rewrite would leave a copy of the erased message.
+            self.await_disk_or_recover().await;
+        }
         let body = match request {
-            Request::Stream(_, StreamCall::ConsumerCreate(request)) => {
-                let created = self.consumers().create(*request).await?;
-                new_push_consumer = created.new_push_consumer;
-                api::response(kind, &created.info)
-            }
-            Request::Stream(_, call) => self.answer_call(caller, call).await?,
-            Request::StreamDelete(_) => {
-                self.delete().await?;
-                api::response(kind, &json!({ "success": true }))
-            }
-            Request::StreamCreate(request) => {
-                let differs = request.config != **self.contents.config();
-                refuse_if(differs, ApiError::STREAM_NAME_IN_USE)?;
-                let mut info = self.info().await?;
-                info.did_create = true;
-                api::response(kind, &info)
-            }
+            Request::StreamDelete(_) => self.delete().await.map(|()| json!({ "success": true }))?,
             Request::StreamUpdate(request) => {
-                api::response(kind, &self.update(request.config).await?)
+                return Ok(Reply::new(caller, &self.update(request.config).await?));
             }
-            _ => return Err(ApiError::BAD_REQUEST.into()),
-        };
-        Ok(Reply {
-            body,
-            new_push_consumer,
-        })
-    }
-
-    async fn answer_call(&mut self, caller: &Caller, call: StreamCall) -> Result<Vec<u8>, Failure> {
-        let kind = caller.kind;
-        let body = match call {
-            StreamCall::Info(request) => {
-                let mut info = self.info().await?;
-                calls::add_details(&mut info, &self.contents, &request).await;
-                return Ok(api::response(kind, &info));
-            }
-            StreamCall::Consumer(name, call) => {
-                return self.consumers().call(kind, &name, call).await;
-            }
-            StreamCall::ConsumerCreate(_) => return Err(ApiError::BAD_REQUEST.into()),
-            StreamCall::ConsumerNames(offset) => self.consumers().names(offset),
-            StreamCall::ConsumerList(offset) => self.consumers().list(offset).await,
-            StreamCall::Purge(request) => {
-                let purged =
-                    calls::purge(&mut self.contents, &mut self.committer, &request).await?;
-                json!({ "success": true, "purged": purged })
-            }
-            StreamCall::Get(request) => loop {
+            Request::Stream(_, StreamCall::Get(request)) => loop {
                 match get::get(self.contents.search(), &request).await {
                     Ok(found) => {
                         break json!({ "message": found.ok_or(ApiError::NO_MESSAGE_FOUND)? });
@@ -770,33 +650,27 @@ impl Stream {
                     Err(fault) => self.lose(fault).await?,
                 }
             },
-            StreamCall::DeleteMessage(request) => {
-                if !request.no_erase {
-                    // A rewrite would leave a copy of the message.
-                    self.await_disk_or_recover().await;
-                }
-                calls::delete_message(&mut self.contents, &mut self.committer, &request).await?;
-                json!({ "success": true })
-            }
-            StreamCall::Snapshot(request) => {
+            Request::Stream(_, StreamCall::Snapshot(request)) => {
                 refuse_if(!self.is_serving(), ApiError::TEMPORARILY_UNAVAILABLE)?;
                 let gate = self.committer.gate();
-                self.backups
-                    .start(request, &caller.client, &mut self.contents, gate)
-                    .await?
+                let started = self
+                    .backups
+                    .start(request, &caller.client, &mut self.contents, gate);
+                started.await?
+            }
+            request => {
+                let contents = &mut self.contents;
+                let committer = &mut self.committer;
+                let sources = &self.sources;
+                return calls::answer(caller, request, &self.account, contents, committer, sources)
+                    .await;
             }
         };
-        Ok(api::response(kind, &body))
+        Ok(Reply::new(caller, &body))
     }
 
     async fn info(&mut self) -> Result<StreamInfo, Fault> {
-        let summary = Summary {
-            state: self.contents.state().await?,
-            origins: self.sources.infos(),
-            created: self.contents.created(),
-            ..Summary::default()
-        };
-        Ok(summary.into_info(self.contents.config(), self.account.services()))
+        calls::info(&self.account, &mut self.contents, &self.sources).await
     }
 
     async fn update(&mut self, mut config: StreamConfig) -> Result<StreamInfo, Failure> {
@@ -824,18 +698,13 @@ impl Stream {
         {
             self.lose(fault).await?;
         }
-        self.advise_of_removals();
+        self.consumers().advise_of_removals();
         self.committer.gate().advise(StreamEvent::Updated);
         Ok(self.info().await?)
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
-        if let Some(Reservation::Go(stream)) = &self.reservation {
-            let stream = stream.clone();
-            let job = self.runtime().spawn(move |disk| stream.write_receipt(disk));
-            let written = job.wait().await;
-            written.map_err(|error| ApiError::stream_delete(error.kind()))?;
-        }
+        self.reservation.release(self.contents.runtime()).await?;
         // The earlier clients get their answers, and no job may write into a removed directory.
         self.commit_or_recover().await;
         self.await_disk_or_recover().await;
@@ -866,39 +735,18 @@ impl Stream {
     fn close_clients(&mut self) {
         self.backups.abort(&self.contents, self.committer.gate());
         let clients = self.contents.take_consumers();
-        let (.., mut context) = self
-            .contents
-            .with_consumers(&self.account, self.committer.gate());
-        clients.close(&mut context);
+        self.consumers().close(clients);
         if let Some(outage) = self.outage.take() {
-            outage.consumers.close(&mut context);
+            self.consumers().close(outage.end().0);
         }
         self.sources.stop();
     }
 
     // Restores
 
-    fn take_restore(&mut self) -> Option<Box<Restore>> {
-        match self.reservation.take() {
-            Some(Reservation::Restore(restore)) => Some(restore),
-            other => {
-                self.reservation = other;
-                None
-            }
-        }
-    }
-
-    async fn receive_chunk(&mut self, message: Message<'_>) {
-        if let Some(Reservation::Restore(restore)) = &mut self.reservation
-            && let Err(error) = restore.receive(message, self.committer.gate()).await
-        {
-            self.end_restore(Err(error)).await;
-        }
-    }
-
     /// Unpacks a complete archive, or gives up a silent client.
     async fn serve_restore(&mut self) {
-        let Some(Reservation::Restore(restore)) = &mut self.reservation else {
+        let Reservation::Restore(restore) = &mut self.reservation else {
             return;
         };
         let result = match restore.next_step() {
@@ -910,7 +758,10 @@ impl Stream {
     }
 
     async fn unpack(&mut self) -> Result<StreamInfo, Failure> {
-        let restore = self.take_restore().expect("a restore is in progress");
+        let restore = self
+            .reservation
+            .take_restore()
+            .expect("a restore is in progress");
         let result = async {
             let (unpacked, files) = restore.unpack(self.contents.definition()).await?;
             if let Some((directory, found)) = files {
@@ -921,12 +772,12 @@ impl Stream {
             Ok(self.info().await?)
         };
         let result = result.await;
-        self.reservation = Some(Reservation::Restore(restore));
+        self.reservation = Reservation::Restore(restore);
         result
     }
 
     async fn end_restore(&mut self, result: Result<StreamInfo, ApiError>) {
-        let Some(restore) = self.take_restore() else {
+        let Some(restore) = self.reservation.take_restore() else {
             return;
         };
         let name = self.contents.name();
@@ -958,66 +809,27 @@ impl Stream {
 
     /// Shows the state to others, and starts a commit if one is due.
     async fn settle(&mut self) -> Result<(), Fault> {
-        self.poll_disk()?;
+        self.writer
+            .poll_disk(&mut self.contents, &mut self.committer)?;
         self.contents.compact_memory().await;
         let state = self.contents.state().await?;
-        self.advise_of_removals();
+        self.consumers().advise_of_removals();
         self.intake.set_used(state.bytes);
         let origins = self.sources.infos();
-        if let Some(work) = writing::prepare(
-            &mut self.contents,
-            &mut self.committer,
-            &self.account,
-            state,
-            origins,
-        ) {
-            self.commit_job = Some(self.runtime().spawn(move |disk| work.run(disk)));
-        }
+        self.writer
+            .start_commit(&mut self.contents, &mut self.committer, state, origins);
         Ok(())
-    }
-
-    /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
-    fn poll_disk(&mut self) -> Result<bool, Fault> {
-        if let Some(outcome) = self.commit_job.as_ref().and_then(CommitJob::take) {
-            self.commit_job = None;
-            let ended = outcome.apply(&mut self.contents, &mut self.committer, &self.account);
-            ended.map_err(Fault::commit)?;
-        }
-        match self.contents.poll_work() {
-            None => Ok(false),
-            Some(Ok(())) => Ok(self.commit_job.is_none()),
-            Some(Err(failure)) => {
-                self.committer
-                    .note_failed_work(&failure)
-                    .map_err(Fault::commit)?;
-                Ok(self.commit_job.is_none())
-            }
-        }
-    }
-
-    /// Waits until no commit is in flight.
-    async fn await_commit(&mut self) -> Result<(), Fault> {
-        until(|| match self.poll_disk() {
-            Ok(_) if self.commit_job.is_some() => None,
-            result => Some(result.map(drop)),
-        })
-        .await
-    }
-
-    /// Waits until neither a commit nor background work runs.
-    async fn await_disk(&mut self) -> Result<(), Fault> {
-        until(|| match self.poll_disk() {
-            Ok(false) => None,
-            result => Some(result.map(drop)),
-        })
-        .await
     }
 
     /// Commits all promises, and sends the output that waits for them.
     async fn commit_now(&mut self) -> Result<(), Fault> {
-        self.await_commit().await?;
+        self.writer
+            .await_commit(&mut self.contents, &mut self.committer)
+            .await?;
         self.settle().await?;
-        self.await_commit().await?;
+        self.writer
+            .await_commit(&mut self.contents, &mut self.committer)
+            .await?;
         self.flush();
         Ok(())
     }
@@ -1031,10 +843,13 @@ impl Stream {
         }
     }
 
-    /// Works like [`await_disk`](Self::await_disk), but may replace the contents. The caller must
-    /// not have begun to change them.
+    /// Waits for the disk, and may replace the contents. The caller must not have changed them yet.
     async fn await_disk_or_recover(&mut self) {
-        if let Err(fault) = self.await_disk().await {
+        if let Err(fault) = self
+            .writer
+            .await_disk(&mut self.contents, &mut self.committer)
+            .await
+        {
             self.handle_fault(fault).await;
         }
     }
@@ -1045,14 +860,7 @@ impl Stream {
             Box::pin(self.commit_or_recover()).await;
         }
         let links = self.account.services().links();
-        until(|| {
-            if links.is_congested() {
-                links.wake_on_room();
-                return None;
-            }
-            Some(())
-        })
-        .await;
+        until(|| links.has_room_or_wakes().then_some(())).await;
     }
 
     // Faults
@@ -1068,7 +876,7 @@ impl Stream {
                     log::error!("{} cannot read its files: {error}", self.contents.name());
                     self.recover_again(&ApiError::read_failed()).await;
                     // The same read may fail again, and each failure reads all files.
-                    self.timers.resume_at = self.runtime().now() + SECOND;
+                    self.timers.pause(self.runtime().now());
                 }
             }
         })
@@ -1086,35 +894,19 @@ impl Stream {
     async fn recover_again(&mut self, error: &ApiError) {
         // The files must be at rest before they are read. A commit that still succeeds releases
         // its answers, and further failures only change the health.
-        while self.await_disk().await.is_err() {}
+        while self
+            .writer
+            .await_disk(&mut self.contents, &mut self.committer)
+            .await
+            .is_err()
+        {}
         self.committer.give_up(error);
         let Some(directory) = self.directory() else {
             return;
         };
-        // A failed sync is never repeated: Linux would report a success for pages that it has
-        // dropped. The files are then read as they are, without what that commit has added.
         let health = self.committer.health_of_files();
-        let trust = match health.is_writing() {
-            true => Trust::AfterSync,
-            false => Trust::AsTheyAre,
-        };
-        let end = health.failed_batch();
-        let opened = directory.clone();
-        let job = self
-            .runtime()
-            .spawn(move |disk| files::open_until(disk, &opened, trust, end));
-        let found = job.wait().await.and_then(|found| {
-            // A stream whose journal was unreadable at the start is listed by its directory's name.
-            let definition = &found.definition;
-            if definition.account != self.account.name()
-                || definition.config.name != self.contents.config().name
-            {
-                return Err(io::Error::other(
-                    "its journal has other names than its directory, and needs a restart",
-                ));
-            }
-            Ok(found)
-        });
+        let (found, trust) =
+            reading::open_again(&self.account, &self.contents, health, &directory).await;
         self.recover(directory, found, trust).await;
     }
 
@@ -1123,9 +915,9 @@ impl Stream {
         self.backups.abort(&self.contents, self.committer.gate());
         self.sources.stop();
         // The consumers that have clients must not see the removals that recovery repeats.
-        let (clients, delay) = match self.outage.take() {
-            Some(outage) => (outage.consumers, OUTAGE_DELAY_MAX.min(2 * outage.delay)),
-            None => (self.contents.take_consumers(), OUTAGE_DELAY_MIN),
+        let (clients, attempts) = match self.outage.take() {
+            Some(outage) => outage.end(),
+            None => (self.contents.take_consumers(), 0),
         };
         let reading = Reading {
             trust,
@@ -1141,32 +933,25 @@ impl Stream {
             }
         }
         self.apply_config();
-        let (consumers, store, mut context) = self
-            .contents
-            .with_consumers(&self.account, self.committer.gate());
-        let (fault, mut consumers) = match result {
-            Ok(_) => match consumers.take_over(clients, store, &mut context).await {
+
+        let (fault, clients) = match result {
+            Ok(_) => match self.consumers().take_over(clients).await {
                 Ok(()) => return,
-                Err(fault) => (fault, consumers.take()),
+                Err(fault) => (fault, self.contents.take_consumers()),
             },
             Err(fault) => {
                 // These come from the unfinished recovery, and have no clients.
-                drop(consumers.take());
+                drop(self.contents.take_consumers());
                 (fault, clients)
             }
         };
         // The error may pass, so the clients must not be told that their consumers are deleted.
-        consumers.disconnect(&mut context);
+        let clients = self.consumers().set_aside(clients);
         self.go_offline(fault.to_string());
-        self.outage = Some(Box::new(Outage {
-            consumers,
-            retry_at: self.runtime().now() + delay,
-            delay,
-        }));
+        self.outage = Some(Outage::new(clients, attempts + 1, self.runtime().now()));
     }
 
-    /// Refuses everything but the deletion, and ends the attempts of an [`Outage`]. The files stay as
-    /// they are.
+    /// Refuses everything but the deletion, and ends an [`Outage`]. The files stay as they are.
     fn go_offline(&mut self, reason: String) {
         self.committer.go_offline(reason);
         self.close_clients();
@@ -1186,10 +971,10 @@ impl Stream {
         // Nothing that the stream has derived from its state may be trusted, so no job that is
         // still to start does so, and no waiting answer leaves.
         self.runtime().cancel_new_jobs();
-        self.commit_job = None;
+        self.writer.abandon();
         self.go_offline(panic.to_string());
         self.committer.give_up(&error);
-        if let Some(restore) = self.take_restore() {
+        if let Some(restore) = self.reservation.take_restore() {
             restore.finish(Err(error.clone()), self.committer.gate());
         }
         error

@@ -1,25 +1,105 @@
-//! The exchange between the contents and the committer, before and after the job of a commit.
+//! The disk job of a commit, between the contents and the committer. Only the turn calls this file.
+
+use std::rc::Rc;
 
 use crate::api::{ApiError, SourceInfo, StreamState};
 use crate::commit::{Committer, JournalPart};
 use crate::contents::Contents;
 use crate::files::{self, Commit, CommitError, RESERVE_BYTES};
 use crate::interface::{Disk, Mutant};
-use crate::runtime::Job;
+use crate::runtime::{Job, until};
 use crate::services::Account;
+use crate::store::Fault;
 
-/// A running commit.
-pub(super) type CommitJob = Job<Outcome>;
+/// The job of the one commit that a stream has in flight.
+pub(super) struct Writer {
+    account: Rc<Account>,
+    job: Option<Job<Outcome>>,
+}
+
+impl Writer {
+    pub(super) fn new(account: Rc<Account>) -> Self {
+        Self { account, job: None }
+    }
+
+    /// Shows the current `state` and `origins` to others, and starts a commit if one is due.
+    pub(super) fn start_commit(
+        &mut self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        state: StreamState,
+        origins: Vec<SourceInfo>,
+    ) {
+        if let Some(work) = prepare(contents, committer, &self.account, state, origins) {
+            self.job = Some(self.account.runtime().spawn(move |disk| work.run(disk)));
+        }
+    }
+
+    /// Ignores the result of the running commit.
+    pub(super) fn abandon(&mut self) {
+        self.job = None;
+    }
+
+    /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
+    #[inline]
+    pub(super) fn poll_disk(
+        &mut self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) -> Result<bool, Fault> {
+        if let Some(outcome) = self.job.as_ref().and_then(Job::take) {
+            self.job = None;
+            outcome
+                .apply(contents, committer, &self.account)
+                .map_err(Fault::commit)?;
+        }
+        let Some(result) = contents.poll_work() else {
+            return Ok(false);
+        };
+        if let Err(failure) = result {
+            committer
+                .note_failed_work(&failure)
+                .map_err(Fault::commit)?;
+        }
+        Ok(self.job.is_none())
+    }
+
+    /// Waits until no commit is in flight.
+    pub(super) async fn await_commit(
+        &mut self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) -> Result<(), Fault> {
+        until(|| match self.poll_disk(contents, committer) {
+            Ok(_) if self.job.is_some() => None,
+            result => Some(result.map(drop)),
+        })
+        .await
+    }
+
+    /// Waits until neither a commit nor background work runs.
+    pub(super) async fn await_disk(
+        &mut self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) -> Result<(), Fault> {
+        until(|| match self.poll_disk(contents, committer) {
+            Ok(false) => None,
+            result => Some(result.map(drop)),
+        })
+        .await
+    }
+}
 
 /// A commit that is ready for a disk thread.
-pub(super) struct Work {
+struct Work {
     commit: Commit,
     /// Size of the reserve, if the commit frees space on a full disk and may restore it.
     reserve_bytes: Option<usize>,
 }
 
 /// A commit that has run.
-pub(super) struct Outcome {
+struct Outcome {
     commit: Commit,
     result: Result<(), CommitError>,
     /// Whether the disk is full, if the commit has found that out.
@@ -27,7 +107,7 @@ pub(super) struct Outcome {
 }
 
 /// Shows the current `state` and `origins` to others. Returns the next commit if that is due.
-pub(super) fn prepare(
+fn prepare(
     contents: &mut Contents,
     committer: &mut Committer,
     account: &Account,
@@ -66,7 +146,7 @@ pub(super) fn prepare(
 
 impl Work {
     /// Writes the commit. This blocks.
-    pub(super) fn run(mut self, disk: &dyn Disk) -> Outcome {
+    fn run(mut self, disk: &dyn Disk) -> Outcome {
         let (result, was_full) = self.commit.run(disk);
         let is_disk_full = match self.reserve_bytes {
             Some(bytes) => Some(!files::restore_reserve(disk, bytes)),
@@ -82,7 +162,7 @@ impl Work {
 
 impl Outcome {
     /// Tells the committer and the contents of the result. An error is that of [`Committer::end`].
-    pub(super) fn apply(
+    fn apply(
         self,
         contents: &mut Contents,
         committer: &mut Committer,

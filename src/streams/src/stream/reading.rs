@@ -1,0 +1,98 @@
+//! The disk jobs that open the files of a stream, and the wait after one has failed. Only the turn
+//! calls this file.
+
+use std::io;
+
+use crate::api::{ApiError, SECOND};
+use crate::commit::Health;
+use crate::consumer::Consumers;
+use crate::contents::Contents;
+use crate::files::{self, Builder, Directory, Found, Trust};
+use crate::interface::Nanos;
+use crate::services::Account;
+
+/// Time after which a stream that cannot read its files first tries again. It doubles each time.
+const DELAY_MIN: Nanos = SECOND;
+
+/// Longest time between two attempts to read the files of a stream.
+const DELAY_MAX: Nanos = 30 * SECOND;
+
+/// What a stream keeps while it is offline because it cannot read its files.
+pub(super) struct Outage {
+    /// The consumers from before. Those in memory have no other state.
+    consumers: Consumers,
+    /// Number of attempts that have failed.
+    attempts: u32,
+    retry_at: Nanos,
+}
+
+impl Outage {
+    pub(super) fn new(consumers: Consumers, attempts: u32, now: Nanos) -> Box<Self> {
+        let delay = DELAY_MIN.saturating_mul(2_i64.saturating_pow(attempts - 1));
+        Box::new(Self {
+            consumers,
+            attempts,
+            retry_at: now + delay.min(DELAY_MAX),
+        })
+    }
+
+    /// Returns the time of the next attempt.
+    pub(super) fn retry_at(&self) -> Nanos {
+        self.retry_at
+    }
+
+    /// Returns the consumers, and the number of failed attempts.
+    pub(super) fn end(self) -> (Consumers, u32) {
+        (self.consumers, self.attempts)
+    }
+}
+
+/// Writes and opens the files of an empty stream whose last sequence is `last`.
+pub(super) async fn create(
+    contents: &Contents,
+    directory: Directory,
+    last: u64,
+) -> Result<Found, ApiError> {
+    let definition = contents.definition();
+    let job = contents.runtime().spawn(move |disk| {
+        Builder::new(disk, directory.clone(), definition)?.finish(last, 0)?;
+        files::open(disk, &directory, Trust::AsTheyAre)
+            .inspect_err(|_| drop(directory.delete(disk)))
+    });
+    job.wait().await.map_err(|error| {
+        log::error!("{} cannot be created: {error}", contents.name());
+        ApiError::stream_create(error.kind())
+    })
+}
+
+/// Opens the files of a running stream. Also returns how far recovery may believe them.
+pub(super) async fn open_again(
+    account: &Account,
+    contents: &Contents,
+    health: &Health,
+    directory: &Directory,
+) -> (io::Result<Found>, Trust) {
+    // A failed sync is never repeated: Linux would report a success for pages that it has dropped.
+    // The files are then read as they are, without what that commit has added.
+    let trust = match health.is_writing() {
+        true => Trust::AfterSync,
+        false => Trust::AsTheyAre,
+    };
+    let end = health.failed_batch();
+    let directory = directory.clone();
+    let job = contents
+        .runtime()
+        .spawn(move |disk| files::open_until(disk, &directory, trust, end));
+    let found = job.wait().await.and_then(|found| {
+        // A stream whose journal was unreadable at the start is listed by its directory's name.
+        let definition = &found.definition;
+        if definition.account != account.name() || definition.config.name != contents.config().name
+        {
+            return Err(io::Error::other(
+                "its journal has other names than its directory, and needs a restart",
+            ));
+        }
+        Ok(found)
+    });
+    (found, trust)
+}
