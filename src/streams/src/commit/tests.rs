@@ -13,6 +13,7 @@ const RECORDS: Unwritten = Unwritten {
     has_consumer_changes: false,
     has_progress: true,
     has_urgent_removals: false,
+    needs_synced_batch: false,
     wants_space: false,
 };
 

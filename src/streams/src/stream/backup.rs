@@ -193,7 +193,12 @@ impl Backup {
 
 async fn archive_consumers(contents: &Contents, writer: &mut ArchiveWriter) {
     for consumer in contents.consumers().visible() {
-        let (position, unacknowledged) = consumer.progress();
+        let (position, mut unacknowledged) = consumer.progress();
+        // A backup has the deadlines as times of day.
+        let lead = contents.runtime().clock_lead();
+        for open in unacknowledged.values_mut() {
+            open.due = open.due.saturating_sub(lead).max(0);
+        }
         contents
             .runtime()
             .pace(300 + 30 * unacknowledged.len())
