@@ -25,17 +25,18 @@ pub enum Advisory<'a> {
         request: &'a [u8],
         response: &'a [u8],
     },
-    /// The disk is full. This is for the system account.
+    /// The disk is full. Only the system account gets this advisory.
     OutOfStorage {
         server: &'a str,
         server_id: &'a str,
         stream: &'a str,
     },
-    /// Requests were refused. This is for the system account.
+    /// Requests were refused because too many were waiting. Only the system account gets this
+    /// advisory.
     ApiLimitReached { server: &'a str, dropped: u64 },
 }
 
-/// What has happened to a stream.
+/// Event of a stream that an advisory reports.
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
@@ -64,7 +65,7 @@ pub enum StreamEvent<'a> {
     },
 }
 
-/// What has happened to a consumer.
+/// Event of a consumer that an advisory or a metric reports.
 #[derive(Clone, Copy, Debug)]
 #[expect(
     missing_docs,
@@ -80,7 +81,7 @@ pub enum ConsumerEvent<'a> {
     Naked(Delivery),
     /// A client has given up a message for this reason.
     Terminated(Delivery, &'a str),
-    /// A sampled acknowledgement came this long after its delivery.
+    /// A sampled acknowledgement, with the time since its delivery.
     Acked(Delivery, Nanos),
     /// The pause now ends at this time.
     Pause(Nanos),
@@ -102,11 +103,11 @@ objects! {
     pub struct Delivery { consumer_seq: u64, stream_seq: u64, deliveries: u64, };
 }
 
-/// The token in the subject, the end of the `type`, and the fields.
+/// Parts of an event: the token in its subject, the end of its `type`, and its JSON fields.
 type Parts = (&'static str, &'static str, Value);
 
 impl Advisory<'_> {
-    /// Returns the subject and the JSON.
+    /// Returns the subject and the JSON body of the advisory.
     pub fn encode(&self, id: &str, now: Nanos, domain: &str) -> (String, Vec<u8>) {
         let text = String::from_utf8_lossy;
         let (subject, kind, mut body) = match *self {
@@ -165,7 +166,7 @@ impl Advisory<'_> {
     }
 }
 
-/// Returns what advisories tell about a client.
+/// Returns the fields of `Nats-Request-Info` that an advisory shows of a client.
 fn who(client: &[u8]) -> Value {
     let mut fields: serde_json::Map<_, _> = serde_json::from_slice(client).unwrap_or_default();
     fields.retain(|key, _| !matches!(&**key, "jwt" | "alts" | "reply"));

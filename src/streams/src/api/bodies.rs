@@ -166,22 +166,22 @@ impl GetRequest {
 /// Payload of a message to `$JS.ACK.…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ack<'a> {
-    /// The message is done.
+    /// The client has processed the message.
     Done,
-    /// The message is wanted again after this delay, which is 0 if it is missing or malformed.
+    /// The client asks for the message again after this delay. A missing or malformed delay is 0.
     Nak(Nanos),
-    /// The work on the message goes on.
+    /// The client needs more time for the message.
     Progress,
-    /// The message is given up for this reason.
+    /// The client wants no further delivery of the message, for this reason.
     Term(Cow<'a, str>),
-    /// The message is done, and this is the body of a pull.
+    /// The client has processed the message, and sends this pull request.
     Next(&'a [u8]),
-    /// Anything else. It is confirmed, but has no effect.
+    /// An unknown payload. The server confirms it, but it has no effect.
     Unknown,
 }
 
 impl<'a> Ack<'a> {
-    /// Parses a payload.
+    /// Parses the payload of an acknowledgement.
     #[inline]
     pub fn parse(payload: &'a [u8]) -> Self {
         match payload {

@@ -15,7 +15,7 @@ const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
 const UNCONFIRMED_COPIES_MAX: i64 = 4096;
 
 choices! {
-    /// Where a consumer starts.
+    /// Policy that selects the first message of a consumer.
     enum DeliverPolicy {
         All = "all" | "undefined",
         Last = "last",
@@ -24,11 +24,11 @@ choices! {
         ByStartTime = "by_start_time",
         LastPerSubject = "last_per_subject",
     }
-    /// Which messages an acknowledgement covers.
+    /// Policy that says which messages an acknowledgement covers.
     enum AckPolicy { None = "none", All = "all", Explicit = "explicit" }
     /// The pace of deliveries.
     enum ReplayPolicy { AtOnce = "instant", Original = "original" }
-    /// Which pull requests are served.
+    /// Policy that chooses among the waiting pull requests.
     enum PriorityPolicy { None = "none", Overflow = "overflow", PinnedClient = "pinned_client" }
 }
 
@@ -76,7 +76,8 @@ objects! {
 }
 
 impl ConsumerConfig {
-    /// Returns the patterns that select messages. None means all. One subject can match several.
+    /// Returns the patterns that select messages. An empty list selects all. One subject can match
+    /// several patterns.
     pub fn filters(&self) -> &[String] {
         if self.filter_subject.is_empty() {
             &self.filter_subjects
@@ -90,7 +91,8 @@ impl ConsumerConfig {
         !self.deliver_subject.is_empty()
     }
 
-    /// Returns whether the consumer stays without activity, unless it has a threshold.
+    /// Returns whether the consumer is durable. It then stays while no client uses it, unless it
+    /// has an `inactive_threshold`.
     pub fn is_durable(&self) -> bool {
         !self.durable_name.is_empty()
     }
@@ -113,7 +115,8 @@ impl ConsumerConfig {
         level::make_stored(&mut self.metadata, is_new.into());
     }
 
-    /// Tells the origin of a mirror or source a time at which the stream of its copies existed.
+    /// Adds a time to the request of a mirror or source. At that time, the stream that it has
+    /// copied so far existed. A stream that was created later is a different one.
     pub fn set_origin_seen(&mut self, time: Nanos, is_mirror: bool) {
         self.metadata
             .insert(SEEN_KEYS[usize::from(is_mirror)].into(), time.to_string());
@@ -127,8 +130,8 @@ impl ConsumerConfig {
         })
     }
 
-    /// Lets the consumer of a mirror or source keep each message until its copy is confirmed, if
-    /// the retention policy depends on that.
+    /// Sets the acknowledgement policy for the consumer of a mirror or source. A work queue or
+    /// interest stream then keeps each message until its copy is confirmed.
     pub fn adapt_to(&mut self, retention: Retention) {
         if self.sourcing && retention != Retention::Limits {
             self.ack_policy = AckPolicy::All;

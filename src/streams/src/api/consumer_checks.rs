@@ -126,7 +126,8 @@ impl ConsumerConfig {
         batch_limit: i64,
         stream: &StreamConfig,
     ) -> Result<(), ApiError> {
-        let (is_pull, has_acks) = (!self.is_push(), self.ack_policy != AckPolicy::None);
+        let is_pull = !self.is_push();
+        let has_acks = self.ack_policy != AckPolicy::None;
         let is_pinned = self.priority_policy == PriorityPolicy::PinnedClient;
         let pending = stream.consumer_limits.max_ack_pending.max(-1);
         let threshold = stream.consumer_limits.inactive_threshold.max(0);
@@ -182,7 +183,8 @@ impl ConsumerConfig {
     }
 
     fn check_delivery(&self, batch_limit: i64, stream: &StreamConfig) -> Result<(), ApiError> {
-        let (to, lacks_acks) = (&self.deliver_subject, self.ack_policy == AckPolicy::None);
+        let to = &self.deliver_subject;
+        let lacks_acks = self.ack_policy == AckPolicy::None;
         if self.is_push() {
             refuse! {
                 has_wildcard(to.as_bytes()) => ApiError::DELIVER_WILDCARDS,
@@ -224,7 +226,8 @@ impl ConsumerConfig {
 
     fn check_start(&self) -> Result<(), ApiError> {
         use DeliverPolicy::{All, ByStartSequence, ByStartTime, Last, LastPerSubject, New};
-        let (has_sequence, has_time) = (self.opt_start_seq > 0, self.opt_start_time.is_some());
+        let has_sequence = self.opt_start_seq > 0;
+        let has_time = self.opt_start_time.is_some();
         let fault = match self.deliver_policy {
             ByStartSequence if !has_sequence => "start sequence is not set",
             ByStartTime if !has_time => "start time is not set",

@@ -36,7 +36,7 @@ pub(super) fn convert<T: DeserializeOwned>(value: &Value, is_strict: bool) -> Re
         .map_err(|error| ApiError::invalid_json(format!("{:.300}", error.to_string())))
 }
 
-/// A value, and the name of the field that it is part of.
+/// Deserializer of one JSON value. It knows the name of its field for error messages.
 #[derive(Clone, Copy)]
 struct Reader<'a> {
     value: &'a Value,

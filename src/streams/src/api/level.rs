@@ -28,14 +28,14 @@ fn is_at_most(value: &[u8], highest: i64) -> bool {
     value.is_empty() || level.is_ok_and(|level| level <= highest)
 }
 
-/// Gives metadata the form in which it is stored and compared.
+/// Converts metadata to the form in which it is stored and compared.
 pub(super) fn make_stored(metadata: &mut Metadata, required_level: u8) {
     metadata.remove("_nats.ver");
     metadata.remove("_nats.level");
     metadata.insert("_nats.req.level".into(), required_level.to_string());
 }
 
-/// Gives stored metadata the form for responses.
+/// Converts stored metadata to the form that responses have.
 pub(super) fn make_shown(metadata: &mut Metadata) {
     metadata.insert("_nats.ver".into(), VERSION.into());
     metadata.insert("_nats.level".into(), API_LEVEL.to_string());

@@ -50,7 +50,8 @@ pub fn is_reserved_destination(text: impl AsRef<[u8]>) -> bool {
 
 /// Returns whether some subject matches both patterns.
 pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
-    let (mut a, mut b) = (tokens(a.as_ref()), tokens(b.as_ref()));
+    let mut a = tokens(a.as_ref());
+    let mut b = tokens(b.as_ref());
     loop {
         match (a.next(), b.next()) {
             (None, None) | (Some(b">"), Some(_)) | (Some(_), Some(b">")) => return true,
@@ -63,7 +64,8 @@ pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
 /// Returns whether `wide` matches every subject that `narrow` matches.
 pub fn covers(wide: impl AsRef<[u8]>, narrow: impl AsRef<[u8]>) -> bool {
     let is_open = |pattern: &[u8]| pattern == b">" || pattern.ends_with(b".>");
-    let (wide, narrow) = (wide.as_ref(), narrow.as_ref());
+    let wide = wide.as_ref();
+    let narrow = narrow.as_ref();
     subject::matches(wide, narrow) && (is_open(wide) || !is_open(narrow))
 }
 

@@ -81,7 +81,7 @@ impl<'a> PublishHeaders<'a> {
         self.schedule_next == b"purge" && !self.scheduler.is_empty()
     }
 
-    /// Returns whether the message follows an expired message or a schedule.
+    /// Returns whether the message replaces an expired message or a schedule.
     pub(crate) fn is_successor(&self) -> bool {
         !self.marker_reason.is_empty() || self.ends_schedule()
     }
@@ -104,7 +104,8 @@ impl<'a> PublishHeaders<'a> {
     /// have blanks, and older releases of nats-server leave out the last parts.
     pub(crate) fn origin(&self) -> Option<(String, u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
-        let (name, sequence) = (words.next()?, protocol::number(words.next()?)?);
+        let name = words.next()?;
+        let sequence = protocol::number(words.next()?)?;
         let mut parts = Vec::from_iter([name].into_iter().chain(words));
         if parts.len() > 3 {
             parts.pop();

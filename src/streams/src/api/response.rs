@@ -45,17 +45,17 @@ pub fn error_response(kind: &str, error: &ApiError) -> Vec<u8> {
 objects! {
     /// Answer to `STREAM.INFO`, `STREAM.CREATE` and `STREAM.UPDATE`.
     pub struct StreamInfo {
-        /// Only `STREAM.INFO` has it, for the subjects.
+        /// The page of the list of subjects. Only the answer to `STREAM.INFO` has this field.
         #[serde(flatten, skip_deserializing)]
         page: Option<Page>,
-        /// It comes from [`StreamConfig::for_response`].
+        /// The configuration, as [`StreamConfig::for_response`] returns it.
         config: StreamConfig,
         created: Time,
         state: StreamState,
         ts: Time,
     } if_set {
         domain: String,
-        /// Only `STREAM.INFO` has it.
+        /// The server that has the stream. Only the answer to `STREAM.INFO` has this field.
         cluster: Option<ClusterInfo>,
         mirror: Option<SourceInfo>,
         sources: Vec<SourceInfo>,
@@ -65,7 +65,7 @@ objects! {
     /// The server that has a stream.
     pub struct ClusterInfo { leader: String, };
 
-    /// What a stream holds.
+    /// Counts and sequences of the messages in a stream.
     pub struct StreamState {
         messages: u64,
         bytes: u64,
@@ -89,7 +89,7 @@ objects! {
     pub struct SourceInfo {
         name: String,
         lag: u64,
-        /// It is the time since the last contact, or -1.
+        /// Time since the last contact with the origin, or -1 if there was none.
         active: Nanos,
     } if_set {
         external: Option<External>,
@@ -103,7 +103,7 @@ objects! {
         stream_name: String,
         name: String,
         created: Time,
-        /// It comes from [`ConsumerConfig::for_response`].
+        /// The configuration, as [`ConsumerConfig::for_response`] returns it.
         config: ConsumerConfig,
         delivered: SequenceInfo,
         ack_floor: SequenceInfo,
@@ -205,7 +205,7 @@ impl Page {
 }
 
 impl StoredMessage {
-    /// Encodes a message.
+    /// Creates the JSON form of a stored message.
     pub fn new(seq: u64, time: Nanos, subject: &[u8], headers: &[u8], payload: &[u8]) -> Self {
         StoredMessage {
             subject: String::from_utf8_lossy(subject).into(),
@@ -218,7 +218,7 @@ impl StoredMessage {
 }
 
 impl AccountInfo {
-    /// Describes an account.
+    /// Creates the answer from the usage and the limits of an account.
     pub fn new(usage: &Usage, limits: &AccountLimits, domain: &str) -> Self {
         let shown = |limit: Option<u64>| limit.map_or(json!(-1), Value::from);
         AccountInfo {

@@ -170,7 +170,8 @@ impl StreamConfig {
     /// Returns whether this stream copies from one that copies its own subjects back. As in
     /// nats-server, a second way to an origin counts too, because it would copy each message twice.
     fn has_cycle(&self, lookup: Lookup, comparisons: &mut Comparisons) -> Result<bool, ApiError> {
-        let (mut waiting, mut seen) = (VecDeque::from([self]), BTreeSet::new());
+        let mut waiting = VecDeque::from([self]);
+        let mut seen = BTreeSet::new();
         while let Some(config) = waiting.pop_front() {
             if !seen.insert(&config.name) {
                 continue;

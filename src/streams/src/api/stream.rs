@@ -8,11 +8,11 @@ use super::time::Time;
 use crate::interface::Nanos;
 
 choices! {
-    /// What removes messages, besides the limits.
+    /// Policy that says when a stream removes messages, apart from its limits.
     enum Retention { Limits = "limits", Interest = "interest", WorkQueue = "workqueue" }
-    /// Which message a full stream gives up.
+    /// Policy of a full stream: it removes its oldest message, or refuses the new one.
     enum Discard { Old = "old", New = "new" }
-    /// Where the messages are.
+    /// Kind of storage of a stream.
     enum Storage { File = "file", Memory = "memory" }
     /// Whether stored messages are compressed.
     enum Compression { None = "none", S2 = "s2" }
@@ -59,7 +59,8 @@ objects! {
         allow_msg_schedules: bool,
         persist_mode: PersistMode,
         metadata: Metadata,
-        /// The server refuses counters and templates, and a request turns off both batches.
+        /// Features that the server lacks. It refuses counters and templates, and turns off both
+        /// kinds of batches.
         allow_msg_counter: bool,
         allow_atomic: bool,
         allow_batched: bool,
@@ -128,7 +129,7 @@ impl StreamConfig {
 }
 
 impl Source {
-    /// Returns the patterns that select messages. None means all messages.
+    /// Returns the patterns that select messages. An empty list selects all.
     pub fn filters(&self) -> Vec<&str> {
         let single = Some(&*self.filter_subject).filter(|filter| !filter.is_empty());
         let rules = self.subject_transforms.iter();
@@ -140,7 +141,8 @@ impl Source {
         let api = self.external.as_ref().map_or("", |external| &external.api);
         let rules = self.subject_transforms.iter();
         let destinations: Vec<_> = rules.map(|rule| or_all(&rule.dest)).collect();
-        let (from, to) = (self.filters().join("\x0c"), destinations.join("\x0c"));
+        let from = self.filters().join("\x0c");
+        let to = destinations.join("\x0c");
         format!("{} {api} {} {}", self.name, or_all(&from), or_all(&to))
     }
 }

@@ -23,8 +23,8 @@ fn invalid(reason: &str) -> ApiError {
 impl StreamConfig {
     /// Applies the defaults and checks the result. `lookup` finds the streams of the account.
     ///
-    /// [`check_update`](Self::check_update) or the search for the name come next, and then
-    /// [`check_overlap`](Self::check_overlap).
+    /// The caller must then check that the name is free, or call
+    /// [`check_update`](Self::check_update). [`check_overlap`](Self::check_overlap) comes last.
     pub fn check<'a>(
         &mut self,
         is_pedantic: bool,
@@ -141,7 +141,8 @@ impl StreamConfig {
 
     fn check_features(&mut self, is_pedantic: bool) -> Result<(), ApiError> {
         let marker_ttl = self.subject_delete_marker_ttl;
-        let (has_markers, has_schedules) = (marker_ttl > 0, self.allow_msg_schedules);
+        let has_markers = marker_ttl > 0;
+        let has_schedules = self.allow_msg_schedules;
         let lacks_rollups = is_pedantic && !self.allow_rollup_hdrs && !self.sealed;
         refuse! {
             self.deny_purge && self.allow_rollup_hdrs =>
@@ -170,7 +171,8 @@ impl StreamConfig {
         }
         self.allow_msg_ttl |= has_markers;
         if (has_markers || has_schedules) && !self.sealed {
-            (self.allow_rollup_hdrs, self.deny_purge) = (true, false);
+            self.allow_rollup_hdrs = true;
+            self.deny_purge = false;
         }
         Ok(())
     }
@@ -195,7 +197,8 @@ impl StreamConfig {
         if let Some((a, b)) =
             find_overlap(&self.subjects, &mut Comparisons::default(), |_, _| true)?
         {
-            let (a, b) = (&self.subjects[a], &self.subjects[b]);
+            let a = &self.subjects[a];
+            let b = &self.subjects[b];
             return Err(invalid(&format!("subject {a:?} overlaps with {b:?}")));
         }
         Ok(())
@@ -218,9 +221,11 @@ impl StreamConfig {
             refuse! {
                 is_pedantic => ApiError::pedantic("implicit republish based on subject transform"),
             }
-            (rule.src, rule.dest) = (transform.dest.clone(), transform.dest.clone());
+            rule.src = transform.dest.clone();
+            rule.dest = transform.dest.clone();
         }
-        let (src, dest) = (&rule.src, &rule.dest);
+        let src = &rule.src;
+        let dest = &rule.dest;
         let bad = |reason: &str| invalid(&format!("stream configuration for republish {reason}"));
         refuse! {
             self.subjects.iter().any(|subject| overlaps(subject, dest)) =>
@@ -252,8 +257,11 @@ impl StreamConfig {
             self.persist_mode != old.persist_mode => cannot("change persist mode"),
         }
         if self.sealed {
-            (self.max_age, self.discard) = (0, Discard::New);
-            (self.deny_delete, self.deny_purge, self.allow_rollup_hdrs) = (true, true, false);
+            self.max_age = 0;
+            self.discard = Discard::New;
+            self.deny_delete = true;
+            self.deny_purge = true;
+            self.allow_rollup_hdrs = false;
         }
         Ok(())
     }

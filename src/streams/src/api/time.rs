@@ -87,7 +87,8 @@ impl Display for GoDuration {
             MILLISECOND..SECOND => (MILLISECOND, "ms"),
             SECOND.. => (SECOND, "s"),
         };
-        let (minutes, rest) = (self.0 / (60 * SECOND), self.0 % (60 * SECOND));
+        let minutes = self.0 / (60 * SECOND);
+        let rest = self.0 % (60 * SECOND);
         if minutes >= 60 {
             write!(formatter, "{}h", minutes / 60)?;
         }

@@ -39,7 +39,8 @@ impl Held {
     }
 }
 
-/// The way of all output of one stream. Only its [`Committer`](super::Committer) opens it.
+/// Buffer through which all output of one stream passes. Only its [`Committer`](super::Committer)
+/// releases output that waits.
 pub(crate) struct Gate {
     account: Rc<Account>,
     stream: String,
@@ -60,7 +61,8 @@ pub(crate) struct Gate {
 /// Appends the answer to a publisher whose message is not stored.
 fn write_refusal(out: &mut Vec<u8>, reply: &[u8], stream: &str, error: &ApiError) {
     if !reply.is_empty() {
-        let (error, stream) = (serde_json::json!(error), serde_json::json!(stream));
+        let error = serde_json::json!(error);
+        let stream = serde_json::json!(stream);
         protocol::publish(
             out,
             reply,
@@ -131,7 +133,8 @@ impl Gate {
         if reply.is_empty() {
             return;
         }
-        let (out, mut digits) = (&mut self.next.acknowledgements, itoa::Buffer::new());
+        let out = &mut self.next.acknowledgements;
+        let mut digits = itoa::Buffer::new();
         let digits = digits.format(sequence).as_bytes();
         let end: &[u8] = if is_duplicate {
             br#","duplicate": true"#
@@ -233,7 +236,8 @@ impl Gate {
             .for_each(|(link, bytes)| self.pass_delivery(link, bytes));
     }
 
-    /// Sends what need not wait. `has_changes` tells whether changes wait for the next commit.
+    /// Sends the output that waits for no commit. `has_changes` tells whether any change waits for
+    /// the next commit.
     pub(super) fn flush(&mut self, has_changes: bool) {
         let ready = std::mem::take(&mut self.ready);
         self.links().send(self.account.control(), ready);
@@ -260,7 +264,8 @@ impl Gate {
         }
     }
 
-    /// Answers everybody who waits with an error, because the uncommitted changes are given up.
+    /// Turns all waiting answers into errors, and drops the other waiting output. The changes
+    /// behind it are given up.
     pub(super) fn fail(&mut self, error: &ApiError) {
         let mut held = self.in_flight.take().unwrap_or_default().1;
         held.append(std::mem::take(&mut self.next));

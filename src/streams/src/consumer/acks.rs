@@ -20,18 +20,21 @@ pub(super) struct AckState {
     open: BTreeMap<u64, Unacknowledged>,
     /// Messages that are given up, in a stream where a late acknowledgement still removes them.
     given_up: BTreeMap<u64, Unacknowledged>,
-    /// The consumer sequence of the floor, while that stays before a message that is given up.
+    /// Consumer sequence of the floor. It is set only while the floor stays before a message that
+    /// was given up.
     held_floor: Option<u64>,
-    /// Number of open messages with more than one delivery.
+    /// Number of [open](AckState) messages with more than one delivery.
     redelivered: u64,
-    /// Times and sequences. An item is outdated if its message has another time or is not open.
+    /// Deadlines of the [open](AckState) messages, with their sequences. An item is outdated if its
+    /// message has another deadline or is not open.
     deadlines: BinaryHeap<Reverse<(Nanos, u64)>>,
     latest_deadline: Nanos,
     /// Messages to deliver again. An item is outdated unless its message is [`QUEUED`].
     queue: VecDeque<u64>,
     /// The position in the journal, or `None` if the journal does not have the consumer.
     written: Option<Position>,
-    /// Messages up to the written position whose state has changed.
+    /// Sequences of the messages whose state differs from the journal. Those behind the written
+    /// position are left out.
     changed: Vec<u64>,
 }
 
@@ -200,19 +203,20 @@ impl AckState {
             .unwrap_or(0);
     }
 
-    /// Returns a time before which no wait for an acknowledgement ends.
+    /// Returns a lower bound for the next deadline of an acknowledgement.
     pub(super) fn next_deadline(&self) -> Nanos {
         self.deadlines
             .peek()
             .map_or(NEVER, |Reverse((due, _))| *due)
     }
 
-    /// Returns a time by which all waits for acknowledgements have ended.
+    /// Returns an upper bound for all deadlines of acknowledgements.
     pub(super) fn latest_deadline(&self) -> Nanos {
         self.latest_deadline
     }
 
-    /// Returns the next open message whose wait has ended. The caller must queue it or give it up.
+    /// Returns the next [open](AckState) message whose deadline has passed. The caller must queue
+    /// it or give it up.
     pub(super) fn pop_overdue(&mut self, now: Nanos) -> Option<u64> {
         while self.next_deadline() <= now {
             let Reverse((due, sequence)) = self.deadlines.pop()?;
@@ -319,7 +323,8 @@ impl AckState {
         }
     }
 
-    /// Goes back to `sequence`, because the stream has given up the messages after it.
+    /// Moves the position back to `sequence`, because the stream no longer has the messages after
+    /// it.
     pub(super) fn rewind(&mut self, sequence: u64) {
         let Position {
             stream_sequence,

@@ -11,9 +11,10 @@ use crate::subjects::Filter;
 #[derive(Default)]
 pub(super) struct Cursor {
     filter: Filter,
-    /// The remaining last messages of the subjects, for `last_per_subject`. They come first.
+    /// For `last_per_subject`, the sequences of the last messages that are still to be delivered.
+    /// They come before all others.
     initial: BTreeSet<u64>,
-    /// All matching messages from this sequence on remain.
+    /// Sequence from which on all matching messages are still to be delivered.
     next: u64,
     remaining: u64,
 }
@@ -57,7 +58,7 @@ pub(super) async fn start(
 }
 
 impl Cursor {
-    /// Counts the messages behind a position.
+    /// Creates the cursor behind a position, and counts the messages that remain for it.
     pub(super) async fn new(
         filter: Filter,
         position: Position,

@@ -230,9 +230,12 @@ impl Consumer {
         context: &mut Context,
         scratch: &mut Scratch,
     ) -> usize {
-        let (config, reply, now) = (&self.definition.config, &mut scratch.reply, context.now());
+        let config = &self.definition.config;
+        let reply = &mut scratch.reply;
+        let now = context.now();
         self.write_reply(&record, deliveries, reply, scratch.reply_start);
-        let (mut headers, mut payload) = (record.headers, record.payload);
+        let mut headers = record.headers;
+        let mut payload = record.payload;
         let [first_buffer, second_buffer] = &mut scratch.headers;
         if config.headers_only {
             headers = Headers::copy(first_buffer, headers, &[])

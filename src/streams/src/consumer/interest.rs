@@ -8,12 +8,13 @@ use super::Context;
 use crate::interface::Receivers;
 use crate::links::PendingAnswer;
 
-/// What a consumer knows about the receivers of one subject.
+/// Knowledge of a consumer about the subscribers of one subject.
 #[derive(Default)]
 pub(super) struct Interest {
-    /// The last answer, and the interest version for which it holds.
+    /// Whether the subject had a subscriber at the last question, and the interest version of that
+    /// answer.
     answer: Option<(bool, u64)>,
-    /// The open question, and the last sequence of the stream at its time.
+    /// The unanswered question to shard 0, and the last sequence of the stream when it was asked.
     question: Option<(PendingAnswer, u64)>,
     /// Sequence up to which a new answer holds, until the next [`poll`](Self::poll).
     covered: u64,
@@ -33,7 +34,7 @@ impl Interest {
             .is_some_and(|(_, version)| version == context.links().interest_version())
     }
 
-    /// Returns the last answer, which may be outdated.
+    /// Returns whether the subject had a subscriber at the last question. That may be outdated.
     pub(super) fn has_receivers(&self) -> Option<bool> {
         self.answer.map(|(has_receivers, _)| has_receivers)
     }
@@ -48,7 +49,8 @@ impl Interest {
         self.question.is_some()
     }
 
-    /// Asks, unless the answer is current or on its way. `last` is the stream's last sequence.
+    /// Asks whether the subject has a subscriber, unless a current answer exists or is on its way.
+    /// `last` is the last sequence of the stream.
     pub(super) fn ask(
         &mut self,
         context: &Context,
@@ -77,7 +79,9 @@ impl Interest {
             return false;
         };
         if let Some(answer) = pending.get() {
-            (self.answer, self.covered, self.question) = (Some(answer), *last, None);
+            self.answer = Some(answer);
+            self.covered = *last;
+            self.question = None;
         }
         true
     }

@@ -44,7 +44,7 @@ pub(crate) type ConsumerId = u64;
 /// The position of a consumer, and its unacknowledged messages by their sequences.
 pub(crate) type Progress = (Position, BTreeMap<u64, Unacknowledged>);
 
-/// Where the messages of a consumer go.
+/// The receivers of a consumer: its deliver subject, or its waiting pull requests.
 enum Mode {
     Push(Push),
     Pull(Box<Pulls>),
@@ -62,9 +62,11 @@ pub(crate) struct Consumer {
     /// Whether a message may have been removed ahead of the cursor since the last deliveries.
     may_skip: bool,
     delivered_at: Nanos,
-    /// The time of the last first delivery, and the stored time of its message.
+    /// For the newest message that has been delivered: the time of its first delivery, and its
+    /// stored time.
     replayed: Option<(Nanos, Nanos)>,
-    /// Whether the last deliveries have found a pause, whose end needs an advisory.
+    /// Whether the consumer was paused when it was last served. The end of a pause needs an
+    /// advisory.
     is_paused: bool,
     acknowledged_at: Nanos,
     /// When a client last used the consumer.
@@ -145,9 +147,11 @@ impl Consumer {
         Ok(())
     }
 
-    /// Takes over the state that the journal has, and keeps the clients.
+    /// Takes over the state of a consumer that recovery has found. The waiting clients stay.
     fn revert_to(&mut self, stored: Self) {
-        (self.definition, self.cursor, self.acks) = (stored.definition, stored.cursor, stored.acks);
+        self.definition = stored.definition;
+        self.cursor = stored.cursor;
+        self.acks = stored.acks;
         self.outlet.reset();
     }
 
@@ -254,7 +258,8 @@ impl Consumer {
         }
     }
 
-    /// Waits until the knowledge about subscribers is newer than the request that needs it.
+    /// Asks for the subscribers of the consumer, and waits for answers that are newer than this
+    /// call.
     pub(crate) async fn refresh_interest(&mut self, store: &Store, context: &Context<'_>) {
         // An open question may be older than the request, so it takes two rounds.
         for _ in 0..1 + usize::from(self.is_asking()) {
@@ -272,7 +277,8 @@ impl Consumer {
         self.cursor.note_added(sequence);
     }
 
-    /// Notes that a matching message has left the stream. Returns its state if it was open.
+    /// Notes that a matching message has left the stream. Returns the state of its delivery if that
+    /// was not acknowledged.
     #[inline]
     fn note_removed(&mut self, sequence: u64) -> Option<Unacknowledged> {
         self.may_skip |= self.cursor.note_removed(sequence);
@@ -360,11 +366,13 @@ impl Consumer {
         ack: &Ack,
         context: &mut Context,
     ) -> bool {
-        let (sequence, now) = (delivery.stream_seq, context.now());
+        let sequence = delivery.stream_seq;
+        let now = context.now();
         if sequence > self.acks.position().stream_sequence {
             return false;
         }
-        (self.acknowledged_at, self.active_at) = (now, now);
+        self.acknowledged_at = now;
+        self.active_at = now;
         match ack {
             Ack::Done | Ack::Next(_) => {
                 if let Some(open) = self.finish(sequence, context)
@@ -408,7 +416,7 @@ impl Consumer {
         true
     }
 
-    /// Closes a message, and under the policy `all` those before it.
+    /// Marks a message as acknowledged. Under the policy `all`, this includes all earlier ones.
     pub(crate) fn finish(
         &mut self,
         sequence: u64,
@@ -428,7 +436,7 @@ impl Consumer {
             .inspect(|_| context.note_done(sequence))
     }
 
-    /// Queues an open message for another delivery, or gives it up at `max_deliver`.
+    /// Queues an [open](AckState) message for another delivery, or gives it up at `max_deliver`.
     fn retry(&mut self, sequence: u64, context: &mut Context) {
         let deliveries = self.acks.get(sequence).map_or(0, |open| open.deliveries);
         if deliveries < self.config().max_deliver as u64 {
@@ -587,7 +595,8 @@ impl Consumer {
     }
 
     pub(crate) fn info(&self, stream: &str, now: Nanos) -> ConsumerInfo {
-        let (config, position) = (self.config(), self.acks.position());
+        let config = self.config();
+        let position = self.acks.position();
         let pause_remaining = (config.pause_end() - now).max(0);
         let (num_waiting, priority_groups) = match &self.mode {
             Mode::Push(_) => Default::default(),

@@ -37,7 +37,8 @@ impl Outlet {
             .saturating_sub(self.buffer.len())
     }
 
-    /// Prepares the delivery of a message. Earlier output does not wait for its commit.
+    /// Notes that the next output reveals the message with this sequence. Earlier output is sent
+    /// first, so that it does not wait for the commit of that message.
     #[inline]
     pub(super) fn reveal(&mut self, sequence: u64, context: &mut Context) {
         if !context.gate().is_visible(sequence) && context.gate().is_visible(self.revealed) {

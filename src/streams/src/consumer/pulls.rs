@@ -14,7 +14,8 @@ use crate::interface::{Nanos, Receivers};
 use crate::links::protocol;
 use crate::runtime::NEVER;
 
-/// Longest pin id that is kept of a request. The server's own are shorter.
+/// Longest pin id of a request that is kept, in characters. The ids that the server makes are
+/// shorter.
 const PIN_BYTES_MAX: usize = 32;
 
 /// Shortest time between two checks of all requests for subscribers.
@@ -23,7 +24,7 @@ const CHECK_PERIOD_MIN: Nanos = 100 * MILLISECOND;
 /// A waiting pull request.
 pub(super) struct Pull {
     reply: Box<[u8]>,
-    /// The request. `batch` and `max_bytes` have what is left of it.
+    /// The parsed request. Its `batch` and `max_bytes` are reduced with each delivery.
     request: PullRequest,
     expires_at: Nanos,
     /// Time of the request, or of its last message or heartbeat.
@@ -94,7 +95,8 @@ impl Pulls {
         self.waiting.front()
     }
 
-    /// Lets a request wait, or returns the status that ends it. `available` messages could leave.
+    /// Adds a pull request to the waiting ones, or returns the status that refuses it. `available`
+    /// is the number of messages that could be delivered now.
     pub(super) fn add(
         &mut self,
         reply: &[u8],
@@ -128,10 +130,8 @@ impl Pulls {
                 Ok(())
             };
         }
-        (request.group, request.id) = (
-            String::new(),
-            request.id.chars().take(PIN_BYTES_MAX).collect(),
-        );
+        request.group = String::new();
+        request.id = request.id.chars().take(PIN_BYTES_MAX).collect();
         let known = self
             .waiting
             .back()
@@ -184,7 +184,7 @@ impl Pulls {
         }
     }
 
-    /// Makes the next request that the priority policy allows the first one. Returns whether there
+    /// Moves the next request that the priority policy allows to the front. Returns whether there
     /// is one. The consumer has `remaining` new and `open` unacknowledged messages.
     #[inline]
     pub(super) fn choose(&mut self, remaining: u64, open: u64, outlet: &mut Outlet) -> bool {
@@ -226,11 +226,12 @@ impl Pulls {
         !is_too_large
     }
 
-    /// Counts a delivery for the first request, whose turn ends.
+    /// Counts a delivery for the first request, and moves that request to the back or removes it.
     #[inline]
     pub(super) fn note_delivery(&mut self, bytes: usize, outlet: &mut Outlet, now: Nanos) {
         let pull = &mut self.waiting[0];
-        (pull.sent_at, pull.has_messages) = (now, true);
+        pull.sent_at = now;
+        pull.has_messages = true;
         pull.request.batch -= 1;
         if pull.request.max_bytes > 0 {
             pull.request.max_bytes -= (bytes as u64).cast_signed();
@@ -247,7 +248,7 @@ impl Pulls {
         }
     }
 
-    /// Ends the requests that do not want to wait, because no message is left for them.
+    /// Ends the requests with `no_wait`, because no message is left for them.
     pub(super) fn end_impatient(&mut self, outlet: &mut Outlet) {
         if std::mem::take(&mut self.has_no_wait) {
             self.waiting.retain(|pull| {
@@ -331,7 +332,8 @@ impl Pulls {
             return "";
         }
         let pin = self.pin.get_or_insert_with(|| {
-            let (id, account) = (context.runtime().random_name(22), context.account());
+            let id = context.runtime().random_name(22);
+            let account = context.account();
             context.gate().advise_of(
                 &config.name,
                 ConsumerEvent::Pinned {

@@ -43,7 +43,7 @@ pub(super) struct Push {
     flow: Flow,
     /// Time of the last message or heartbeat.
     sent_at: Nanos,
-    /// Time at which the rate limit has paid for all deliveries.
+    /// Time at which all deliveries so far are within the rate limit.
     paid_at: Nanos,
     /// Earliest time of the first delivery.
     starts_at: Nanos,
@@ -97,7 +97,8 @@ impl Push {
         let was_bound = self.is_bound();
         self.interest.poll();
         if self.is_bound() != was_bound {
-            (self.flow, self.sent_at) = (Flow::default(), now);
+            self.flow = Flow::default();
+            self.sent_at = now;
         }
     }
 
@@ -132,7 +133,8 @@ impl Push {
                 &context.runtime().random_name(4),
             );
             flow.requested = flow.unconfirmed;
-            let (subject, reply) = (config.deliver_subject.as_bytes(), flow.request.as_bytes());
+            let subject = config.deliver_subject.as_bytes();
+            let reply = flow.request.as_bytes();
             Message {
                 subject,
                 reply,

@@ -77,10 +77,8 @@ impl<'a> Builder<'a> {
                 number: self.segment_name.number + 1,
             };
         }
-        let (config, fields) = (
-            &self.definition.config,
-            PublishHeaders::parse(record.headers),
-        );
+        let config = &self.definition.config;
+        let fields = PublishHeaders::parse(record.headers);
         record.flags = fields.flags(config);
         self.sources
             .extend(fields.origin().filter(|_| !config.sources.is_empty()));
@@ -91,7 +89,8 @@ impl<'a> Builder<'a> {
         };
         stored.encode(self.directory.salt(), &mut self.segment);
         self.stored.push(record.sequence..record.sequence + 1);
-        (self.last_sequence, self.last_time) = (record.sequence, record.time);
+        self.last_sequence = record.sequence;
+        self.last_time = record.time;
         Ok(())
     }
 
@@ -140,7 +139,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Makes the stream exist. Its last message may have been removed, so the caller names it.
+    /// Writes the journal and gives the directory its final name. The caller passes the last
+    /// sequence and its time, because that message may have been removed.
     pub(crate) fn finish(mut self, last_sequence: u64, last_time: Nanos) -> io::Result<()> {
         if !self.segment.is_empty() {
             self.write_segment()?;

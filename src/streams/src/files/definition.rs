@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::{ConsumerConfig, StreamConfig};
 use crate::interface::Nanos;
 
-/// What a stream is, apart from its content.
+/// The account, creation time and configuration of a stream.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StreamDefinition {
     pub(crate) account: String,
@@ -13,7 +13,7 @@ pub(crate) struct StreamDefinition {
     pub(crate) config: StreamConfig,
 }
 
-/// What a consumer is, apart from its name and position.
+/// The creation time and configuration of a consumer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ConsumerDefinition {
     pub(crate) created: Nanos,

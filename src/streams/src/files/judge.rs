@@ -1,17 +1,18 @@
 //! The table that decides what damage means. FORMAT.md has a row for each of its arms.
 
-/// What the segments have of a message.
+/// State of the record of a message in the segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
     /// A valid record.
     Intact,
-    /// A valid copy from another stream, behind a damaged record after the mark.
+    /// A valid copy from another stream, behind a damaged record after the
+    /// [mark](crate::format::Journal::mark).
     CopyBehindGap,
     /// A valid record, but another segment covers its sequence.
     Displaced,
-    /// Nothing, and the records before and after it are neighbours in one segment.
+    /// No record, and the records before and after it are neighbours in one segment.
     Skipped,
-    /// Nothing, and no sign of a cause. A whole segment may be missing.
+    /// No record, and no sign of a cause. A whole segment may be missing.
     Absent,
     /// The remains of the last record of a segment, which is cut or has no head.
     Torn,
@@ -19,7 +20,7 @@ pub(super) enum Finding {
     Damaged,
 }
 
-/// What the journal says about a message.
+/// State of a message in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// The message must exist.
@@ -45,7 +46,7 @@ pub(super) enum StreamKind {
     Mirror,
 }
 
-/// What recovery does about a message.
+/// Decision of recovery about a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The stream has the message.

@@ -73,7 +73,8 @@ impl Rewrite {
     }
 
     fn copy(&self, disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
-        let (mut new, mut last) = (FileKind::Segment.head(), 0);
+        let mut new = FileKind::Segment.head();
+        let mut last = 0;
         for (name, kept) in &self.sources {
             let path = directory.segment(*name);
             let (old, unreadable) = read_file(disk, directory, &path)?;

@@ -78,7 +78,8 @@ impl Runs {
 
     /// Returns the runs in rising order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Range<u64>> {
-        let (mut reader, mut end) = (Reader(&self.encoded), 0);
+        let mut reader = Reader(&self.encoded);
+        let mut end = 0;
         let encoded = std::iter::from_fn(move || {
             let start = end + reader.number()?;
             end = start + reader.number()?;
@@ -89,7 +90,8 @@ impl Runs {
 
     /// Returns the sequences of `whole` that are not in the set.
     pub(crate) fn gaps(&self, whole: Range<u64>) -> Self {
-        let (mut gaps, mut next) = (Self::default(), whole.start);
+        let mut gaps = Self::default();
+        let mut next = whole.start;
         for run in self.iter() {
             gaps.push(next..run.start.min(whole.end));
             next = next.max(run.end);

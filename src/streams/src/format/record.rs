@@ -191,7 +191,8 @@ impl<'a> Record<'a> {
 
     /// Appends the encoded record.
     pub(crate) fn encode(&self, salt: Salt, out: &mut Vec<u8>) {
-        let (start, length) = (out.len(), self.length() as u32);
+        let start = out.len();
+        let length = self.length() as u32;
         let mut head = [0; HEAD_BYTES];
         head[4..8].copy_from_slice(&length.to_le_bytes());
         head[8..16].copy_from_slice(&self.sequence.to_le_bytes());
@@ -247,10 +248,8 @@ impl<'a> Record<'a> {
                 .split_at_checked(u32::from_le_bytes(*length) as usize)
                 .filter(|(headers, _)| !headers.is_empty())?;
         }
-        let (sequence, time) = (
-            u64::from_le_bytes(field(head, 8)),
-            Nanos::from_le_bytes(field(head, 16)),
-        );
+        let sequence = u64::from_le_bytes(field(head, 8));
+        let time = Nanos::from_le_bytes(field(head, 16));
         Some(Self {
             sequence,
             time,
@@ -291,7 +290,8 @@ impl<'a> Iterator for Records<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.offset + HEAD_BYTES <= self.file.len() {
-            let (start, rest) = (self.offset, &self.file[self.offset..]);
+            let start = self.offset;
+            let rest = &self.file[self.offset..];
             if let Some(record) = Record::decode(rest, self.salt) {
                 self.offset += record.length();
                 if u16::from_le_bytes([rest[26], rest[27]]) & !Flags::KNOWN != 0 {

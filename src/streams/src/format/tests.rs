@@ -89,7 +89,8 @@ fn newer_version_is_an_error() {
 
 #[test]
 fn changed_byte_costs_the_journal_nothing() {
-    let (mut first, mut second) = (Batch::default(), Batch::default());
+    let mut first = Batch::default();
+    let mut second = Batch::default();
     first.define_stream(b"{}");
     second.progress(9, 1, &Runs::from_unordered(vec![5..7, 1..3, 6..8]));
     let whole = [first.encode(1, SALT), second.encode(2, SALT)].concat();

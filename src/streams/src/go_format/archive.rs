@@ -85,7 +85,8 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
     let entry = read_entry(input, &mut buffer)?;
     ensure(entry.subject == b"state.json", "expected state.json first")?;
     let bounds: Bounds = serde_json::from_slice(entry.payload).map_err(invalid)?;
-    let (mut previous, last_sequence) = (bounds.first_seq.saturating_sub(1), bounds.last_seq);
+    let mut previous = bounds.first_seq.saturating_sub(1);
+    let last_sequence = bounds.last_seq;
     ensure(
         (previous..=NUMBER_MAX).contains(&last_sequence),
         "invalid sequences in state.json",

@@ -34,7 +34,8 @@ pub(super) struct Block {
 pub(super) struct Damage {
     /// Most records that may have been there. It is 0 if there is no damage.
     pub(super) records_max: u64,
-    /// Whether it is more than the beginning of a record, which an interrupted write leaves.
+    /// Whether the damage has the length of a whole record. An interrupted write leaves only the
+    /// beginning of one.
     pub(super) has_whole_record: bool,
 }
 
@@ -123,7 +124,8 @@ impl Block {
 
 pub(super) fn checksum(hasher: &HighwayHasher, record: &Record) -> u64 {
     let mut hasher = hasher.clone();
-    let (sequence, time) = (record.sequence.to_le_bytes(), record.time.to_le_bytes());
+    let sequence = record.sequence.to_le_bytes();
+    let time = record.time.to_le_bytes();
     for part in [
         &sequence,
         &time,

@@ -32,7 +32,7 @@ pub(crate) struct Content {
     pub(super) copied: Runs,
     /// The messages that should exist, but are damaged or missing.
     pub(super) lost: Runs,
-    /// How the result may differ from the original.
+    /// Warnings about differences between the imported stream and the original.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -106,7 +106,8 @@ impl State {
         for place in [&mut state.ack_floor, &mut state.delivered] {
             [place.consumer_seq, place.stream_seq] = file.numbers()?;
         }
-        let (floor, count) = (&state.ack_floor, file.unsigned()?);
+        let floor = &state.ack_floor;
+        let count = file.unsigned()?;
         let base = if count > 0 {
             signed(file.unsigned()?)
         } else {

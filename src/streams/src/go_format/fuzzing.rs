@@ -44,7 +44,8 @@ pub(super) fn seal(mut files: Files) -> Files {
             let sum = HEXLOWER.encode(&hasher(&key).hash64(file).to_le_bytes());
             sums.insert(format!("{folder}meta.sum"), sum.into());
         } else if let Some(stem) = path.strip_suffix(".blk") {
-            let (hasher, mut end) = (hasher(&stem.replace("msgs/", "S-")), 0);
+            let hasher = hasher(&stem.replace("msgs/", "S-"));
+            let mut end = 0;
             while let Some((record, length, _)) = split(&file[end..]) {
                 let hash = checksum(&hasher, &record).to_le_bytes();
                 end += length;
@@ -107,7 +108,8 @@ fn verify(disk: &SimulatedDisk, directory: Option<&Directory>) {
 
 /// Restores an archive with at most 1 MiB of messages.
 pub(super) fn restore(archive: &[u8]) -> io::Result<(SimulatedDisk, Directory)> {
-    let (disk, directory) = (store(&Files::new(), 0), Directory::new("A", "S", 1));
+    let disk = store(&Files::new(), 0);
+    let directory = Directory::new("A", "S", 1);
     let config = StreamConfig {
         name: "S".into(),
         ..StreamConfig::default()
@@ -136,7 +138,8 @@ pub fn go_store(input: &[u8]) {
                 part.starts_with(|first| first != '.') && part.contains('.') == (at == 0)
             })
     });
-    let (disk, mut directories) = (store(&files, 0), Vec::new());
+    let disk = store(&files, 0);
+    let mut directories = Vec::new();
     let before = disk.files();
     import_all(&disk, &mut directories, 1).expect("the disk works");
     verify(&disk, directories.first());

@@ -35,7 +35,7 @@ pub(crate) struct GoStream {
 /// How a stream compares with its receipt.
 #[derive(PartialEq, Eq)]
 pub(super) enum Status {
-    /// It has no receipt.
+    /// The stream has no receipt.
     New,
     Unchanged,
     Changed,
@@ -51,7 +51,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Makes the second pass.
+    /// Reads the messages of the stream, and passes them to `sink`.
     fn read(&self, sink: Sink) -> io::Result<(Content, Receipt)> {
         let config = &self.definition.config;
         let walk = |visit: Visitor| walk_directory(self.disk, &self.path, visit);

@@ -159,7 +159,9 @@ impl Index {
             last_time,
             deleted,
         ] = file.numbers()?;
-        let (first, last, hash) = (first & NUMBER_MAX, last & NUMBER_MAX, file.array()?);
+        let first = first & NUMBER_MAX;
+        let last = last & NUMBER_MAX;
+        let hash = file.array()?;
         for _ in 0..deleted {
             // The count can include sequences before the first one, which are not written.
             match file.unsigned() {
@@ -170,7 +172,8 @@ impl Index {
         self.messages = self.messages.saturating_add(messages);
         self.end = self.end.max((number, hash));
         if last > self.last_sequence {
-            (self.last_sequence, self.last_time) = (last, signed(last_time));
+            self.last_sequence = last;
+            self.last_time = signed(last_time);
         }
         self.add_block(number, first, last)
     }
@@ -209,7 +212,9 @@ impl Index {
 
 /// Reads `sources.db`, which has the key and the last copied sequence of each source.
 pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<Vec<(String, u64)>> {
-    let (mut file, mut key, mut sources) = (file.take(1 << 20), Vec::new(), Vec::new());
+    let mut file = file.take(1 << 20);
+    let mut key = Vec::new();
+    let mut sources = Vec::new();
     ensure(file.array()? == [1], "unknown version")?;
     let count = u64::from_le_bytes(file.array()?);
     file.pass(8)?;

@@ -20,7 +20,8 @@ use crate::interface::Disk;
 /// Most bytes of a receipt that are read.
 const RECEIPT_BYTES_MAX: u64 = 4096;
 
-/// What a stream of nats-server contained. The default matches nothing.
+/// Digests of the content that a stream of nats-server had at its import. The default matches
+/// nothing.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Receipt {
     pub(super) stamp: String,
@@ -103,7 +104,7 @@ impl Receipt {
     }
 }
 
-/// What a [`ReceiptFile`] says.
+/// Content of a [`ReceiptFile`].
 pub(super) enum Entry {
     Missing,
     /// The stream is never read again.

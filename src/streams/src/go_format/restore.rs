@@ -14,18 +14,19 @@ use crate::interface::Disk;
 /// Size from which a batch of messages for a stream in memory is full.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// The file for an archive. A start removes its directory, as all with this ending.
+/// The file that receives an archive. It lies in a temporary directory, which the next start
+/// removes.
 #[derive(Clone)]
 pub(crate) struct Upload {
     directory: String,
 }
 
-/// What the stream must still take over after an archive has been unpacked.
+/// The parts of an unpacked archive that are not in files, and that the stream must add itself.
 #[derive(Default)]
 pub(crate) struct Unpacked {
     /// Encoded records for a stream in memory.
     pub(crate) batches: Vec<Vec<u8>>,
-    /// Its consumers are those that are not in files.
+    /// The rest of the stream. Its list of consumers has only those in memory.
     pub(crate) content: Content,
 }
 
@@ -89,7 +90,8 @@ impl Upload {
             )?;
             Ok(content)
         };
-        let (mut batches, mut batch) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut batch = Vec::new();
         let content = match directory {
             Some(directory) => build(disk, directory, definition, read)?,
             None => read(&mut |record| {

@@ -98,7 +98,8 @@ pub(super) fn expand(mut data: &[u8], out: &mut Vec<u8>) -> Option<()> {
         .unsigned()
         .ok()
         .filter(|&size| size <= BLOCK_BYTES_MAX)? as usize;
-    let (data, mut distance) = (&mut data, 0);
+    let data = &mut data;
+    let mut distance = 0;
     while let Some(tag) = take(data, 1) {
         let length;
         let high = tag >> 2;
@@ -123,7 +124,8 @@ pub(super) fn expand(mut data: &[u8], out: &mut Vec<u8>) -> Option<()> {
             2 => (take(data, 2)?, high + 1),
             _ => (take(data, 4)?, high + 1),
         };
-        let (start, end) = (out.len().checked_sub(distance)?, out.len() + length);
+        let start = out.len().checked_sub(distance)?;
+        let end = out.len() + length;
         if distance == 0 || end > size {
             return None;
         }

@@ -27,7 +27,7 @@ use crate::interface::Nanos;
 /// Function that visits all files, with the blocks in their order.
 pub(super) type Walk<'a> = &'a dyn Fn(Visitor) -> io::Result<()>;
 
-/// Where the files are.
+/// Place of the files of a stream of nats-server.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Origin {
     /// In an archive from a client. Any damage is an error.
@@ -73,7 +73,7 @@ impl Meta {
     }
 }
 
-/// Result of the first pass.
+/// Result of the first pass over the files of a stream, which finds its definitions and removals.
 #[derive(Default)]
 pub(super) struct Survey {
     name: String,
@@ -192,10 +192,8 @@ impl Survey {
             self.config()?;
         }
         ensure(number > self.end.0, "the blocks are out of order")?;
-        let (block, is_tolerant) = (
-            self.block(number, file, length)?,
-            self.origin == Origin::Store,
-        );
+        let block = self.block(number, file, length)?;
+        let is_tolerant = self.origin == Origin::Store;
         self.end = (number, block.last_hash());
         let rest = block.scan(is_tolerant, |record, damage| {
             let sequence = record.sequence & NUMBER_MAX;
@@ -223,7 +221,8 @@ impl Survey {
         self.index().end == self.end || self.last.0 == 0 && !self.suspects.has_damage()
     }
 
-    /// Makes the second pass. The caller must apply the limits of the stream afterwards.
+    /// Reads all files again, and passes on the messages that remain. The caller must apply the
+    /// limits of the stream afterwards.
     pub(super) fn copy(
         &self,
         config: &StreamConfig,

@@ -74,7 +74,8 @@ pub(super) fn walk_tar(input: &mut dyn Read, visit: Visitor) -> io::Result<()> {
         if head == [0; 512] {
             return Ok(());
         }
-        let (length, checksum) = (octal(&head[124..136])?, octal(&head[148..156])?);
+        let length = octal(&head[124..136])?;
+        let checksum = octal(&head[148..156])?;
         head[148..156].fill(b' ');
         ensure(
             checksum == head.into_iter().map(u64::from).sum::<u64>(),

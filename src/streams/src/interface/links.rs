@@ -8,8 +8,8 @@
 //! A link may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a message is
 //! routed by its published subject, but its receivers see `subject`.
 
-/// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be handed over at once.
-/// Smaller amounts may wait for the next hand-over.
+/// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be reported at once.
+/// Smaller amounts may wait for the next [hand-over](super::Input::Links).
 pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
 
 /// Identifier of a link. It is never used again.
@@ -36,8 +36,8 @@ pub enum LinkCommand {
     Close(LinkId),
     /// Asks whether a subject has receivers. Each question gets one [`LinkEvent::Answer`].
     Ask(Question),
-    /// Asks for one hand-over, even an empty one, as soon as the interest version differs from this
-    /// value.
+    /// Asks for one [hand-over](super::Input::Links), even an empty one, as soon as the interest
+    /// version differs from this value.
     AwaitInterestChange(u64),
 }
 

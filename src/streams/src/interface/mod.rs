@@ -22,7 +22,8 @@ pub const CLOCK_STEP_MIN: Nanos = 2_000_000_000;
 
 /// Something that has happened since the last step.
 pub enum Input {
-    /// One hand-over from the shard that owns the links.
+    /// A *hand-over*: the events that the shard with the links has collected since the previous
+    /// one.
     Links {
         /// The events in their order.
         events: Vec<LinkEvent>,
@@ -44,7 +45,7 @@ pub enum Input {
     Stop,
 }
 
-/// What the caller must do after a step. The caller empties the lists.
+/// Commands and jobs that a step has produced. The caller carries them out, and empties the lists.
 #[derive(Default)]
 pub struct Output {
     /// Commands for the shard that owns the links, in their order.

@@ -62,7 +62,7 @@ pub struct Options {
     pub max_memory: u64,
     /// Limit for all streams in files, in bytes.
     pub max_storage: u64,
-    /// What an answer waits for.
+    /// Durability of a change at the time of its answer.
     pub durability: Durability,
     /// Whether unknown fields of requests are refused.
     pub is_strict: bool,
@@ -72,7 +72,7 @@ pub struct Options {
     pub limits: ServerLimits,
 }
 
-/// What an answer waits for.
+/// Durability of a change at the time of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// An answer waits for the sync.

@@ -112,7 +112,7 @@ pub struct StreamFault {
     pub reason: String,
 }
 
-/// What an account or the whole server uses.
+/// Resources that an account or the whole server uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Bytes of the messages in memory.

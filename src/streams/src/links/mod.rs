@@ -12,13 +12,14 @@ use crate::runtime::{Guarded, IdMap, Runtime, TaskId};
 /// Bytes that may wait for the link of one consumer.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// Bytes of all consumers beyond which each gets only the smallest window that cannot stall.
+/// Limit for the unsent bytes of all consumers. Beyond it, each consumer gets the smallest window
+/// that cannot stall.
 const ALL_WINDOWS_BYTES: usize = 64 << 20;
 
 /// Bytes of answers beyond which the links are *congested*, and requests wait or are refused.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// What a subscription receives.
+/// Kind of the messages that a subscription receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Api,
@@ -29,7 +30,7 @@ pub(crate) enum Purpose {
     FlowControl,
     /// Deliveries from a mirrored stream or a source.
     Source,
-    /// The answer to the creation of the consumer for those deliveries.
+    /// The answer to the request with which a mirror or source creates its consumer.
     SourceAnswer,
     /// Acknowledgements for the chunks of a backup.
     Backup,
@@ -58,7 +59,8 @@ impl Purpose {
 pub(crate) struct Address {
     pub(crate) purpose: Purpose,
     pub(crate) task: TaskId,
-    /// The consumer or feed, or a number that only makes the sid unique.
+    /// Id of the consumer, of the attempt of a source, or of a backup. Otherwise it only makes the
+    /// sid unique.
     pub(crate) id: u64,
 }
 
@@ -137,7 +139,8 @@ struct State {
     subscribers: IdMap<TaskId, Vec<LinkId>>,
 }
 
-/// All links.
+/// The [links](crate::interface::LinkCommand) of all accounts and consumers, with their unsent
+/// commands.
 pub(crate) struct Links {
     runtime: Rc<Runtime>,
     state: Guarded<State>,
@@ -403,7 +406,7 @@ impl Links {
         }
     }
 
-    /// Sends what no longer waits for a PONG.
+    /// Sends the bytes whose PINGs have all been answered.
     pub(crate) fn send_confirmed(&self) {
         let waiting = self
             .state
@@ -427,7 +430,8 @@ impl Links {
         if !self.is_open(link) {
             return Rc::new(Cell::new(Some((false, self.interest_version()))));
         }
-        let (id, answer) = (self.runtime.next_id(), PendingAnswer::default());
+        let id = self.runtime.next_id();
+        let answer = PendingAnswer::default();
         self.state.change(|state| {
             state
                 .questions

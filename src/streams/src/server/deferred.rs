@@ -46,7 +46,7 @@ impl Deferred {
         queue.is_some_and(|queue| queue.work >= WORK_PER_STEP || !queue.waiting.is_empty())
     }
 
-    /// Lets a request wait. Returns it if too many wait already.
+    /// Queues a request for a later step. Returns the request if too many wait already.
     pub(super) fn push(&mut self, account: &str, request: Unparsed) -> Option<Unparsed> {
         let queue = self.0.entry(account.to_owned()).or_default();
         if queue.bytes > WAITING_BYTES_MAX {

@@ -30,9 +30,10 @@ impl Refusals {
         self.count += 1;
     }
 
-    /// Returns the time of the next call.
+    /// Logs the new refusals, at most once in a second. Returns when to call again.
     pub(super) fn log(&mut self, services: &Services) -> Nanos {
-        let (now, dropped) = (services.runtime().now(), self.count - self.logged);
+        let now = services.runtime().now();
+        let dropped = self.count - self.logged;
         if dropped > 0 && self.log_at <= now {
             log::warn!(
                 "JetStream has refused {dropped} message(s), because too many wait for the disk"
@@ -44,7 +45,8 @@ impl Refusals {
                     dropped,
                 },
             );
-            (self.logged, self.log_at) = (self.count, now + SECOND);
+            self.logged = self.count;
+            self.log_at = now + SECOND;
         }
         if self.count > self.logged {
             self.log_at
@@ -54,7 +56,7 @@ impl Refusals {
     }
 }
 
-/// Where bytes have arrived.
+/// The link on which bytes have arrived, and its state.
 #[derive(Clone, Copy)]
 struct Arrival {
     link: LinkId,
@@ -217,10 +219,9 @@ impl Streams {
     fn refuse(&mut self, link: LinkId, reply: &[u8], purpose: Purpose) {
         self.refusals.add();
         if !reply.is_empty() && !self.services.links().is_congested() {
-            let (body, mut out) = (
-                serde_json::json!({ "error": ApiError::TOO_MANY_REQUESTS, "seq": 0 }).to_string(),
-                Vec::new(),
-            );
+            let body =
+                serde_json::json!({ "error": ApiError::TOO_MANY_REQUESTS, "seq": 0 }).to_string();
+            let mut out = Vec::new();
             let payload = if purpose == Purpose::Publish {
                 body.as_bytes()
             } else {

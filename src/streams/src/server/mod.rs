@@ -27,10 +27,11 @@ use crate::stream::{Command, Item};
 /// Shortest time between two checks of all consumers for their subscribers.
 const INTEREST_PERIOD: Nanos = 5 * MILLISECOND;
 
-/// Time that each question adds to that period, which bounds their share of the CPU.
+/// Time that each question adds to [`INTEREST_PERIOD`]. This bounds the CPU time that the checks
+/// take.
 const PERIOD_PER_QUESTION: Nanos = MILLISECOND / 20;
 
-/// Time between two looks at a full disk.
+/// Time between two checks whether a full disk has space again.
 const SPACE_PERIOD: Nanos = 200 * MILLISECOND;
 
 /// The accounts that have streams or have sent a request.
@@ -123,7 +124,8 @@ impl Streams {
             .check_interest(now)
             .min(self.check_space(now))
             .min(self.refusals.log(&self.services));
-        let (links, paused) = (self.services.links(), self.tasks.links_to_pause());
+        let links = self.services.links();
+        let paused = self.tasks.links_to_pause();
         for link in paused.symmetric_difference(&self.paused) {
             links.command(LinkCommand::Pause(*link, paused.contains(link)));
         }
@@ -246,10 +248,8 @@ impl Streams {
 
     /// Lets the consumers ask again if subscriptions have changed. Returns when to call again.
     fn check_interest(&mut self, now: Nanos) -> Nanos {
-        let (version, (checked, next_at)) = (
-            self.services.links().interest_version(),
-            self.interest_check,
-        );
+        let version = self.services.links().interest_version();
+        let (checked, next_at) = self.interest_check;
         if !self.tasks.is_watching() || self.phase > Phase::Running {
             return NEVER;
         } else if version != checked {
@@ -273,7 +273,8 @@ impl Streams {
     /// Finds out whether a full disk has space again. Returns the time of the next call.
     fn check_space(&mut self, now: Nanos) -> Nanos {
         if let Some(has_space) = self.space_job.as_ref().and_then(Job::take) {
-            (self.space_job, self.space_check_at) = (None, now + SPACE_PERIOD);
+            self.space_job = None;
+            self.space_check_at = now + SPACE_PERIOD;
             if has_space {
                 self.services.set_disk_full(false, "");
             }

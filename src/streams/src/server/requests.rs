@@ -32,9 +32,9 @@ struct Requester {
     svc: Option<String>,
 }
 
-/// Who answers a request.
+/// The part of the server that answers a request.
 enum Handler {
-    /// The answer is known.
+    /// The server has the body of the answer already.
     Server(Value),
     Stream(TaskId),
     /// The streams of this account delete themselves.
@@ -241,14 +241,12 @@ impl Streams {
         let runtime = self.services.runtime();
         let directory = (config.storage == Storage::File)
             .then(|| Directory::new(account.name(), &config.name, runtime.random()));
-        let (task, definition) = (
-            runtime.next_id(),
-            StreamDefinition {
-                account: account.name().to_owned(),
-                created: runtime.time_of_day(),
-                config,
-            },
-        );
+        let task = runtime.next_id();
+        let definition = StreamDefinition {
+            account: account.name().to_owned(),
+            created: runtime.time_of_day(),
+            config,
+        };
         self.tasks.spawn(task, |mailbox| {
             let mut stream = Stream::new(mailbox, account.clone(), definition, directory);
             Box::pin(async move {

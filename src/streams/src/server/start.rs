@@ -16,7 +16,8 @@ use crate::runtime::{Job, catch_panic};
 use crate::services::Services;
 use crate::stream::{Command, Stream};
 
-/// Most streams that are loaded at the same time. It bounds the memory for their listings.
+/// Most streams that are loaded at the same time. This bounds the memory for the indexes of their
+/// segments.
 const LOADING_MAX: usize = 32;
 
 /// Time between two log lines about the progress.
@@ -35,7 +36,7 @@ pub(super) enum Start {
         running: Rc<Cell<usize>>,
         logged_at: Nanos,
     },
-    /// The streams subscribe, or have done so.
+    /// All streams are loaded. Their subscriptions may not be in effect yet.
     Loaded,
     /// The streams cannot be listed. None may be created, because its name could exist.
     Failed,
@@ -116,7 +117,8 @@ impl Streams {
             logged_at,
         } = &mut self.start
         {
-            let (running, left) = (running.clone(), waiting.len() + running.get());
+            let left = waiting.len() + running.get();
+            let running = running.clone();
             if now - *logged_at >= PROGRESS_PERIOD {
                 log::info!("JetStream is still loading {left} stream(s)");
                 *logged_at = now;
@@ -152,11 +154,9 @@ impl Streams {
 
     /// Starts the task of a stored stream.
     fn load(&mut self, directory: Directory, running: Rc<Cell<usize>>) {
-        let (services, accounts, task) = (
-            self.services.clone(),
-            self.accounts.clone(),
-            self.services.runtime().next_id(),
-        );
+        let services = self.services.clone();
+        let accounts = self.accounts.clone();
+        let task = self.services.runtime().next_id();
         let load = async move |mailbox| {
             let opened = directory.clone();
             let job = services

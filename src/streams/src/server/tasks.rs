@@ -9,16 +9,18 @@ use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
 use crate::stream::{Command, Mailbox, Stream};
 
-/// Backlog of a stream from which the link for its messages is paused.
+/// [Backlog](Mailbox::backlog) of a stream, in bytes, from which the link for its messages is
+/// paused.
 const BACKLOG_BYTES: usize = 8 << 20;
 
-/// Backlog of all streams from which the links of all that have one are paused.
+/// Sum of all backlogs, in bytes, from which even a stream with a small backlog has its link
+/// paused.
 const ALL_BACKLOGS_BYTES: usize = 64 << 20;
 
 /// Backlog that a stream may have even if all together are beyond their limit.
 const SMALL_BACKLOG_BYTES: usize = 64 << 10;
 
-/// Work that owns a stream, and gives it back.
+/// Future of one turn. It owns its stream, and returns it at the end.
 pub(super) type Turn = Pin<Box<dyn Future<Output = Option<Box<Stream>>>>>;
 
 struct Task {
@@ -35,13 +37,13 @@ struct Task {
     checks: u64,
 }
 
-/// All tasks.
+/// The tasks of all streams.
 #[derive(Default)]
 pub(super) struct Tasks {
     tasks: IdMap<TaskId, Task>,
     schedule: Schedule<TaskId>,
     backlog: usize,
-    /// Tasks whose backlog is not small.
+    /// Tasks whose backlog exceeds [`SMALL_BACKLOG_BYTES`].
     loaded: BTreeSet<TaskId>,
     /// Tasks whose consumers depend on subscriptions.
     watching: BTreeSet<TaskId>,
@@ -105,8 +107,10 @@ impl Tasks {
         self.woken(id);
     }
 
-    /// Wakes a task for new input, which arrives on `pausable` if that is a link for files. Returns
-    /// its mailbox, and whether that has room. With `is_overflow`, a stream that lags has none.
+    /// Wakes a task for new input. Returns its mailbox, and whether that has room for the input.
+    ///
+    /// `pausable` is the link of the input if that link can be paused. `is_overflow` tells that a
+    /// paused link had to be read, which leaves no room in a stream that lags.
     #[inline]
     pub(super) fn admit(
         &mut self,
@@ -239,7 +243,8 @@ impl Tasks {
                 set(&mut self.watching, id, stream.receiver_count() > 0);
                 self.schedule
                     .wake_at(id, &mut task.place, stream.next_timer());
-                (task.stream, task.turn) = (Some(stream), None);
+                task.stream = Some(stream);
+                task.turn = None;
                 // A stream that was not watching yet has missed the checks during its turn.
                 if task.checks != self.checks && self.watching.contains(&id) {
                     self.tell_of_check(id);

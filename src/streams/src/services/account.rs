@@ -22,7 +22,7 @@ pub(crate) struct AccountLinks {
     pub(crate) control: LinkId,
 }
 
-/// What others may know about a stream without waiting for it. The stream updates it.
+/// The committed state of a stream, which lists and reports can read without waiting for its task.
 #[derive(Clone, Default)]
 pub(crate) struct Summary {
     pub(crate) created: Nanos,
@@ -76,7 +76,7 @@ impl Catalogue {
 pub(crate) struct Account {
     name: String,
     services: Rc<Services>,
-    /// `None` if the account does not have JetStream.
+    /// The limits of the account, or `None` if it does not have JetStream.
     limits: Cell<Option<AccountLimits>>,
     links: Cell<Option<AccountLinks>>,
     catalogue: Guarded<Catalogue>,
@@ -107,7 +107,8 @@ impl Account {
     /// Takes the limits from the options, and opens or closes the links. Returns whether the links
     /// have changed.
     pub(crate) fn apply_options(&self) -> bool {
-        let (links, before) = (self.services.links(), self.links());
+        let links = self.services.links();
+        let before = self.links();
         self.limits
             .set(self.services.options().accounts.get(&self.name).copied());
         if let Some(old) = before.filter(|old| {

@@ -313,7 +313,8 @@ impl Disk for SimulatedDisk {
 
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.panic_if_planted(path);
-        let (mut state, len) = (self.state(), buffer.len());
+        let mut state = self.state();
+        let len = buffer.len();
         if let Err(error) = state.begin(Fault::Read, format_args!("read {path} {offset}+{len}")) {
             let kind = state
                 .random
@@ -346,7 +347,9 @@ impl Disk for SimulatedDisk {
 
     fn write(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
         self.panic_if_planted(path);
-        let (mut state, offset, len) = (self.state(), offset as usize, data.len());
+        let mut state = self.state();
+        let offset = offset as usize;
+        let len = data.len();
         let was_killed = state.is_killed;
         let mut result = state.begin(Fault::Write, format_args!("write {path} {offset}+{len}"));
         let mut end = offset + len;

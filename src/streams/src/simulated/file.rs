@@ -99,7 +99,8 @@ impl File {
         if data.is_empty() {
             return;
         }
-        let (old_len, end) = (self.cache.len(), offset + data.len());
+        let old_len = self.cache.len();
+        let end = offset + data.len();
         put(&mut self.cache, offset, data);
         for start in (offset - offset % SECTOR_BYTES..end).step_by(SECTOR_BYTES) {
             let mut sector = Box::new([0; SECTOR_BYTES]);

@@ -13,7 +13,8 @@ const CACHED_ENTRIES_MAX: usize = (64 << 20) / size_of::<Entry>();
 /// messages anywhere, and would otherwise load an index for each put.
 const ENTRIES_PER_SUBJECT: usize = 2;
 
-/// Replaces [`ENTRIES_PER_SUBJECT`] for subjects with a history, which has up to 64 values.
+/// Entries for each subject that do not count against the cache, if subjects have a history. A
+/// history has up to 64 values.
 const ENTRIES_PER_HISTORY: usize = 128;
 
 /// Number of segments whose entries a busy store may always keep, for its ends and its readers.
@@ -41,8 +42,10 @@ impl Store {
         mut listing: SegmentIndex,
     ) -> Result<(), Fault> {
         let segment = &mut self.segments[place];
-        let (live, mut entries) = (segment.live_runs(), std::mem::take(&mut listing.entries));
-        let (mut is_live, mut ids) = (live.tester(), vec![None; listing.subject_count()]);
+        let live = segment.live_runs();
+        let mut entries = std::mem::take(&mut listing.entries);
+        let mut is_live = live.tester();
+        let mut ids = vec![None; listing.subject_count()];
         entries.retain_mut(|entry| {
             is_live(entry.sequence) && {
                 let id = &mut ids[entry.subject as usize];
@@ -57,7 +60,9 @@ impl Store {
             ))));
         }
         entries.shrink_to_fit();
-        (segment.entries, segment.evicted, segment.used_at) = (entries, None, self.runtime.now());
+        segment.entries = entries;
+        segment.evicted = None;
+        segment.used_at = self.runtime.now();
         self.evict(Some(place));
         Ok(())
     }
@@ -67,7 +72,8 @@ impl Store {
         self.evict_down_to(self.runtime.scaled(BUSY_SEGMENTS), spared);
     }
 
-    /// Returns whether the store still holds entries that exceed the cache.
+    /// Evicts entries while the cache is too full, but keeps those of `kept` segments and of the
+    /// segment `spared`. Returns whether the store still exceeds the cache.
     fn evict_down_to(&mut self, kept: usize, spared: Option<usize>) -> bool {
         if self.directory.is_none() {
             return false;
@@ -116,7 +122,9 @@ impl Store {
 
     /// Frees the memory and the space that only a busy store needs.
     pub(crate) fn rest(&mut self) {
-        (self.spare, self.payload, self.window) = Default::default();
+        self.spare = Default::default();
+        self.payload = Default::default();
+        self.window = Default::default();
         self.drop_copies();
         let exceeds_cache = self.evict_down_to(0, None);
         if let Some(last) = self.segments.back() {

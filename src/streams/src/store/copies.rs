@@ -20,7 +20,8 @@ impl Store {
     pub(crate) fn note_get(&mut self, entry: &Entry) {
         let place = self.segment_of(entry.sequence);
         let segment = &mut self.segments[place];
-        let (start, end) = (segment.copy.len(), segment.written_end());
+        let start = segment.copy.len();
+        let end = segment.written_end();
         if entry.offset as usize >= end || segment.is_copied(entry) {
             return;
         }
@@ -44,7 +45,7 @@ impl Store {
         self.count_copies();
     }
 
-    /// Updates this store's part of the budget.
+    /// Updates this store's part of the bytes in all copies of segments.
     pub(super) fn count_copies(&mut self) {
         let sizes = self.segments.iter().map(|segment| segment.copy.capacity());
         self.copied.set(sizes.sum::<usize>() as u64);
@@ -52,7 +53,8 @@ impl Store {
 
     pub(super) fn drop_copies(&mut self) {
         for segment in &mut self.segments {
-            (segment.copy, segment.gets) = Default::default();
+            segment.copy = Default::default();
+            segment.gets = Default::default();
         }
         self.copied.set(0);
     }

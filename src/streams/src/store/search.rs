@@ -10,7 +10,7 @@ use crate::format::{Entry, Runs};
 use crate::interface::Nanos;
 use crate::subjects::Filter;
 
-/// Work of a scan between two looks at the budget of the task.
+/// Work of a scan between two checks of the budget of the task.
 const SCAN_STEP_WORK: usize = 1024;
 
 impl Store {
@@ -33,7 +33,8 @@ impl Store {
         work: usize,
         mut wanted: impl FnMut(&Entry, &Subjects) -> bool,
     ) -> Result<Option<Entry>, Fault> {
-        let (from, to) = (self.floor.max(*range.start()), *range.end());
+        let from = self.floor.max(*range.start());
+        let to = *range.end();
         for place in self.segment_of(from)..self.segments.len() {
             if from > to || self.segments[place].name.first > to {
                 break;
@@ -63,7 +64,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Returns the last message in `range` that has a subject.
+    /// Returns the last message in `range` with the subject `id`.
     async fn scan_back(
         &mut self,
         range: RangeInclusive<u64>,
@@ -245,11 +246,9 @@ impl Store {
         let mut ids = self.matching_subjects(filter).await;
         // In this order, each index is loaded only once.
         ids.sort_by_cached_key(|id| self.subjects.get(*id).last);
-        let (mut sequences, mut later, mut from) = (
-            Vec::with_capacity(ids.len()),
-            ahash::AHashMap::new(),
-            u64::MAX,
-        );
+        let mut sequences = Vec::with_capacity(ids.len());
+        let mut later = ahash::AHashMap::new();
+        let mut from = u64::MAX;
         for id in ids {
             let subject = self.subjects.get(id);
             if subject.last <= until {
@@ -282,7 +281,8 @@ impl Store {
         // The table has the count of each subject that starts after `from`. Others need a scan.
         let is_near_end =
             filter.literals().is_none() && self.last - from < self.subjects.count() as u64;
-        let (mut count, mut scan_end) = (0, if is_near_end { self.last } else { 0 });
+        let mut count = 0;
+        let mut scan_end = if is_near_end { self.last } else { 0 };
         if !is_near_end {
             for id in self.matching_subjects(filter).await {
                 let subject = self.subjects.get(id);

@@ -105,12 +105,13 @@ impl Segment {
         })
     }
 
-    /// Returns the listing of the file, if the entries still describe all of its records.
+    /// Returns the index of the file, if the entries still describe all of its records.
     pub(super) fn listing(&self, subjects: &Subjects) -> Option<SegmentIndex> {
         (self.evicted.is_none() && self.live_bytes == self.total_bytes).then(|| {
             let entries = Vec::from_iter(self.live_entries().copied());
             let mut listing = SegmentIndex::from_entries(entries, |id| subjects.name(id));
-            (listing.end, listing.file_length) = (self.end as u32, self.file_length as u32);
+            listing.end = self.end as u32;
+            listing.file_length = self.file_length as u32;
             listing
         })
     }
@@ -128,7 +129,8 @@ impl Segment {
     /// Returns whether `copy` has the whole record of a message.
     #[inline]
     pub(super) fn is_copied(&self, entry: &Entry) -> bool {
-        let (offset, length) = (entry.offset as usize, entry.length as usize);
+        let offset = entry.offset as usize;
+        let length = entry.length as usize;
         offset < self.copy.len() && self.written_end().min(offset + length) <= self.copy.len()
     }
 

@@ -29,7 +29,8 @@ type WorkResult = Result<Option<(SegmentName, SegmentIndex)>, CommitError>;
 pub(super) struct Space {
     /// Whether a segment has become full, sparse or empty.
     is_requested: bool,
-    /// Whether the first segment is worth a rewrite. In a busy stream it soon becomes empty.
+    /// Whether the next rewrite may include the first segment. A busy stream leaves it out, because
+    /// it soon becomes empty there.
     includes_first: bool,
     planned: Option<Work>,
     job: Option<Job<WorkResult>>,
@@ -44,7 +45,8 @@ impl Space {
     }
 
     pub(super) fn request_with_first(&mut self) {
-        (self.is_requested, self.includes_first) = (true, true);
+        self.is_requested = true;
+        self.includes_first = true;
     }
 }
 
@@ -73,14 +75,16 @@ impl Store {
             .is_some_and(|segment| segment.last == entry.sequence)
     }
 
-    /// Overwrites a removed message, in a file with the next commit. No background job may run.
+    /// Overwrites the record of a removed message. In a file, the next commit does that. No
+    /// background job may run.
     pub(crate) fn erase(&mut self, entry: &Entry) {
         let place = self.segment_of(entry.sequence);
         let segment = &mut self.segments[place];
         if self.directory.is_none() {
             return segment.unwritten[entry.offset as usize..][..entry.length as usize].fill(0);
         }
-        (segment.is_indexed, segment.copy) = (false, Vec::new());
+        segment.is_indexed = false;
+        segment.copy = Vec::new();
         self.space.erasures.push((segment.name, entry.offset));
         self.space.request();
     }
@@ -147,7 +151,9 @@ impl Store {
                 );
                 bytes.len() as u32 - entry.length
             });
-            (new.end, new.total_bytes, new.unwritten) = (bytes.len(), bytes.len(), bytes);
+            new.end = bytes.len();
+            new.total_bytes = bytes.len();
+            new.unwritten = bytes;
             self.runtime.pace(self.segment_bytes / 32).await;
         }
     }
@@ -169,7 +175,9 @@ impl Store {
             .range(range.clone())
             .any(|old| old.evicted.is_some());
         for old in self.segments.drain(range.clone()) {
-            (new.last, new.last_time, new.used_at) = (old.last, old.last_time, old.used_at);
+            new.last = old.last;
+            new.last_time = old.last_time;
+            new.used_at = old.used_at;
             new.live_bytes += old.live_bytes;
             if is_evicted {
                 old.live_runs()
@@ -230,7 +238,8 @@ impl Store {
             .iter_mut()
             .filter(|segment| segment.is_sealed && !segment.is_indexed && !segment.is_sparse());
         let names = Vec::from_iter(unindexed.take(SEGMENTS_PER_JOB_MAX).map(|segment| {
-            (segment.is_busy, segment.is_indexed) = (true, true);
+            segment.is_busy = true;
+            segment.is_indexed = true;
             (segment.name, segment.listing(&self.subjects))
         }));
         (!names.is_empty()).then_some(Work::Index(names))
@@ -311,7 +320,8 @@ impl Store {
                 .next_if(|copy| copy.sequence == entry.sequence)
                 .map_or(0, |copy| copy.offset)
         });
-        (new.end, new.file_length) = (listing.end as usize, listing.file_length as usize);
+        new.end = listing.end as usize;
+        new.file_length = listing.file_length as usize;
         new.total_bytes = listing
             .entries
             .iter()

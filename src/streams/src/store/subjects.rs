@@ -12,9 +12,11 @@ pub(crate) struct Subject {
     name: u64,
     /// Number of messages. 0 marks a free place in the table.
     pub(crate) count: u64,
-    /// No message has a lower sequence. The message with this one may be removed.
+    /// Lower bound for the sequences of the subject's messages. The message with this sequence may
+    /// be removed.
     pub(super) first: u64,
-    /// No message has a higher sequence. The message with this one may be removed.
+    /// Upper bound for the sequences of the subject's messages. The message with this sequence may
+    /// be removed.
     pub(super) last: u64,
 }
 

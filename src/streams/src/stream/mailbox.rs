@@ -34,7 +34,7 @@ pub(crate) enum Item<'a> {
     Command(Box<Command>),
 }
 
-/// Input in its order.
+/// Input of a stream, in the order of its arrival.
 #[derive(Default)]
 pub(crate) struct Items {
     items: Vec<Stored>,

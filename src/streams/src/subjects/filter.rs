@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn index_agrees_with_the_filters() {
         let long = "a.".repeat(40);
-        let (deep, deep_subject) = (format!("{long}*"), format!("{long}b"));
+        let deep = format!("{long}*");
+        let deep_subject = format!("{long}b");
         let patterns: [&[&str]; 7] = [
             &[],
             &["a"],
@@ -217,7 +218,8 @@ mod tests {
             &[&deep],
         ];
         let filters = patterns.map(Filter::new);
-        let (mut index, mut found) = (FilterIndex::default(), Vec::new());
+        let mut index = FilterIndex::default();
+        let mut found = Vec::new();
         (0..)
             .zip(&filters)
             .for_each(|(id, filter)| index.set(filter, id, true));
