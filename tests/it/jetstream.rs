@@ -4,6 +4,7 @@ mod isolation;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod takeover;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;

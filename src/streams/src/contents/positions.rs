@@ -128,6 +128,12 @@ impl Positions {
         }
     }
 
+    /// Returns the last copied sequence of each configured origin, by its key.
+    pub(crate) fn reached(&self) -> BTreeMap<String, u64> {
+        let positions = self.current.iter().filter(|it| it.sequence > 0);
+        positions.map(|it| (it.key.clone(), it.sequence)).collect()
+    }
+
     /// Adds all positions to a batch of the journal.
     pub(super) fn write(&self, batch: &mut Batch) {
         for position in &self.current {

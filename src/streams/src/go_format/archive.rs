@@ -1,8 +1,10 @@
 //! Archives of backups: tar up to nats-server 2.14, and `NATSARC1` since then.
 //!
 //! An entry of `NATSARC1` has the fields of a message. The entries are `state.json`, each
-//! `consumers/<name>`, the messages, and an empty one.
+//! `consumers/<name>`, the messages, and an empty one. We add the positions of sources to
+//! `state.json`, where nats-server ignores them, because their last copies may have been removed.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,8 @@ use crate::interface::{Disk, Nanos};
 const MAGIC: [u8; 8] = *b"NATSARC1";
 /// The largest `max_payload`, and room for a subject.
 const ENTRY_BYTES_MAX: u64 = 65 << 20;
+/// Limit for the positions of all sources.
+const POSITIONS_BYTES_MAX: usize = 1 << 20;
 
 /// The needed part of `state.json`.
 #[derive(Default, Deserialize)]
@@ -33,6 +37,16 @@ struct Bounds {
     last_seq: u64,
     last_ts: Time,
     consumer_count: u64,
+    source_positions: BTreeMap<String, u64>,
+}
+
+/// All of `state.json`.
+#[derive(Serialize)]
+struct StateEntry<'a> {
+    #[serde(flatten)]
+    state: &'a StreamState,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    source_positions: &'a BTreeMap<String, u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,7 +105,15 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
         (previous..=NUMBER_MAX).contains(&last_sequence),
         "invalid sequences in state.json",
     )?;
+    let positions = &bounds.source_positions;
+    ensure(
+        positions.values().all(|sequence| *sequence <= NUMBER_MAX)
+            && positions.keys().map(|key| key.len() + 16).sum::<usize>() <= POSITIONS_BYTES_MAX,
+        "invalid positions of sources in state.json",
+    )?;
+    let has_sources = !config.sources.is_empty();
     let mut content = Content {
+        sources: Vec::from_iter(bounds.source_positions.into_iter().filter(|_| has_sources)),
         last_sequence,
         last_time: bounds.last_ts.0.min(NUMBER_MAX.cast_signed()),
         ..Content::default()
@@ -141,13 +163,24 @@ pub(crate) struct ArchiveWriter {
 
 impl ArchiveWriter {
     /// Starts an archive. As many consumers as the state counts must follow.
-    pub(crate) fn new(state: &StreamState, now: Nanos) -> Self {
+    pub(crate) fn new(
+        state: &StreamState,
+        source_positions: &BTreeMap<String, u64>,
+        now: Nanos,
+    ) -> Self {
         let mut writer = Self {
             encoder: FrameEncoder::new(Vec::new()),
             head: MAGIC.into(),
             taken: 0,
         };
-        writer.add_json("state.json", now, state);
+        writer.add_json(
+            "state.json",
+            now,
+            &StateEntry {
+                state,
+                source_positions,
+            },
+        );
         writer
     }
 

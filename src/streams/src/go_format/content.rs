@@ -27,7 +27,7 @@ pub(crate) struct Content {
     pub(crate) last_time: Nanos,
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
-    pub(super) sources: Vec<(String, u64)>,
+    pub(crate) sources: Vec<(String, u64)>,
     /// The messages that were read from blocks.
     pub(super) copied: Runs,
     /// The messages that should exist, but are damaged or missing.

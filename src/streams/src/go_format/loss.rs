@@ -12,6 +12,8 @@ use crate::format::Runs;
 #[derive(Default)]
 pub(super) struct Suspects {
     ranges: Vec<Range<u64>>,
+    /// The sequences whose records say that they have no message.
+    erased: Runs,
     /// The highest sequence so far, and the damage since then.
     highest: u64,
     open: Damage,
@@ -26,8 +28,11 @@ impl Suspects {
     }
 
     /// Notes a valid record that is no tombstone.
-    pub(super) fn add_record(&mut self, sequence: u64) {
+    pub(super) fn add_record(&mut self, sequence: u64, is_erased: bool) {
         if sequence > self.highest {
+            if is_erased {
+                self.erased.push(sequence..sequence + 1);
+            }
             let count = std::mem::take(&mut self.open).records_max;
             if count > 0 {
                 let start = sequence.saturating_sub(count).max(self.highest + 1);
@@ -35,6 +40,10 @@ impl Suspects {
             }
             self.highest = sequence;
         }
+    }
+
+    pub(super) fn erased(&self) -> &Runs {
+        &self.erased
     }
 
     pub(super) fn has_damage(&self) -> bool {

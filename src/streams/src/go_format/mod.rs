@@ -4,11 +4,11 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `import.rs`, `go_stream.rs`, `receipt.rs` | taking over a store: all streams, one, and its record |
+//! | `import.rs`, `go_stream.rs`, `receipt.rs` | taking over a store |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
-//! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their removals and losses, and consumers |
+//! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their fate, and consumers |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
 mod archive;

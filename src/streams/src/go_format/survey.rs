@@ -202,7 +202,8 @@ impl Survey {
             if record.sequence & TOMBSTONE != 0 {
                 return self.tombstones.insert(sequence);
             }
-            self.suspects.add_record(sequence);
+            self.suspects
+                .add_record(sequence, record.sequence & ERASED != 0);
             Ok(())
         })?;
         self.suspects.add_damage(rest);
@@ -299,6 +300,7 @@ impl Survey {
         }
         let mut explained = index.removed();
         explained.extend(self.tombstones.runs().iter().chain(content.copied.iter()));
+        explained.extend(self.suspects.erased().iter());
         let lost = unexplained(wanted, explained, content.last_sequence);
         match (lost.count(), self.origin) {
             (0, _) => {}

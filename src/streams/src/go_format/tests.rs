@@ -36,7 +36,7 @@ fn sample() -> Files {
         ("msgs/2.blk", block(&[6, 5 | TOMBSTONE, 7, 8 | ERASED])),
         (
             "obs/c/meta.inf",
-            br#"{"Name":"c","name":"c","ack_policy":"all"}"#.to_vec(),
+            br#"{"Name":"c","durable_name":"c","ack_policy":"all"}"#.to_vec(),
         ),
         (
             "obs/c/o.dat",
@@ -109,7 +109,7 @@ fn archive(consumer: Option<&SavedConsumer>, messages: &[(u64, &str)], payload: 
         consumer_count: consumer.is_some().into(),
         ..StreamState::default()
     };
-    let mut writer = ArchiveWriter::new(&state, 1);
+    let mut writer = ArchiveWriter::new(&state, &BTreeMap::new(), 1);
     consumer.inspect(|consumer| writer.add_consumer("c", consumer));
     for &(sequence, subject) in messages {
         writer.add_message(Record {
@@ -151,17 +151,155 @@ fn source_goes_on_after_its_removed_copies() {
     assert_eq!(found.journal.sources["O > >"], 9);
 }
 
+/// The head has the plain length, or the smaller compressed one.
 #[test]
-fn compressed_block_is_imported() {
+fn compressed_block_is_imported_whatever_its_head_says() {
+    for head in [&b"cmp\x01\x80\x01"[..], b"cmp\x01\x30"] {
+        let mut files = sample();
+        let file = files.get_mut("msgs/2.blk").unwrap();
+        *file = [head, &compress(&file[..120])[..], &file[120..]].concat();
+        assert_eq!(imported(&files), [2, 6, 7]);
+    }
+}
+
+/// Returns the messages that recovery will report as lost after an import.
+fn lost(files: &Files) -> Vec<u64> {
+    let disk = store(files, 0);
+    let directory = start(&disk).unwrap().0.remove(0);
+    let present = sequences(&disk, &directory);
+    let found = files::open(&disk, &directory, Trust::AsTheyAre).unwrap();
+    let expected = found.journal.expected.iter().flatten();
+    expected.filter(|it| !present.contains(it)).collect()
+}
+
+#[test]
+fn what_is_left_out_counts_as_lost_unless_it_was_removed() {
+    let damaged = |mut files: Files, path: &str, record: usize| {
+        files.get_mut(path).unwrap()[32 * record + 23] ^= 1;
+        files
+    };
+    let without = |path: &str| {
+        let mut files = sample();
+        files.remove(path);
+        files
+    };
+    assert_eq!(lost(&sample()), [0; 0]);
+    assert_eq!(lost(&damaged(sample(), "msgs/2.blk", 0)), [6]);
+    assert_eq!(lost(&damaged(sample(), "msgs/1.blk", 2)), [0; 0]);
+    assert_eq!(lost(&without("msgs/1.blk")), [2]);
+
+    let mut killed = without("msgs/index.db");
+    assert_eq!(lost(&killed), [0; 0]);
+    assert_eq!(lost(&damaged(killed.clone(), "msgs/1.blk", 1)), [2]);
+    assert_eq!(lost(&damaged(killed.clone(), "msgs/1.blk", 4)), [0; 0]);
+    killed.insert("msgs/3.blk".into(), block(&[9]));
+    killed = seal(killed);
+    assert_eq!(lost(&damaged(killed.clone(), "msgs/3.blk", 0)), [9]);
+    killed.get_mut("msgs/3.blk").unwrap().truncate(20);
+    assert_eq!(lost(&killed), [0; 0]);
+
+    let mut cut = sample();
+    let file = cut.get_mut("msgs/1.blk").unwrap();
+    *file = [b"cmp\x01\x30", &compress(&file[..152])[..20], &file[152..]].concat();
+    assert_eq!(lost(&cut), [2]);
+}
+
+#[test]
+fn bad_consumer_costs_only_itself() {
+    for (json, sum, is_taken) in [
+        (r#"{"ack_policy":"all"}"#, Some(""), true),
+        (r#"{"ack_policy":"all"}"#, Some("0123"), false),
+        ("", None, false),
+        (r#"{"priority_policy":"prioritized"}"#, None, false),
+        (r#"{"ack_policy":"flow_control"}"#, None, false),
+    ] {
+        let mut files = sample();
+        files.insert("obs/b/meta.inf".into(), json.into());
+        files = seal(files);
+        files.extend(sum.map(|sum| ("obs/b/meta.sum".into(), sum.into())));
+        let disk = store(&files, 0);
+        let directory = start(&disk).unwrap().0.remove(0);
+        let found = files::open(&disk, &directory, Trust::AsTheyAre).unwrap();
+        let names = Vec::from_iter(found.journal.consumers.into_keys());
+        assert_eq!(names, ["b", "c"][usize::from(!is_taken)..], "{json}");
+        assert_eq!(sequences(&disk, &directory), [2, 6, 7]);
+    }
+}
+
+#[test]
+fn backup_with_the_consumer_of_a_copy_is_restored() {
     let mut files = sample();
-    let file = files.get_mut("msgs/2.blk").unwrap();
-    *file = [
-        b"cmp\x01\x80\x01",
-        &compress(&file[..120])[..],
-        &file[120..],
-    ]
-    .concat();
-    assert_eq!(imported(&files), [2, 6, 7]);
+    files.insert(
+        "obs/b/meta.inf".into(),
+        br#"{"ack_policy":"flow_control"}"#.into(),
+    );
+    assert!(restore(&compress(&tar(&seal(files)))).is_ok());
+}
+
+/// Imports the sample, and then lets nats-server replace one of its files.
+fn changed_after_import(path: &str, file: &[u8]) -> (SimulatedDisk, Directory) {
+    let disk = store(&sample(), 0);
+    let directory = start(&disk).unwrap().0.remove(0);
+    let mut files = sample();
+    files.insert(path.into(), file.into());
+    for (path, file) in seal(files) {
+        disk.put(&format!("jetstream/A/streams/S/{path}"), &file);
+    }
+    (disk, directory)
+}
+
+#[test]
+fn stream_that_nats_server_has_changed_needs_a_choice() {
+    for (path, file) in [
+        ("msgs/3.blk", block(&[9])),
+        ("msgs/3.blk", block(&[7 | TOMBSTONE])),
+        ("meta.inf", br#"{"name":"S","max_msgs":9}"#.into()),
+        ("obs/c/o.dat", vec![22, 2, 4, 6, 4, 6, 0, 0]),
+        ("obs/d/meta.inf", br#"{"durable_name":"d"}"#.into()),
+    ] {
+        let (disk, ours) = changed_after_import(path, &file);
+        for _ in 0..2 {
+            let error = start(&disk).unwrap_err().to_string();
+            assert!(error.contains("two different copies"), "{path}: {error}");
+        }
+        let other = disk.clone();
+        other.remove_directory("jetstream/A/streams/S").unwrap();
+        assert_eq!(start(&other).unwrap().0[0].path(), ours.path());
+        ours.delete(&disk).unwrap();
+        for _ in 0..2 {
+            assert_eq!(start(&disk).unwrap().0.len(), 1, "{path}");
+        }
+    }
+}
+
+#[test]
+fn start_and_stop_of_nats_server_is_no_change() {
+    for (path, file) in [
+        (
+            "meta.inf",
+            &br#"{"name":"S","metadata":{"_nats.ver":"2.15.3"}}"#[..],
+        ),
+        ("msgs/thw.db", b"timers"),
+        ("obs/ephemeral/meta.inf", b"{}"),
+    ] {
+        let (disk, _) = changed_after_import(path, file);
+        assert_eq!(start(&disk).unwrap().0.len(), 1, "{path}");
+    }
+}
+
+#[test]
+fn empty_receipt_holds_for_any_content() {
+    let (disk, _) = changed_after_import("msgs/3.blk", &block(&[9]));
+    let [name] = disk
+        .list(&format!("{ROOT}/imported"))
+        .unwrap()
+        .try_into()
+        .unwrap();
+    disk.put(&format!("{ROOT}/imported/{name}"), b"");
+    assert_eq!(start(&disk).unwrap().0.len(), 1);
+    // Without a receipt, our stream is just another one of that name.
+    disk.remove(&format!("{ROOT}/imported/{name}")).unwrap();
+    assert!(start(&disk).is_err());
 }
 
 #[test]
@@ -215,7 +353,7 @@ fn interrupted_import_starts_again_and_a_deleted_stream_stays_away() {
 fn import_on_a_full_disk_leaves_nothing_and_is_repeated() {
     let disk = store(&sample(), 0);
     disk.set_capacity(Some(disk.used_bytes() + 1024));
-    assert!(start(&disk).unwrap().1.contains("cannot import"));
+    assert!(start(&disk).unwrap().1.contains("the disk lacks 3 MiB"));
     assert!(disk.list(ROOT).unwrap().is_empty());
     disk.set_capacity(None);
     assert_eq!(start(&disk).unwrap().0.len(), 1);

@@ -265,7 +265,7 @@ impl Backups {
         if request.no_consumers {
             state.consumer_count = 0;
         }
-        let mut writer = ArchiveWriter::new(&state, now);
+        let mut writer = ArchiveWriter::new(&state, &contents.positions().reached(), now);
         if !request.no_consumers {
             archive_consumers(contents, &mut writer).await;
         }

@@ -2,6 +2,7 @@
 //!
 //! During a restore the stream is empty and detached. It only reserves its name and subjects.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
@@ -212,20 +213,27 @@ impl Restore {
                 contents.name()
             );
         }
+        let mut sources = BTreeMap::new();
         for batch in batches {
             let mut rest = batch.as_slice();
             while let Some(mut record) = Record::decode_unverified(rest) {
                 rest = &rest[record.length()..];
                 let fields = PublishHeaders::parse(record.headers);
                 record.flags = fields.flags(&self.config);
-                if !self.config.sources.is_empty()
-                    && let Some((key, sequence)) = fields.origin()
-                {
-                    contents.positions().advance(&key, sequence);
-                }
+                sources.extend(fields.origin().filter(|_| !self.config.sources.is_empty()));
                 contents.append(record);
                 contents.runtime().pace(20 + record.length() / 32).await;
             }
+        }
+        // A stream in files has got its positions from its journal.
+        if self.config.storage == Storage::Memory {
+            for (key, sequence) in content.sources {
+                let known = sources.entry(key).or_default();
+                *known = sequence.max(*known);
+            }
+        }
+        for (key, sequence) in sources {
+            contents.positions().advance(&key, sequence);
         }
         contents.skip_to(content.last_sequence, content.last_time);
         contents.trim().await?;

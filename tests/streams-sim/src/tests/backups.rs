@@ -44,6 +44,23 @@ fn restore(server: &mut Server, request: &Value, archive: &[u8]) -> u64 {
 }
 
 #[test]
+fn restored_source_does_not_fetch_its_removed_copies_again() {
+    for storage in ["file", "memory"] {
+        let mut server = with_stream(json!({"storage": storage, "sources": [{"name": "T"}]}));
+        server.add_stream("T", json!({}));
+        server.put("t.a", "old");
+        server.advance(10 * SECOND);
+        assert_eq!(server.api("STREAM.PURGE.S", Value::Null)["purged"], 1);
+        let request = begin(&mut server);
+        let archive = download(&mut server);
+        assert_eq!(restore(&mut server, &request, &archive), 0);
+        server.put("t.a", "new");
+        server.advance(10 * SECOND);
+        assert_eq!(server.payloads("S"), ["new"], "{storage}");
+    }
+}
+
+#[test]
 fn restored_consumer_goes_on_where_it_was() {
     for storage in ["file", "memory"] {
         let mut server = with_stream(json!({"storage": storage}));
