@@ -72,14 +72,14 @@ impl JetStreamOptions {
     /// Returns a warning if this user cannot create the store directory. It changes no file.
     pub(in crate::config) fn directory_warning(&self) -> Option<String> {
         let directory = std::path::absolute(self.directory()).ok()?;
-        let existing = directory
-            .ancestors()
-            .find(|it| it.symlink_metadata().is_ok())?;
+        let inner = directory.join("jetstream");
+        let existing = inner.ancestors().find(|it| it.symlink_metadata().is_ok())?;
         let is_writable = |path: &Path| {
             path.is_dir() && rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok()
         };
-        // The files are in a directory below this one, which can be a volume of its own.
-        let mut below = directory.read_dir().into_iter().flatten().flatten();
+        // An existing store is in a directory below these, and needs no rights for them.
+        let lists = [&directory, &inner].map(|it| it.read_dir().into_iter().flatten());
+        let mut below = lists.into_iter().flatten().flatten();
         if is_writable(existing) || below.any(|entry| is_writable(&entry.path())) {
             return None;
         }

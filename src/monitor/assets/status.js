@@ -51,11 +51,10 @@ export function showStatus(snapshot) {
     value.classList.toggle("zero", value.textContent === "0");
   }
   // Of several causes of one kind, only the last shows their remedy.
-  const causes = snapshot.causes.map(({ kind, text, remedy, section }, at, all) => ({
-    text,
-    section,
-    remedy: all[at + 1]?.kind === kind ? "" : remedy,
-  }));
+  const causes = snapshot.causes.map(({ kind, text }, at, all) => {
+    const { remedy, section } = snapshot.advice[kind];
+    return { text, section, remedy: all[at + 1]?.kind === kind ? "" : remedy };
+  });
   const hints = [slowClients, stuckConsumers, saturatedShards].flatMap((find) => find(snapshot));
   const notes = [...causes, ...hints];
   show(snapshot.state, notes.length > 0 ? notes : [{ text: summary(snapshot) }]);

@@ -33,7 +33,7 @@ impl CauseLog {
             if !open.is_logged && now.since(open.since) >= cause.kind.log_after {
                 open.is_logged = true;
                 let level = match cause.kind.gravity {
-                    Gravity::Warning => Level::Warn,
+                    Gravity::Warning | Gravity::Critical => Level::Warn,
                     _ => Level::Error,
                 };
                 lines.push((
@@ -79,7 +79,7 @@ mod tests {
         let lines = at(5, &["a\n", "b"]);
         let start = "Degraded (member_missing): a\\n is lost. Clients miss";
         assert!(
-            matches!(&lines[..], [(Level::Error, line)] if line.starts_with(start)),
+            matches!(&lines[..], [(Level::Warn, line)] if line.starts_with(start)),
             "{lines:?}"
         );
         assert_eq!(at(6, &["a\n"]), []);

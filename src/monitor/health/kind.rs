@@ -17,10 +17,9 @@ const OTHERS: &str = "(other)";
 pub(in crate::monitor) enum Gravity {
     /// The page is Degraded, and the log and the alert warn.
     Warning,
-    /// Messages are refused or lost, but a restart would not help. The log has an error, and the
-    /// alert is critical.
+    /// Messages are refused or lost, but a restart would not help. The alert is critical.
     Critical,
-    /// A stream does not work. `/healthz` fails without parameters.
+    /// A stream does not work. `/healthz` fails without parameters, and the log has an error.
     StreamDown,
     /// The server takes no clients yet. `/healthz?js-server-only=true` fails.
     NotReady,

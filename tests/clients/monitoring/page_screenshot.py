@@ -16,11 +16,11 @@ from sample_servers import configured
 
 # Publishers: name, user, subject, messages per second, and bytes per message.
 PUBLISHERS = [
-    ("price-feed", "market", "prices.eu", 9000, 60),
-    ("checkout-api", "shop", "orders.new", 2600, 420),
-    ("storefront", "shop", "clicks.web", 5200, 180),
-    ("warehouse", "shop", "stock.level", 1500, 90),
-    ("payments", "billing", "invoices.paid", 400, 900),
+    ("price-feed", "market", "prices.eu", 900, 60),
+    ("checkout-api", "shop", "orders.new", 260, 420),
+    ("storefront", "shop", "clicks.web", 520, 180),
+    ("warehouse", "shop", "stock.level", 150, 90),
+    ("payments", "billing", "invoices.paid", 40, 900),
 ]
 # Subscribers: name, user, and subject.
 SUBSCRIBERS = [
@@ -38,9 +38,9 @@ SUBSCRIBERS = [
 ]
 # Requests that create the streams and their consumers. Nobody reads from the last consumer.
 STREAMS = [
-    new_stream("ORDERS", subjects=["orders.*"], max_bytes=1 << 30),
-    new_stream("STOCK", subjects=["stock.*"], storage="memory", max_msgs=100_000),
-    new_stream("INVOICES", subjects=["invoices.*"], max_bytes=1 << 29),
+    new_stream("ORDERS", subjects=["orders.*"], max_bytes=1 << 28),
+    new_stream("STOCK", subjects=["stock.*"], storage="memory", max_msgs=20_000),
+    new_stream("INVOICES", subjects=["invoices.*"], max_bytes=1 << 26),
     new_stream("INVOICES_COPY", mirror={"name": "INVOICES"}),
     new_consumer("ORDERS", "billing", deliver_subject="deliver.billing", ack_policy="none"),
     new_consumer("STOCK", "stock-sync", deliver_subject="deliver.stock", ack_policy="none"),

@@ -370,19 +370,20 @@ fn search(request: &Request<'_>, sample: &Sample, text: &[u8]) -> Result<Vec<u8>
     Ok(lists(request, reading, &open, &newest(closed), jetstream)?)
 }
 
-/// Encodes the current `state` and its `causes`.
+/// Encodes the current `state`, its `causes`, and the `advice` for their kinds.
 fn state(request: &Request<'_>) -> serde_json::Result<Vec<u8>> {
     let causes = request.pages.health.causes();
-    let rows = causes.iter().map(|cause| {
-        json!({
-            "kind": cause.kind.name,
-            "text": cause.text,
-            "remedy": cause.kind.remedy,
-            "section": cause.kind.section,
-        })
-    });
-    let rows: Value = rows.collect();
-    serde_json::to_vec(&json!({"state": health::state(&causes), "causes": rows}))
+    let mut rows = Vec::new();
+    let mut advice = BTreeMap::new();
+    for health::Cause { kind, text, .. } in &causes {
+        rows.push(json!({"kind": kind.name, "text": text}));
+        advice.insert(
+            kind.name,
+            json!({"remedy": kind.remedy, "section": kind.section}),
+        );
+    }
+    let state = health::state(&causes);
+    serde_json::to_vec(&json!({"state": state, "causes": rows, "advice": advice}))
 }
 
 /// Encodes the fields that are always current: `now`, and `history` with the points after the time

@@ -117,7 +117,7 @@ impl Watched {
         assert_eq!(self.expect_probes(effect), title);
     }
 
-    /// Expects a cause on the page and in the metrics. Returns its entry on the page.
+    /// Expects a cause on the page and in the metrics. Returns the advice of the page.
     pub(super) fn expect_on_pages(&self, cause: &str, state: &str) -> Value {
         let page = self.get("/statez").json();
         assert_eq!(page["state"], state);
@@ -127,7 +127,8 @@ impl Watched {
                 .any(|it| it.contains(&format!("cause={cause:?}")))
         );
         let mut causes = page["causes"].as_array().unwrap().iter();
-        causes.find(|it| it["kind"] == cause).expect(cause).clone()
+        assert!(causes.any(|it| it["kind"] == cause), "{cause}");
+        page["advice"][cause].clone()
     }
 
     /// Waits until a fault has gone everywhere.
