@@ -172,7 +172,7 @@ pub fn run_each_step(seed: u64, threads: usize, event: Event, options: &Options)
 
 /// Runs a simulation for each number in `numbers`, on several threads. `simulation` maps each
 /// number to a seed and options.
-fn run_all(
+pub(crate) fn run_all(
     numbers: Range<u64>,
     threads: usize,
     failures_max: usize,

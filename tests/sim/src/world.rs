@@ -236,14 +236,25 @@ fn interest_capacity(picked: usize, seed: u64, scenario: &Scenario) -> usize {
     }
 }
 
+/// Returns the number of shards, the capacities of their lanes and the scenario for a seed. `rng`
+/// must be new.
+pub(crate) fn draw_scenario(
+    seed: u64,
+    options: &Options,
+    rng: &mut Rng,
+) -> (usize, [usize; 2], Scenario) {
+    let few = [1, 1, 1, 2, 2, 3, 4];
+    let count = options.shards.unwrap_or(*rng.pick(&[2, 2, 3, 3, 3, 4]));
+    let capacity = [*rng.pick(&few), *rng.pick(&few)];
+    let mut scenario = Scenario::default();
+    plots::add_plots(&mut scenario, &mut rng.split(), count, seed);
+    (count, capacity, scenario)
+}
+
 impl World {
     pub(crate) fn new(seed: u64, options: &Options, stacks: &mut Vec<DefaultStack>) -> Self {
         let mut rng = Rng::new(seed);
-        let few = [1, 1, 1, 2, 2, 3, 4];
-        let count = options.shards.unwrap_or(*rng.pick(&[2, 2, 3, 3, 3, 4]));
-        let mut capacity = [*rng.pick(&few), *rng.pick(&few)];
-        let mut scenario = Scenario::default();
-        plots::add_plots(&mut scenario, &mut rng.split(), count, seed);
+        let (count, mut capacity, mut scenario) = draw_scenario(seed, options, &mut rng);
         scenario.splits_all = options.split;
         scenario.has_permissions |= options.reload.is_some();
         capacity[0] = interest_capacity(capacity[0], seed, &scenario);

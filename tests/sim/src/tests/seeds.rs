@@ -3,21 +3,35 @@
 
 use gnatsd_tiers::by_tier;
 
+use crate::rng::Rng;
+use crate::run::run_all;
+use crate::world::draw_scenario;
 use crate::{Options, run, run_many};
+
+/// Returns whether a seed has so low a `max_pending` that a publisher can be slowed down.
+fn may_slow_publishers(seed: u64, options: &Options) -> bool {
+    let (.., scenario) = draw_scenario(seed, options, &mut Rng::new(seed));
+    scenario.pending_bytes_max.is_some()
+}
 
 #[test]
 fn promises_hold() {
     let seeds = by_tier(100, 600);
-    let summary = run_many(1, seeds, 2, 3, &Options::default());
+    let options = Options::default();
+    // Few seeds slow a publisher down, so both tiers run all of these.
+    let is_chosen = |&seed: &u64| seed <= seeds || may_slow_publishers(seed, &options);
+    let chosen = Vec::from_iter((1..=600).filter(is_chosen));
+    let count = chosen.len() as u64;
+    let summary = run_all(0..count, 2, 3, |at| (chosen[at as usize], options));
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert_eq!(summary.seeds, seeds);
+    assert_eq!(summary.seeds, count);
     // The simulations must contain the situations that they are meant to test.
     let tally = summary.tally;
     assert!(tally.crossed > 10_000 * seeds / 600, "{tally:?}");
     assert!(tally.lane_stalls > 1_000 * seeds / 600, "{tally:?}");
     assert!(tally.rechosen > 50 * seeds / 600, "{tally:?}");
-    assert!(tally.slowed > 30 * seeds / 600, "{tally:?}");
+    assert!(tally.slowed > 30, "{tally:?}");
 }
 
 #[test]
