@@ -13,6 +13,7 @@ use repeated::{merge_blocks, warn_about_duplicates};
 use unknown::split_name;
 pub(super) use unknown::{STRICT, Unknown, lost_login, named_account};
 
+pub(super) mod empty;
 mod repeated;
 mod unknown;
 
@@ -44,6 +45,9 @@ pub(super) fn apply<T>(
             Some(option) => {
                 let first = findings.errors.len();
                 apply_option(option, entry, into, findings);
+                if findings.errors.len() > first && empty::may_be_empty(option) {
+                    forgive_empty_value(option, entry, into, (findings, first));
+                }
                 findings.name_key(first, &entry.key);
                 if option.ignores_invalid {
                     findings.ignore_errors(first);
@@ -54,6 +58,24 @@ pub(super) fn apply<T>(
         }
     }
     positions
+}
+
+/// Drops the errors from number `first` on if they are about an [empty] value. 0 then switches a
+/// boolean option off.
+fn forgive_empty_value<T>(
+    option: &'static Opt<T>,
+    entry: &Entry,
+    into: &mut T,
+    (findings, first): (&mut Findings, usize),
+) {
+    if *values::unquoted(&entry.value.value) == Value::Integer(0) {
+        let mut off = entry.clone();
+        off.value.value = Value::Bool(false);
+        apply_option(option, &off, into, findings);
+    }
+    if values::is_zero_value(&entry.value.value) {
+        findings.errors.truncate(first);
+    }
 }
 
 /// Removes the entries whose values mean that the option is not set. See [`Opt::is_unset`].

@@ -21,6 +21,7 @@ use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
 
 mod command_files;
+mod empty_values;
 mod go_names;
 mod mistakes;
 mod option_pages;

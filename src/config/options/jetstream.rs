@@ -212,6 +212,7 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
     },
     Opt {
         keys: &["limits"],
+        is_unset: values::is_zero_value,
         about: "Limits for each stream and consumer.",
         change: Change::Live,
         effect: Effect::Read(|jetstream, entry, findings| {
