@@ -18,6 +18,10 @@ pub struct HashJob {
     key: BcryptKey,
     /// Digest of the password, which `secret` remembers if the password matches.
     digest: Digest,
+    /// [`HashedSecret::confirmations`] at the start of the login.
+    confirmations: u64,
+    /// Whether the password differs from the accepted one.
+    is_guess: bool,
     /// Number that is equal for logins with the same user name and password.
     login_id: u64,
     /// User to authenticate the client as if the password matches. `None` marks a dummy job, which
@@ -36,6 +40,8 @@ impl HashJob {
         user: Option<Arc<User>>,
     ) -> Self {
         HashJob {
+            confirmations: secret.confirmations(),
+            is_guess: secret.record_guess(&digest),
             secret,
             key: BcryptKey::new(password),
             digest,
@@ -49,6 +55,12 @@ impl HashJob {
     /// determines which job waits for which, so a collision lets nobody in.
     pub(super) fn login_id(&self) -> u64 {
         self.login_id
+    }
+
+    /// Returns whether the password differs from one that has been accepted for the user. See
+    /// [`Refusal::is_guess`].
+    pub fn is_guess(&self) -> bool {
+        self.is_guess
     }
 
     /// Estimates the CPU time of the password check: 1 ms at cost 4, doubling with each increment
@@ -94,7 +106,9 @@ impl Work for HashJob {
     }
 
     fn remembered(&self) -> Option<Login> {
-        let is_accepted = self.secret.accepted()?.equals(&self.digest);
+        // Only a hash that has ended since the login began lifts a suspension for it.
+        let is_accepted = self.secret.accepted()?.equals(&self.digest)
+            && self.secret.confirmations() != self.confirmations;
         let user = self.user.as_ref().filter(|_| is_accepted)?;
         Some(Login::Granted(Arc::clone(user)))
     }

@@ -6,6 +6,7 @@
 //! memory.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -15,6 +16,9 @@ use gnatsd_core::auth::Secret;
 
 use super::bcrypt_hash::{Hash, is_hash};
 use super::random::random_bytes;
+
+/// Number of different wrong passwords after which the right one needs a hash again.
+pub(super) const GUESSES_MAX: usize = 8;
 
 /// Computes keyed digests (HMAC-SHA256) of passwords and tokens.
 #[derive(Debug)]
@@ -76,11 +80,19 @@ impl fmt::Debug for Digest {
 ///
 /// Further logins with this text need no bcrypt. A reload creates new instances, and so forgets the
 /// digest.
+///
+/// The quick answer also tells a client that any other text is wrong. Such a text is a *guess*.
+/// After [`GUESSES_MAX`] different ones, the digest is *suspended* until the next successful hash.
 #[derive(Debug)]
 pub(super) struct HashedSecret {
     hash: Hash,
     /// Digest of the first text that has matched the hash. Reading it takes no lock.
     accepted: OnceLock<Digest>,
+    /// Number of hashes that have confirmed `accepted`.
+    confirmations: AtomicU64,
+    /// Numbers of the guesses since the last confirmation, followed by zeros. Clients that repeat
+    /// an old password therefore take only one place.
+    guesses: [AtomicU64; GUESSES_MAX],
 }
 
 impl HashedSecret {
@@ -88,6 +100,8 @@ impl HashedSecret {
         Arc::new(HashedSecret {
             hash,
             accepted: OnceLock::new(),
+            confirmations: AtomicU64::new(0),
+            guesses: Default::default(),
         })
     }
 
@@ -100,9 +114,37 @@ impl HashedSecret {
         self.accepted.get()
     }
 
-    /// Remembers the digest of a text that bcrypt has found to match the hash.
+    /// Remembers the digest of a text that bcrypt has found to match the hash, and forgets the
+    /// guesses.
     pub(super) fn accept(&self, digest: Digest) {
         let _ = self.accepted.set(digest);
+        self.guesses.iter().for_each(|guess| guess.store(0, SeqCst));
+        self.confirmations.fetch_add(1, SeqCst);
+    }
+
+    /// Returns a number that grows with each successful hash.
+    pub(super) fn confirmations(&self) -> u64 {
+        self.confirmations.load(SeqCst)
+    }
+
+    /// Returns whether the accepted text needs a hash again.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.guesses[GUESSES_MAX - 1].load(SeqCst) != 0
+    }
+
+    /// Records a text if it is a guess, and returns whether it is.
+    pub(super) fn record_guess(&self, digest: &Digest) -> bool {
+        if self.accepted().is_none_or(|known| known.equals(digest)) {
+            return false;
+        }
+        let number = digest.number() | 1;
+        for place in &self.guesses {
+            let taken = place.compare_exchange(0, number, SeqCst, SeqCst).err();
+            if taken.is_none_or(|other| other == number) {
+                break;
+            }
+        }
+        true
     }
 }
 

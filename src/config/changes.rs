@@ -267,6 +267,7 @@ impl Changes {
             // No option sets this value.
             turn_work: _,
             large_message_bytes: _,
+            link_bytes_max: _,
             match_cache: _,
         } = new;
         let duration = duration_text;

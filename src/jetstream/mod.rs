@@ -57,7 +57,7 @@ pub struct JetStream {
 }
 
 impl JetStream {
-    /// Starts to load the streams. Their links are on `shard`.
+    /// Starts to load the streams. Their links are on the first of the `shards`.
     ///
     /// # Errors
     /// Returns a fatal error message for the caller to log.
@@ -65,17 +65,17 @@ impl JetStream {
         store: Store,
         prepared: &Prepared,
         server_name: &str,
-        shard: &Handle<Control>,
+        shards: &[Handle<Control>],
     ) -> Result<Self, String> {
         gnatsd_shards::set_trim_threshold(KEPT_HEAP_BYTES);
         let options = store.options(prepared);
         log_options(&options);
-        let (handle, phases) = worker::spawn(store.disk(), options, server_name, shard)
+        let (handle, phases) = worker::spawn(store.disk(), options, server_name, shards)
             .map_err(|e| format!("Can't start JetStream: {}", error_text(&e)))?;
         Ok(JetStream {
             store,
             handle: Arc::new(handle),
-            shard: shard.clone(),
+            shard: shards[0].clone(),
             phases,
         })
     }

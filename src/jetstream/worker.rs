@@ -25,7 +25,7 @@ pub(super) fn spawn(
     disk: &Arc<RealDisk>,
     options: Options,
     server_name: &str,
-    shard: &Handle<Control>,
+    shards: &[Handle<Control>],
 ) -> io::Result<(StreamsHandle, Receiver<Phase>)> {
     let (to_inputs, inputs) = unbounded();
     let (to_queries, queries) = unbounded();
@@ -42,18 +42,20 @@ pub(super) fn spawn(
         inputs,
         queries,
         phases: to_main,
-        shard: shard.clone(),
+        shard: shards[0].clone(),
         waiting: WaitingBytes::default(),
         pool: DiskPool::new(disk.clone()),
     };
     let jobs = Arc::clone(worker.pool.times());
     let space = FreeSpace::start(disk.clone())?;
     let (from_shard, first_options) = (to_inputs.clone(), options.clone());
+    let shards = shards.to_vec();
     let thread = thread::Builder::new()
         .name("streams".to_owned())
         .spawn(move || {
             let port = LinkPort::new(from_shard, thread::current(), worker.waiting.clone());
-            worker.send(LinkControl::Start(port));
+            // Sending fails only if the shard has ended, and then the process ends, too.
+            let _ = worker.shard.send(Control::StartLinks(port, shards));
             worker.run(&mut Streams::new(setup, first_options));
         })?;
     let handle = StreamsHandle::new(

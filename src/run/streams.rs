@@ -42,11 +42,9 @@ impl Server {
         let Some(options) = &prepared.options.jetstream else {
             return Ok(Load::Done { wants_reload });
         };
-        let (name, shard) = (
-            &self.config.engine.info.server_name,
-            &self.runtime.handles()[0],
-        );
-        let jetstream = JetStream::start(Store::open(options)?, prepared, name, shard)?;
+        let name = &self.config.engine.info.server_name;
+        let shards = self.runtime.handles();
+        let jetstream = JetStream::start(Store::open(options)?, prepared, name, shards)?;
         self.monitor.health().watch_streams(jetstream.handle());
         self.jetstream = Some(jetstream);
         let (phases, notices) = (self.stream_phases(), tick(NOTICE_INTERVAL));

@@ -12,7 +12,7 @@ use gnatsd_core::auth::Login;
 use gnatsd_core::engine::snapshot::{
     ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
 };
-use gnatsd_core::engine::{Engine, Flow, Move};
+use gnatsd_core::engine::{Address, Engine, Flow, Move};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::{ClientUrls, Dial, DialId, Membership};
 use gnatsd_core::time::Time;
@@ -20,7 +20,7 @@ use gnatsd_shards::{Handle, LoopStats};
 
 use super::config::ShardConfig;
 use super::handshake::SlowStep;
-use super::links::LinkControl;
+use super::links::{LinkControl, LinkPort};
 use super::summary::Summary;
 use super::system::SystemControl;
 use crate::listen::{Accepted, ConnectionIds};
@@ -66,8 +66,12 @@ pub enum Control {
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
     /// Passes on a request of the system account.
     System(SystemControl),
-    /// Passes on a message of the stream thread. Sent only to shard 0.
+    /// Makes shard 0 the owner of the links, and gives it the handles of all shards.
+    StartLinks(LinkPort, Vec<Handle<Control>>),
+    /// Passes on a message for the links. Sent only to shard 0.
     Links(LinkControl),
+    /// Requests the inboxes of imported requests for the shard that owns the links.
+    FindInboxes(InboxSearch),
     /// Changes the number of closed connections that the shard keeps for monitoring.
     KeepClosed(usize),
     /// Requests the ids of all open client connections.
@@ -100,6 +104,27 @@ impl Control {
             | Control::Move(_) => engine.is_moving(),
             _ => engine.is_halted(),
         }
+    }
+}
+
+/// Request to a shard for the inboxes of its imported requests. A consumer needs them to notice
+/// that the client of a pull has gone.
+#[derive(Debug)]
+pub struct InboxSearch {
+    /// The ids of the questions, and their reply subjects.
+    pub(super) replies: Vec<(u64, Address)>,
+    /// The shard that owns the links.
+    pub(super) owner: Handle<Control>,
+}
+
+impl InboxSearch {
+    /// Finds the inboxes, and sends them back.
+    pub(super) fn run(self, engine: &mut Engine, now: Time) {
+        let replies = self.replies.iter();
+        let inboxes = replies.map(|(id, reply)| (*id, engine.find_inbox(reply, now)));
+        let found = LinkControl::Inboxes(inboxes.collect());
+        // Sending fails only while the server stops, which answers all questions.
+        let _ = self.owner.send(Control::Links(found));
     }
 }
 

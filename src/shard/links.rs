@@ -16,7 +16,7 @@ use std::mem;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
-use gnatsd_core::engine::{Engine, EngineConfig, Ready, Received, Sent};
+use gnatsd_core::engine::{Address, Audience, Engine, EngineConfig, Ready, Received, Sent};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::time::Time;
 use gnatsd_shards::Io;
@@ -29,7 +29,7 @@ pub use port::{LinkControl, LinkPort, WaitingBytes};
 
 /// Backlog of all links in bytes from which paused ones are read.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Shortest time between two log lines about dropped messages.
+/// Shortest time between two log lines about refused messages.
 const DROP_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// All links of the server.
@@ -55,11 +55,15 @@ pub(super) struct Links {
     /// Links whose input has been taken since the last hand-over, and the sum of these bytes.
     taken: (Vec<ConnKey>, usize),
     questions: Vec<Question>,
+    /// Ids and reply subjects of the questions for other shards.
+    searches: BTreeMap<u16, Vec<(u64, Address)>>,
+    /// Inboxes that other shards have found, with the ids of their questions.
+    inboxes: Vec<(u64, Option<Address>)>,
     /// Version of the interest whose end causes a hand-over.
     awaited_version: Option<u64>,
     /// Gets a signal when all input has been handled.
     flushed: Option<Sender<()>>,
-    /// Number of dropped messages that the log has reported, and the time of its next line.
+    /// Number of refused messages that the log has reported, and the time of its next line.
     logged_drops: (u64, Time),
 }
 
@@ -78,6 +82,8 @@ impl Links {
             awaited_writes: Vec::new(),
             taken: (Vec::new(), 0),
             questions: Vec::new(),
+            searches: BTreeMap::new(),
+            inboxes: Vec::new(),
             awaited_version: None,
             flushed: None,
             logged_drops: (0, Time::ZERO),
@@ -222,34 +228,29 @@ impl Links {
     }
 
     /// Appends the notifications for the next turn of the engine to `ready`.
-    pub(super) fn begin_turn(
-        &mut self,
-        engine: &Engine,
-        config: &EngineConfig,
-        ready: &mut Vec<Ready>,
-    ) {
+    pub(super) fn begin_turn(&mut self, engine: &Engine, ready: &mut Vec<Ready>) {
         if engine.is_stopping() && !mem::replace(&mut self.is_stopping, true) {
             self.links
                 .values_mut()
                 .for_each(|link| link.is_paused = false);
         }
-        self.unblock(engine, config);
+        self.unblock(engine);
         ready.append(&mut self.ready);
     }
 
-    /// Reports the blocked links that accept output again as writable. A paused one does near its
-    /// limit, so that the streams can refuse messages which the engine would drop without a word.
-    fn unblock(&mut self, engine: &Engine, config: &EngineConfig) {
+    /// Reports the blocked links that accept output again as writable. A paused one does if the
+    /// backlog is large, so that only the streams that are behind refuse their messages.
+    fn unblock(&mut self, engine: &Engine) {
         self.has_room = self.port.has_room();
         if self.blocked.is_empty() {
             return;
         }
         let mut blocked = mem::take(&mut self.blocked);
         let total: usize = blocked.iter().map(|&key| engine.pending_bytes(key)).sum();
-        let mut limit = config.limits.pending_bytes_max / 8 * 7;
-        if total >= BACKLOG_BYTES_MAX {
-            limit = limit.min(BACKLOG_BYTES_MAX / blocked.len());
-        }
+        let limit = match total >= BACKLOG_BYTES_MAX {
+            true => BACKLOG_BYTES_MAX / blocked.len(),
+            false => usize::MAX,
+        };
         blocked.retain(|&key| {
             let pending = engine.pending_bytes(key);
             if let Some(link) = self
@@ -271,12 +272,7 @@ impl Links {
     }
 
     /// Hands the events of a turn over. Returns whether the links need another turn.
-    pub(super) fn end_turn(
-        &mut self,
-        engine: &mut Engine,
-        config: &EngineConfig,
-        now: Time,
-    ) -> bool {
+    pub(super) fn end_turn(&mut self, engine: &mut Engine, now: Time) -> bool {
         self.log_drops(engine, now);
         if !self.requests.is_empty() {
             self.release_requests(engine);
@@ -299,13 +295,14 @@ impl Links {
         if let Some(flushed) = self.flushed.take_if(|_| !self.links.iter().any(is_busy)) {
             let _ = flushed.try_send(());
         }
-        self.unblock(engine, config);
+        self.unblock(engine);
         !self.ready.is_empty()
     }
 
     /// Returns whether a hand-over is likely, which needs the current interest of all shards.
     pub(super) fn has_news(&self) -> bool {
-        !(self.events.is_empty() && self.requests.is_empty() && self.questions.is_empty())
+        let has_questions = !(self.questions.is_empty() && self.inboxes.is_empty());
+        has_questions || !(self.events.is_empty() && self.requests.is_empty())
     }
 
     /// Adds the requests to the hand-over, unless earlier messages are still in the engine.
@@ -328,7 +325,9 @@ impl Links {
         }
     }
 
+    /// Answers the questions, or keeps them for the shards that know their inboxes.
     fn answer_questions(&mut self, engine: &mut Engine) {
+        let mut audiences = Vec::new();
         for question in self.questions.drain(..) {
             let literal_in = match &question.receivers {
                 Receivers::Any => None,
@@ -336,10 +335,31 @@ impl Links {
                 Receivers::Group(name) => Some(&**name),
             };
             let key = self.keys.get(&question.link);
-            let answer =
-                key.is_some_and(|&key| engine.has_receivers(key, &question.subject, literal_in));
-            self.events.push(LinkEvent::Answer(question.id, answer));
+            let audience = key.map(|&key| engine.audience(key, &question.subject, literal_in));
+            audiences.push((question.id, audience));
         }
+        // This shard decides itself, so that the answer holds for the version of its hand-over.
+        for (id, inbox) in self.inboxes.drain(..) {
+            audiences.push((id, inbox.map(|inbox| engine.audience_of_inbox(&inbox))));
+        }
+        for (id, audience) in audiences {
+            match audience.unwrap_or(Audience::Known(false)) {
+                Audience::Known(answer) => self.events.push(LinkEvent::Answer(id, answer)),
+                Audience::BehindRequest(shard, reply) => {
+                    self.searches.entry(shard).or_default().push((id, reply));
+                }
+            }
+        }
+    }
+
+    /// Takes the questions whose inboxes only other shards know, by these shards.
+    pub(super) fn take_searches(&mut self) -> BTreeMap<u16, Vec<(u64, Address)>> {
+        mem::take(&mut self.searches)
+    }
+
+    /// Takes the inboxes that another shard has found. A turn must follow.
+    pub(super) fn add_inboxes(&mut self, inboxes: Vec<(u64, Option<Address>)>) {
+        self.inboxes.extend(inboxes);
     }
 
     fn report_taken(&mut self) {
@@ -357,7 +377,7 @@ impl Links {
         if all > logged && (now >= due || self.is_stopping) {
             let count = all - logged;
             log::error!(
-                "JetStream has dropped {count} messages, because more than max_pending was waiting"
+                "JetStream has refused {count} message(s), because too many wait for its thread"
             );
             self.logged_drops = (all, now + DROP_LOG_INTERVAL);
         }

@@ -57,7 +57,11 @@ impl LoginService {
             Check::Hash(job) => job,
         };
         let (service, cid) = (Arc::downgrade(self), request.socket.cid);
-        let done = move |login| {
+        let is_guess = job.is_guess();
+        let done = move |mut login| {
+            if let Login::Refused(refusal) = &mut login {
+                refusal.is_guess = is_guess;
+            }
             // The server has stopped.
             let Some(service) = service.upgrade() else {
                 return;
@@ -73,6 +77,7 @@ impl LoginService {
         };
         let late = Login::Refused(Refusal {
             is_late: true,
+            is_guess,
             ..Refusal::default()
         });
         // A connection that is already broken has no address.

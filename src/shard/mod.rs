@@ -43,7 +43,7 @@ use crate::websocket::Sizes;
 use batch::WriteBatch;
 use clock::Clock;
 pub use config::ShardConfig;
-use control::{Control, FlowReport, LoginDecision, RouteReport, ShardReport};
+use control::{Control, FlowReport, InboxSearch, LoginDecision, RouteReport, ShardReport};
 use edge::{Services, SocketEdge, write_log};
 use handshake::{Ending, Part};
 pub use handshakes::HandshakeHelpers;
@@ -81,6 +81,8 @@ pub struct ShardService {
     planted: PlantedPanic,
     /// Queue to the system account. `None` if the server has no such account.
     events: Option<EventSender>,
+    /// Handles of all shards if this one owns the links.
+    shards: Vec<gnatsd_shards::Handle<Control>>,
 }
 
 impl ShardService {
@@ -119,6 +121,7 @@ impl ShardService {
             long_turns: LongTurns::default(),
             turn_cause: TurnCause::default(),
             events: None,
+            shards: Vec::new(),
         }
     }
 
@@ -305,20 +308,20 @@ impl ShardService {
         }
     }
 
-    /// Handles a message of the stream thread.
+    /// Handles a message for the links.
     fn serve_links(&mut self, io: &mut impl Io, message: LinkControl) {
         let (config, now) = (
             &*self.services.config.current().engine,
             self.clock.time_at(io.now()),
         );
         match (message, &mut self.sockets.links) {
-            (LinkControl::Start(port), links) => *links = Some(Box::new(Links::new(port))),
             (LinkControl::Commands(commands), Some(links)) => {
                 for command in commands {
                     links.execute(io, (&mut self.engine, config), command, now);
                 }
             }
             (LinkControl::Flush(flushed), Some(links)) => links.await_flush(flushed),
+            (LinkControl::Inboxes(inboxes), Some(links)) => links.add_inboxes(inboxes),
             (_, None) => {}
         }
     }
@@ -333,11 +336,18 @@ impl ShardService {
         if is_outdated {
             engine.update_interest(&mut edge);
         }
-        let (links, config) = (
-            edge.sockets.links.as_mut(),
-            &edge.services.config.current().engine,
-        );
-        links.is_some_and(|links| links.end_turn(engine, config, now)) || is_outdated
+        let Some(links) = &mut edge.sockets.links else {
+            return false;
+        };
+        let needs_turn = links.end_turn(engine, now);
+        let searches = links.take_searches();
+        for (shard, replies) in searches {
+            let owner = self.shards[0].clone();
+            let search = Control::FindInboxes(InboxSearch { replies, owner });
+            // Sending fails only while the server stops, which answers all questions.
+            let _ = self.shards[usize::from(shard)].send(search);
+        }
+        needs_turn || is_outdated
     }
 
     /// Closes clients whose certificates are no longer trusted. Returns whether some certificates
@@ -362,8 +372,7 @@ impl ShardService {
     fn dispatch_ready(&mut self, io: &mut impl Io) {
         io.take_ready(&mut self.ready);
         if let Some(links) = &mut self.sockets.links {
-            let config = &self.services.config.current().engine;
-            links.begin_turn(&self.engine, config, &mut self.engine_ready);
+            links.begin_turn(&self.engine, &mut self.engine_ready);
         }
         for token in self.sockets.readable.drain(..) {
             self.engine_ready.push(readable(token));
@@ -465,6 +474,11 @@ impl Service for ShardService {
             Control::LoginDecided(LoginDecision { key, cid, login }) => {
                 engine.handle_login_result(&mut edge, key, cid, login, now);
             }
+            Control::StartLinks(port, shards) => {
+                self.sockets.links = Some(Box::new(Links::new(port)));
+                self.shards = shards;
+            }
+            Control::FindInboxes(search) => search.run(engine, now),
             Control::HandshakeStep(step) => self.handshakes.resume(step),
             Control::CheckCertificates => self.services.recheck.start(),
             Control::Stats(to) => drop(to.try_send(self.report(io))),

@@ -63,8 +63,8 @@ impl HashPool {
 
 fn refused(is_late: bool) -> Login {
     Login::Refused(Refusal {
-        detail: None,
         is_late,
+        ..Refusal::default()
     })
 }
 

@@ -360,8 +360,8 @@ impl Job {
 /// Returns the refusal for a login that timed out before its password was checked.
 pub(super) fn late_login() -> Login {
     Login::Refused(Refusal {
-        detail: None,
         is_late: true,
+        ..Refusal::default()
     })
 }
 

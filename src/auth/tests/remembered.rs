@@ -1,6 +1,7 @@
 //! Tests of accepted passwords, which need no second hash.
 
 use super::super::pool::Work;
+use super::super::verifier::GUESSES_MAX;
 use super::*;
 
 #[track_caller]
@@ -57,4 +58,34 @@ fn waiting_job_gets_only_the_result_of_its_own_user_and_password() {
     }
     // An unknown user waits for equal logins like a known one.
     assert_eq!(others[2].login_id(), of("nobody", "s3cret").login_id());
+}
+
+#[test]
+fn many_different_guesses_make_the_right_password_need_one_hash() {
+    let users = authenticator(&list(&[entry("a", HASH), entry("b", HASH)]));
+    let is_quick = |name| {
+        matches!(
+            users.check(&login(name, "s3cret"), None, None),
+            Check::Granted(_)
+        )
+    };
+    assert!(!job(&users, &login("a", "early")).is_guess());
+    for name in ["a", "b"] {
+        job(&users, &login(name, "s3cret")).finish();
+    }
+    for _ in 0..2 * GUESSES_MAX {
+        assert!(job(&users, &login("a", "old")).is_guess());
+    }
+    assert!(is_quick("a"));
+    let guess = || (0..GUESSES_MAX).for_each(|n| drop(job(&users, &login("a", &n.to_string()))));
+    guess();
+    assert!(is_quick("b"));
+    let [first, second] = [0; 2].map(|_| job(&users, &login("a", "s3cret")));
+    assert!(!first.is_guess() && first.remembered().is_none());
+    let granted = first.finish();
+    assert!(is_quick("a"));
+    // Further guesses do not take the hash away from the crowd that has waited for it.
+    guess();
+    assert_eq!(second.remembered(), Some(granted));
+    assert!(!is_quick("a"));
 }

@@ -20,6 +20,8 @@ pub(super) struct Attempt {
     request: Request,
     /// Login that the password is checked for.
     authenticator: Arc<Authenticator>,
+    /// Whether the attempt has been counted as wrong already.
+    is_guess: bool,
 }
 
 /// Result of checking a request.
@@ -31,6 +33,9 @@ pub(super) enum Verdict {
     Wrong,
     /// The password is being hashed. [`Logins::finish`] continues with the result.
     Pending,
+    /// Like `Pending`, but the password differs from the accepted one. That counts as wrong at
+    /// once, because the client may leave before the hash.
+    PendingGuess,
 }
 
 /// State of the login checks.
@@ -41,7 +46,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    /// Checks a request that has arrived on `socket`. If the result is [`Verdict::Pending`], `done`
+    /// Checks a request that has arrived on `socket`. If the result is pending, `done`
     /// is called later on another thread.
     pub(super) fn check(
         &self,
@@ -58,8 +63,13 @@ impl Logins {
             Check::Refused(_) => return Verdict::Wrong,
             Check::Hash(job) => job,
         };
+        let is_guess = job.is_guess();
         let Ok(peer) = socket.peer_addr() else {
-            return Verdict::Refused(overloaded());
+            return if is_guess {
+                Verdict::Wrong
+            } else {
+                Verdict::Refused(overloaded())
+            };
         };
         let socket = Arc::downgrade(socket);
         let peer_state = move || {
@@ -70,6 +80,7 @@ impl Logins {
         let attempt = Box::new(Attempt {
             request,
             authenticator,
+            is_guess,
         });
         let done = move |login| done(attempt, login);
         match self.pool.submit(
@@ -79,6 +90,7 @@ impl Logins {
             peer_state,
             done,
         ) {
+            Ok(()) if is_guess => Verdict::PendingGuess,
             Ok(()) => Verdict::Pending,
             Err(_) => Verdict::Refused(overloaded()),
         }
@@ -94,6 +106,7 @@ impl Logins {
         let Attempt {
             request,
             authenticator,
+            is_guess,
         } = attempt;
         if current(&request).is_some_and(|now| !Arc::ptr_eq(&now, &authenticator)) {
             // A reload may have changed the password meanwhile.
@@ -102,6 +115,7 @@ impl Logins {
         match login {
             Login::Granted(_) => Verdict::Granted(request),
             Login::Refused(refusal) if refusal.is_late => Verdict::Refused(overloaded()),
+            _ if is_guess => Verdict::Refused(unauthorized()),
             _ => Verdict::Wrong,
         }
     }

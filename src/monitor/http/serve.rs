@@ -252,6 +252,10 @@ impl Server {
         let response = match verdict {
             // The connection counts as idle, so wrong passwords cannot occupy the port.
             Verdict::Pending => return Need::Nothing,
+            Verdict::PendingGuess => {
+                self.record_refused_login(at);
+                return Need::Nothing;
+            }
             Verdict::Refused(response) => response,
             Verdict::Wrong => {
                 self.record_refused_login(at);

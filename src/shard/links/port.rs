@@ -5,20 +5,22 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread::Thread;
 
 use crossbeam_channel::Sender;
+use gnatsd_core::engine::Address;
 use gnatsd_streams::interface::{Input, LinkCommand, LinkEvent};
 
 /// Number of bytes that wait for the stream thread, from which no link is read.
 const WAITING_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Message of the stream thread to the shard that owns the links.
+/// Message to the shard that owns the links.
 #[derive(Debug)]
 pub enum LinkControl {
-    /// Makes the shard the owner of the links.
-    Start(LinkPort),
     /// The commands of one step. An empty list only causes a turn.
     Commands(Vec<LinkCommand>),
     /// Requests a signal when the engine has handled the input of all links.
     Flush(Sender<()>),
+    /// The inboxes that another shard has found for some questions. `None` is a request that has
+    /// ended.
+    Inboxes(Vec<(u64, Option<Address>)>),
 }
 
 /// Count of the bytes that have been handed over, and that no step has handled yet.

@@ -1,7 +1,9 @@
 //! What the clients of a server with streams must not reach.
 
+use std::time::Instant;
+
 use super::*;
-use crate::support::on_shards;
+use crate::support::{TIMEOUT, on_shards};
 
 #[test]
 fn payload_after_a_padded_size_is_only_stored() {
@@ -30,6 +32,42 @@ fn payload_after_a_padded_size_is_only_stored() {
             }
         }
         assert_eq!(stored(&mut owner), 1);
+    });
+}
+
+#[test]
+fn pull_through_an_import_ends_with_its_client() {
+    const NEXT: &str = "$JS.API.CONSUMER.MSG.NEXT.S.c";
+    let accounts = format!(
+        "accounts {{
+            A {{ users: [{{user: a, password: p}}], jetstream: enabled
+                 exports: [{{service: '{NEXT}', response_type: stream}}] }}
+            B {{ users: [{{user: b, password: p}}], imports: [{{service: {{account: A, subject: '{NEXT}'}}}}] }}
+        }}"
+    );
+    on_shards(&[1, 4], |driver, cores| {
+        let store = Store::new();
+        let server = store.server(driver).cores(cores).conf(&accounts).start();
+        let mut owner = login(&server, "a");
+        fill(&mut owner, &[]);
+        let mut await_pulls = |count: usize| {
+            let deadline = Instant::now() + TIMEOUT;
+            while request(&mut owner, "$JS.API.CONSUMER.INFO.S.c", "")["num_waiting"] != count {
+                assert!(Instant::now() < deadline, "not {count} pulls");
+            }
+        };
+        let mut workers = Vec::from_iter((0..6).map(|_| login(&server, "b")));
+        for (number, worker) in workers.iter_mut().enumerate() {
+            worker.send(format!(
+                "SUB w.{number} 2\r\nPUB {NEXT} w.{number} 0\r\n\r\n"
+            ));
+        }
+        await_pulls(6);
+        let mut last = workers.pop().unwrap();
+        drop(workers);
+        await_pulls(1);
+        assert_eq!(request(&mut owner, "S", "job")["seq"], 1);
+        assert_eq!(last.message().payload, b"job");
     });
 }
 

@@ -230,6 +230,36 @@ fn clients_disconnect_before_their_hash_is_done() {
 }
 
 #[test]
+fn guesses_at_a_remembered_password_count_although_their_clients_leave() {
+    const GUESSES: usize = 30;
+    on_shards(&[2], |driver, cores| {
+        let conf = format!("authorization {{ token: \"{SLOW_HASH}\", timeout: 30 }}");
+        let builder = Server::with(driver).cores(cores).conf(&conf);
+        let server = builder.monitor().start();
+        let log_in = || {
+            let mut client = server.bare_client();
+            client.send(connect_line(r#""auth_token":"S3Cr3T0k3n!""#) + "PUB a 0\r\n\r\n");
+            client
+        };
+        let _first = log_in();
+        wait_until(RESPONSE_TIMEOUT, "a login", || {
+            server.varz()["in_msgs"] == 1
+        });
+        for guess in 0..GUESSES {
+            let mut client = server.bare_client();
+            client.send(connect_line(&format!(r#""auth_token":"{guess}""#)));
+            client.reset();
+        }
+        let _second = log_in();
+        wait_until(RESPONSE_TIMEOUT, "all guesses, and a login", || {
+            let varz = server.varz();
+            let lines = server.log().matches("Authorization Error").count();
+            varz["refused_logins"] == GUESSES && lines == GUESSES && varz["in_msgs"] == 2
+        });
+    });
+}
+
+#[test]
 fn other_clients_are_served_during_a_hash() {
     on_shards(&[1, 2], |driver, cores| {
         let conf = format!(

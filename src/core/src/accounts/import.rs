@@ -85,25 +85,15 @@ impl ServiceImport {
         exporter: AccountId,
         export: &ExportSpec,
     ) -> Result<Self, String> {
-        let (local, transform) = match &spec.local {
-            // Requests on many subjects may go to a single one.
-            LocalSubject::To(to)
-                if !has_wildcard(spec.subject.as_bytes())
-                    && has_wildcard(to.as_bytes())
-                    && is_clean(to.as_bytes()) =>
-            {
-                (to.as_bytes().into(), Transform::constant(&spec.subject))
-            }
-            _ => renaming(spec).map(|renaming| (renaming.local, renaming.to_exporter))?,
-        };
+        let renaming = renaming(spec)?;
         Ok(ServiceImport {
             exporter,
             share: spec.share,
             response: export.response,
             threshold: export.threshold.unwrap_or(DEFAULT_RESPONSE_THRESHOLD),
             latency: export.latency.clone(),
-            local,
-            target: Target::Renamed(transform),
+            local: renaming.local,
+            target: Target::Renamed(renaming.to_exporter),
         })
     }
 
@@ -158,6 +148,13 @@ fn renaming(spec: &ImportSpec) -> Result<Renaming, String> {
         && !is_clean_literal(prefix.strip_suffix('.').unwrap_or(prefix).as_bytes())
     {
         return Err(format!("the prefix {prefix:?} is not a literal subject"));
+    }
+    if let LocalSubject::To(to) = &spec.local
+        && !has_wildcard(spec.subject.as_bytes())
+        && has_wildcard(to.as_bytes())
+        && is_clean(to.as_bytes())
+    {
+        return Ok(Renaming::of_literal(&spec.subject, to));
     }
     let local = spec.local_subject();
     let has_references = matches!(spec.local, LocalSubject::To(_));

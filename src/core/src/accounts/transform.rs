@@ -9,7 +9,7 @@ use crate::subject::{TOKEN_SEPARATOR, matches, tokens};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transform(Box<[Function]>);
 
-/// Pair of patterns whose subjects correspond one to one.
+/// Pair of patterns whose subjects correspond to each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Renaming {
     /// Pattern in the importing account.
@@ -68,7 +68,7 @@ impl Transform {
     }
 
     /// Returns the transform that writes `subject`, whatever is published.
-    pub(super) fn constant(subject: &str) -> Self {
+    fn constant(subject: &str) -> Self {
         Transform([Function::Literal(subject.as_bytes().into())].into())
     }
 
@@ -137,6 +137,16 @@ impl Transform {
 const UNEQUAL_ENDS: &str = "either both subjects or none must end with >";
 
 impl Renaming {
+    /// Pairs one subject of the exporter with a whole local pattern. Requests on all of its
+    /// subjects go to that one. As in nats-server, subscribers see the pattern as the subject.
+    pub(super) fn of_literal(exported: &str, local: &str) -> Self {
+        Renaming {
+            local: local.as_bytes().into(),
+            to_local: Transform::constant(local),
+            to_exporter: Transform::constant(exported),
+        }
+    }
+
     /// Pairs the exporter's pattern with a local one, whose `*` stand for those of the exporter in
     /// their order. With `has_references`, `$1` and `{{wildcard(1)}}` stand for the first one.
     pub(super) fn new(exported: &str, local: &str, has_references: bool) -> Result<Self, String> {

@@ -35,6 +35,9 @@ pub struct Client {
     /// Whether the server has answered a PING since CONNECT. Until then, the client could mistake
     /// an INFO update for the handshake response.
     pub had_first_pong: bool,
+    /// Whether one of the client's subscriptions overlaps its deny list, or has done so under its
+    /// current permissions. That list then also applies to the subjects of stored messages.
+    pub overlaps_denial: bool,
     /// Client name and other metadata for logs and monitoring, if CONNECT included any.
     pub texts: Option<Box<ClientTexts>>,
     /// Credentials supplied in CONNECT, if any.
@@ -65,6 +68,7 @@ impl Default for Client {
             protocol: 0,
             is_connected: false,
             had_first_pong: false,
+            overlaps_denial: false,
             texts: None,
             credentials: None,
         }

@@ -8,6 +8,7 @@ use super::parts::{Parts, apply_interest};
 use super::refs::ConnRef;
 use super::schedule::{Class, Mode};
 use super::snapshot::ConnSnapshot;
+use super::{Address, Audience};
 use super::{Edge, Engine, Level, Mutant, NewConnection, STOP_MAX};
 use crate::auth::Login;
 use crate::client::CloseReason;
@@ -142,14 +143,14 @@ impl Engine {
     ///
     /// # Cost
     /// Visits the imports that match the subject.
-    pub fn has_receivers(
+    pub fn audience(
         &mut self,
         key: ConnKey,
         subject: &[u8],
         literal_in: Option<&[u8]>,
-    ) -> bool {
+    ) -> Audience {
         let Some(link) = self.parts.connections.get(key).filter(|c| c.is_open()) else {
-            return false;
+            return Audience::Known(false);
         };
         let (account, accounts) = (link.account(), &self.parts.cx.config.accounts);
         let is_imported = link.home().is_some_and(|home| {
@@ -157,13 +158,30 @@ impl Engine {
                 literal_in.is_none_or(|queue| queue.is_empty() && import.local_pattern() == subject)
             })
         });
-        is_imported
-            || match literal_in {
-                Some(queue) => self.parts.interest.has_literal(account, subject, queue),
-                None => self
-                    .imports
-                    .may_be_received(&mut self.parts, account, subject),
+        match literal_in {
+            _ if is_imported => Audience::Known(true),
+            Some(queue) => {
+                Audience::Known(self.parts.interest.has_literal(account, subject, queue))
             }
+            None => self.imports.audience(&mut self.parts, account, subject),
+        }
+    }
+
+    /// Returns where the reply to an imported request of this shard goes, or `None` if that
+    /// request has ended.
+    pub fn find_inbox(&mut self, reply: &Address, now: Time) -> Option<Address> {
+        self.parts.cx.now = now;
+        let found = (self.imports).follow_replies(&self.parts.cx, reply.account, &reply.subject);
+        found.map(|(account, subject)| Address {
+            account,
+            subject: subject.into(),
+        })
+    }
+
+    /// Like [`audience`](Self::audience), for an inbox that another shard has found.
+    pub fn audience_of_inbox(&mut self, inbox: &Address) -> Audience {
+        self.imports
+            .audience(&mut self.parts, inbox.account, &inbox.subject)
     }
 
     /// Closes the client with the id `cid`. Returns `false` if this shard does not have it.

@@ -54,6 +54,7 @@ mod turn;
 mod upkeep;
 
 pub use connections::MovedConnection;
+pub use interface::audience::{Address, Audience};
 pub use interface::config::{ClusterConfig, EngineConfig, ErrorReports, PortRules, Timeouts};
 pub use interface::edge::{Edge, Next, Ready, Received, Sent, Transmit};
 pub use interface::events::{ClientEvent, EventSubject, SystemEvent};

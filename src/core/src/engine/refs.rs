@@ -68,3 +68,11 @@ pub(crate) enum Source {
     /// The lane from this shard.
     Lane(u16),
 }
+
+impl Origin {
+    /// Returns the origin of a message that no connection of `shard` has published.
+    pub(crate) fn without_publisher(shard: u16) -> Self {
+        let conn = ConnRef::from_bits(u64::MAX);
+        Origin { shard, conn }
+    }
+}

@@ -117,11 +117,8 @@ impl Permissions {
     /// filtered by [`Permissions::filter_for`]. See the [module documentation](self) for the full
     /// rules.
     pub fn may_subscribe(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
-        let CompiledLists { allow, deny } = &self.subscribe;
-        allow
-            .as_ref()
-            .is_none_or(|list| is_covered(list, subject, queue))
-            && !deny.matching(subject, |scope| applies_to(scope, queue))
+        (self.subscribe.allow.as_ref()).is_none_or(|list| is_covered(list, subject, queue))
+            && !self.denies_delivery(subject, queue)
     }
 
     /// Returns whether any permitted subscription could receive a message published to `subject`.
@@ -137,6 +134,11 @@ impl Permissions {
         self.subscribe
             .deny
             .matching(subject, |scope| scope.is_plain)
+    }
+
+    /// Like [`denies_receiving`](Self::denies_receiving), for a subscription in the group `queue`.
+    pub fn denies_delivery(&self, subject: &[u8], queue: Option<&[u8]>) -> bool {
+        (self.subscribe.deny).matching(subject, |scope| applies_to(scope, queue))
     }
 
     /// Returns the size of the subscribe deny list in tokens, which determines the cost of

@@ -5,6 +5,9 @@
 //! CONNECT, gets no PING, and receives its own messages and the status 503. Permissions, mappings
 //! of its answers and the limits for clients do not apply to it.
 //!
+//! The streams close a link whose output they cannot read, or which brings a sid of another link.
+//! They open a new one a second later.
+//!
 //! A link may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a message is
 //! routed by its published subject, but its receivers see `subject`.
 

@@ -3,8 +3,8 @@
 //!
 //! An internal client receives messages like any connection. Unlike others, it is logged in from
 //! the start, has no PINGs, limits or traces, and monitoring does not count it. If it reads too
-//! slowly, it loses the messages beyond `max_pending` and stays open. The publishers of a link are
-//! slowed down long before that, even if it does not read at all.
+//! slowly, it loses the messages beyond its limit and stays open. The publishers of a link are
+//! slowed down long before that, even if it does not read at all, and get the status 429 beyond it.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -13,9 +13,9 @@ use std::sync::Arc;
 use super::{Connection, Connections, Farewell, Role};
 use crate::accounts::Account;
 use crate::client::CloseReason;
-use crate::engine::NewConnection;
 use crate::engine::context::Context;
 use crate::engine::snapshot::{ShardStats, Traffic};
+use crate::engine::{Limits, NewConnection};
 use crate::interest::{ConnKey, Interest};
 use crate::proto::ParseLimits;
 
@@ -55,6 +55,14 @@ impl Connection {
     #[inline]
     pub(crate) fn is_link(&self) -> bool {
         matches!(self.peer.role, Role::Link | Role::ThrottledLink)
+    }
+
+    /// Returns whether the pending data exceeds its limit, which `max_pending` does not lower for a
+    /// link.
+    #[inline]
+    pub(crate) fn is_full(&self, limits: &Limits) -> bool {
+        let pending = self.outbox.pending_bytes();
+        pending > limits.pending_bytes_max && (!self.is_link() || pending > limits.link_bytes_max)
     }
 
     /// Returns whether this is the connection of an application, which monitoring lists.

@@ -258,7 +258,10 @@ impl Connections {
         };
         let connection = &mut self[key];
         (connection.gate, connection.user) = (LoginGate::Open, user);
-        if self.set_permissions(key, permissions) | has_other_imports {
+        let has_other_permissions = self.set_permissions(key, permissions);
+        // The review sets the flag again.
+        self[key].client.overlaps_denial &= !has_other_permissions;
+        if has_other_permissions | has_other_imports {
             self.review(cx, interest, key);
         }
         true
@@ -266,7 +269,7 @@ impl Connections {
 
     /// Closes a connection whose login was refused. `who` ends the line in the log.
     fn refuse_login(&mut self, cx: &mut Context, key: ConnKey, refusal: &Refusal, who: &str) {
-        if refusal.is_late {
+        if refusal.is_late && !refusal.is_guess {
             return self.end_late_login(cx, key);
         }
         let connection = &self[key];
@@ -283,8 +286,17 @@ impl Connections {
             &connection.peer,
             format_args!("Authorization Error{user}{who}"),
         );
-        let text = ProtocolError::AuthorizationViolation.wire_text();
-        self.end_with_error(cx, key, text, CloseReason::AuthenticationFailure);
+        // The answer to a late guess must not show that its user exists.
+        let error = match refusal.is_late {
+            true => ProtocolError::AuthenticationTimeout,
+            false => ProtocolError::AuthorizationViolation,
+        };
+        self.end_with_error(
+            cx,
+            key,
+            error.wire_text(),
+            CloseReason::AuthenticationFailure,
+        );
     }
 
     /// Closes a connection that has not logged in before its deadline.

@@ -118,7 +118,7 @@ impl Output {
         push_once(&mut self.overfull, conn);
     }
 
-    /// Records that `count` messages were not copied, because a connection exceeds `max_pending`.
+    /// Records that `count` messages were not copied, because a connection is full.
     #[cold]
     pub(crate) fn skip_overfull(&mut self, connection: &Connection, count: u64) {
         match connection.is_link() {

@@ -103,6 +103,19 @@ impl Connection {
         }
     }
 
+    /// Returns whether the deny list can apply to the subject of a stored message. As in
+    /// nats-server, a client that only subscribes to its inboxes receives every stored subject.
+    #[inline]
+    pub(crate) fn checks_stored_subjects(&self) -> bool {
+        self.rights.is_some() && (self.client.overlaps_denial || self.waits_for(Wait::Review))
+    }
+
+    /// Returns whether the deny list keeps `subject` from `sub`.
+    pub(crate) fn is_denied(&self, sub: &Sub, subject: &[u8]) -> bool {
+        (self.rights.as_ref())
+            .is_some_and(|it| it.permissions().denies_delivery(subject, sub.queue()))
+    }
+
     /// Returns whether `sub` may get a message for `subject`, although the check against new
     /// permissions and imports may not have reached it yet. `import` is that of its shadow, if the
     /// message is from another account.
@@ -295,6 +308,7 @@ impl Connections {
             };
             match verdict {
                 Some(filter) => {
+                    self[key].client.overlaps_denial |= filter.is_some();
                     interest.set_filter(id, filter);
                     self[key].update_shadows(interest, id, false);
                     interest.rotate(&mut self[key].subs);

@@ -30,9 +30,9 @@ const OVERLOAD_PENDING_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Number of pending bytes above which a subscriber of an overloaded shard lags.
 const OVERLOAD_LAG_BYTES: usize = 128 * 1024;
 
-/// Largest `max_pending` in bytes from which the lag of a link is derived. The rest of its outbox
-/// takes what the slowed publishers send while the disk hangs.
-const LINK_LAG_BASE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// A link lags like a client whose `max_pending` is this many times lower than the limit of a link.
+/// The rest of its outbox takes what the slowed publishers send while the disk hangs.
+const LINK_LAG_DIVISOR: usize = 32;
 
 impl Connection {
     /// Returns whether this publisher pauses for lagging subscribers. A route never does, because
@@ -43,11 +43,9 @@ impl Connection {
 
     /// Returns the number of pending bytes of which a certain part makes this subscriber lag.
     pub(crate) fn lag_base_bytes(&self, cx: &Context) -> usize {
-        let max = cx.config.limits.pending_bytes_max;
-        if self.is_link() {
-            max.min(LINK_LAG_BASE_BYTES_MAX)
-        } else {
-            max
+        match self.is_link() {
+            true => cx.config.limits.link_bytes_max / LINK_LAG_DIVISOR,
+            false => cx.config.limits.pending_bytes_max,
         }
     }
 

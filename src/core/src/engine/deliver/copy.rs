@@ -43,6 +43,8 @@ pub(super) struct Scratch {
     pub(super) block_owner: Option<u64>,
     /// Number of the last search for connections with several matching subscriptions.
     pub(super) duplicate_check: u64,
+    /// Whether a full link has refused the message in this step.
+    pub(super) is_refused: bool,
     /// Protocol line that is being built for one receiver.
     line: Vec<u8>,
 }
@@ -60,6 +62,7 @@ impl Scratch {
             block: Vec::new(),
             block_owner: None,
             duplicate_check: 0,
+            is_refused: false,
             line: Vec::new(),
         }
     }
@@ -385,6 +388,9 @@ impl<'a> Fanout<'a> {
     #[inline(always)]
     fn copy_to(&mut self, target: &Target, message: &Envelope<'_>, is_verbatim: bool) -> bool {
         let set = self.set;
+        if !is_verbatim && message.is_from_stream && self.is_withheld(target, message) {
+            return false;
+        }
         self.append(
             target,
             1,
@@ -401,6 +407,18 @@ impl<'a> Fanout<'a> {
                 message.body_len
             },
         )
+    }
+
+    /// Returns whether a receiver is denied the subject that a stored message shows. The match has
+    /// only seen the subject of its inbox.
+    #[inline]
+    fn is_withheld(&mut self, target: &Target, message: &Envelope<'_>) -> bool {
+        let connection = &self.connections[target.conn];
+        connection.checks_stored_subjects()
+            && (message.line().reply.and_then(split_stream_reply)).is_some_and(|(_, subject)| {
+                self.meter.charge(SKIP_WORK + subject.len());
+                connection.is_denied(&self.subs[target.sub], subject)
+            })
     }
 
     /// Lets `push` write one message to the outbox of a route, and return the size of its body.
@@ -442,14 +460,11 @@ impl<'a> Fanout<'a> {
     ) -> bool {
         let (connection, output) = self.connections.with_output(target.conn);
         let before = connection.outbox.pending_bytes();
-        let is_overfull = before > self.pending_bytes_max;
+        let is_overfull =
+            before > self.pending_bytes_max && connection.is_full(&self.cx.config.limits);
         if !connection.is_open() || self.excluded == target.conn || is_overfull {
-            if is_overfull {
-                output.skip_overfull(connection, count);
-                self.has_effects = true;
-            }
             self.meter.charge(SKIP_WORK);
-            return false;
+            return is_overfull && self.skip_overfull(target.conn, count);
         }
         let sub = &mut self.subs[target.sub];
         if sub.max == 0 {
@@ -490,6 +505,18 @@ impl<'a> Fanout<'a> {
             self.handle_large_outbox(target.conn, pending);
         }
         true
+    }
+
+    /// Handles `count` messages for a connection that is full. Returns whether they count as
+    /// received: a link refuses them, and is still a responder.
+    #[cold]
+    fn skip_overfull(&mut self, key: ConnKey, count: u64) -> bool {
+        let (connection, output) = self.connections.with_output(key);
+        output.skip_overfull(connection, count);
+        self.has_effects = true;
+        self.scratch.is_refused |= connection.is_link();
+        self.progress.is_received |= connection.is_link();
+        connection.is_link()
     }
 
     /// Queues a connection with much pending data for an early write, or finds that it lags or is a

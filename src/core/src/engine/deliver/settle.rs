@@ -1,5 +1,5 @@
 //! Settles the consequences of a delivery: permits, traces, maxima, slow consumers, forwarding, the
-//! status 503 and throttling.
+//! statuses 429 and 503, and throttling.
 
 use std::mem;
 
@@ -8,14 +8,15 @@ use super::copy::{Ending, Progress, Scratch};
 use super::forward::forward;
 use crate::engine::connections::Connections;
 use crate::engine::parts::Parts;
-use crate::engine::peers::{Envelope, Permit, Requests, Unanswered};
+use crate::engine::peers::{Detour, Envelope, Permit, Requests, Unanswered};
+use crate::engine::refs::Origin;
 use crate::engine::schedule::prices::{PERMIT_WORK, QUOTED_BYTE_WORK, TRACE_WORK};
 use crate::engine::{Edge, Level};
 use crate::permissions::{ReplyCopy, ReplySubject};
 use crate::proto::encode;
 use crate::proto::route::split_stream_reply;
 use crate::quote::Printable;
-use crate::subject::is_jetstream_api;
+use crate::subject::{is_jetstream_api, is_jetstream_command};
 
 /// Most work for the search of a requester's own subscriptions, which is not divided. This is
 /// enough for about 300 000 ordinary ones.
@@ -43,6 +44,9 @@ pub(super) fn settle(
     if !scratch.watched.is_empty() {
         check_permit(&parts.connections, message);
         handle_watched(scratch, parts, message, reply_copy);
+    }
+    if mem::take(&mut scratch.is_refused) {
+        report_refusal(parts, message);
     }
     remove_expired(scratch, parts, message);
     parts.connections.close_overfull(&mut parts.cx);
@@ -78,6 +82,34 @@ pub(super) fn settle(
         );
     }
     throttle(parts, message, progress);
+}
+
+/// Answers a message that a full link has refused with the status 429, as a busy stream does.
+///
+/// An answer to an acknowledgement would confirm it, and one to a delivery would acknowledge it.
+/// These get none.
+#[cold]
+fn report_refusal(parts: &mut Parts, message: &Envelope<'_>) {
+    const STATUS: &[u8] = b"NATS/1.0 429 Too Many Requests\r\n\r\n";
+    const ERROR: &[u8] =
+        br#"{"error":{"code":429,"err_code":10167,"description":"too many requests"},"seq":0}"#;
+    let Some(reply) = message.line().reply.filter(|it| !it.starts_with(b"$JS.")) else {
+        return;
+    };
+    let body = match message.subject {
+        subject if is_jetstream_api(subject) => STATUS.to_vec(),
+        subject if is_jetstream_command(subject) => return,
+        _ => [STATUS, ERROR].concat(),
+    };
+    let sizes = format!("{} {}", STATUS.len(), body.len());
+    let mut buffer = Vec::new();
+    let tail = Envelope::write_tail(&mut buffer, [None, None], sizes.as_bytes(), Some(&body));
+    let origin = Origin::without_publisher(parts.cx.shard);
+    let status = Envelope {
+        headers_len: STATUS.len(),
+        ..Envelope::plain(message.account, origin, reply, tail, body.len())
+    };
+    parts.peers.postpone(&mut parts.cx, Detour::Report, &status);
 }
 
 /// Slows the publisher of a finished delivery down if one of its subscribers lags.

@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 use super::latency::Status;
 use super::replies::{ReplyId, Request};
-use super::{Imports, has_receivers, no_publisher, parse_reply, publish};
+use super::{Imports, has_receivers, parse_reply, publish, reply_shard};
 use crate::accounts::{AccountId, SERVICE_CHAIN_MAX, ServiceImport};
+use crate::engine::context::Context;
 use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, Envelope};
-use crate::engine::refs::Source;
+use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::IMPORT_WORK;
-use crate::engine::{Edge, Mutant};
+use crate::engine::{Address, Audience, Edge, Mutant};
 
 /// Start of the reply subject of a message from a JetStream consumer.
 const ACK_PREFIX: &[u8] = b"$JS.ACK.";
@@ -55,27 +56,44 @@ impl Imports {
         result
     }
 
-    /// Returns whether a message may reach a subscriber, also as the reply to an imported request.
-    /// Only its own shard knows whether a request is open, so those of the others count as open.
+    /// Returns the account and the subject that a message reaches after the open requests of this
+    /// shard that it answers. Returns `None` if one of them has ended.
     ///
     /// # Cost
     /// Follows at most [`SERVICE_CHAIN_MAX`] imports.
-    pub(crate) fn may_be_received<'a>(
+    pub(crate) fn follow_replies<'a>(
         &'a self,
-        parts: &mut Parts,
+        cx: &Context,
         mut account: AccountId,
         mut subject: &'a [u8],
-    ) -> bool {
+    ) -> Option<(AccountId, &'a [u8])> {
         for _ in 0..SERVICE_CHAIN_MAX {
-            let Some((shard, id)) = parse_reply(&parts.cx, subject) else {
+            let Some((_, id)) = parse_reply(cx, subject).filter(|it| it.0 == cx.shard) else {
                 break;
             };
-            let Some(request) = self.replies.find(id, account, parts.cx.now) else {
-                return parts.peers.others().contains(shard);
-            };
-            (account, subject) = (id.importer, &request.reply);
+            subject = &self.replies.find(id, account, cx.now)?.reply;
+            account = id.importer;
         }
-        parts.interest.has_receivers(account, subject)
+        Some((account, subject))
+    }
+
+    /// Returns whether a message may reach a subscriber, also as the reply to an imported request.
+    pub(crate) fn audience(
+        &self,
+        parts: &mut Parts,
+        account: AccountId,
+        subject: &[u8],
+    ) -> Audience {
+        let Some((account, subject)) = self.follow_replies(&parts.cx, account, subject) else {
+            return Audience::Known(false);
+        };
+        match reply_shard(parts, subject).filter(|&shard| shard != parts.cx.shard) {
+            Some(shard) => {
+                let subject = subject.into();
+                Audience::BehindRequest(shard, Address { account, subject })
+            }
+            None => Audience::Known(parts.interest.has_receivers(account, subject)),
+        }
     }
 
     /// Appends the imports that `reply` passes to `hops`, beginning at the responder.
@@ -243,7 +261,7 @@ fn imported<'a>(
     }
     // The responder is paused if the requester lags.
     let origin = match parts.cx.is_mutant(Mutant::UnthrottledReply) {
-        true => no_publisher(&parts.cx),
+        true => Origin::without_publisher(parts.cx.shard),
         false => reply.origin,
     };
     Envelope {

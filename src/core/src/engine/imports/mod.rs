@@ -25,7 +25,7 @@ use super::context::Context;
 use super::deliver::{Blocked, Deliveries, Feed, Reach};
 use super::parts::Parts;
 use super::peers::{Detour, Envelope};
-use super::refs::{ConnRef, Origin, Source};
+use super::refs::{Origin, Source};
 use super::schedule::prices::IMPORT_WORK;
 use crate::accounts::AccountId;
 use crate::interest::{ConnKey, Receivers};
@@ -95,12 +95,6 @@ fn parse_reply(cx: &Context, subject: &[u8]) -> Option<(u16, ReplyId)> {
     ReplyId::parse(measurements::without_mark(rest))
 }
 
-/// Returns the origin of a message that no connection of this shard has published.
-fn no_publisher(cx: &Context) -> Origin {
-    let (shard, conn) = (cx.shard, ConnRef::from_bits(u64::MAX));
-    Origin { shard, conn }
-}
-
 impl Imports {
     /// Returns `false` if no reply from another account can come for `connection`.
     pub(crate) fn may_owe_reply(&self, connection: &Connection) -> bool {
@@ -138,6 +132,13 @@ impl Imports {
         match detour {
             Detour::Reply => self.answer(deliveries, parts, edge, source, message)?,
             Detour::Measurement => self.add_measurement(parts, edge, message),
+            // The refusal of a link can answer an imported request.
+            Detour::Report if let Some(shard) = reply_shard(parts, message.subject) => {
+                match shard == parts.cx.shard {
+                    true => self.answer(deliveries, parts, edge, source, message)?,
+                    false => parts.peers.pass_report(&mut parts.cx, edge, shard, message),
+                }
+            }
             Detour::Publish | Detour::Report => {
                 let (account, subject) = (message.account, message.subject);
                 let found = match message.is_imported {
@@ -237,7 +238,13 @@ fn server_message<'a>(
 ) -> Envelope<'a> {
     let size = body.len().to_string();
     let tail = Envelope::write_tail(buffer, [None, None], size.as_bytes(), Some(body));
-    Envelope::plain(account, no_publisher(cx), subject, tail, body.len())
+    Envelope::plain(
+        account,
+        Origin::without_publisher(cx.shard),
+        subject,
+        tail,
+        body.len(),
+    )
 }
 
 /// Publishes a message of the server in `account` later in the turn.

@@ -154,6 +154,7 @@ fn subscribe(
         connections.send_error(cx, key, error.wire_text());
         return Ok(());
     }
+    connection.client.overlaps_denial |= filter.is_some();
     match interest.subscribe_filtered(
         account,
         key,

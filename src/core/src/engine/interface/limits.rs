@@ -18,6 +18,9 @@ pub struct Limits {
     /// Maximum number of bytes waiting to be sent to a client. A connection that exceeds it is
     /// closed as a slow consumer.
     pub pending_bytes_max: usize,
+    /// Number of bytes that may wait for a link of the streams, even if `pending_bytes_max` is
+    /// lower. Further messages are refused.
+    pub link_bytes_max: usize,
     /// Maximum number of subscriptions per connection. 0 means no limit.
     pub subscriptions_max: usize,
     /// Maximum subscription memory per connection, in bytes. 0 means no limit.
@@ -55,6 +58,7 @@ impl Default for Limits {
             control_line_bytes_max: 4096,
             payload_bytes_max: 1024 * 1024,
             pending_bytes_max: 256 * 1024 * 1024,
+            link_bytes_max: 256 * 1024 * 1024,
             subscriptions_max: 0,
             subscription_bytes_max: 1024 * 1024 * 1024,
             subscription_tokens_max: 0,

@@ -1,5 +1,6 @@
 //! Types that the engine exchanges with its caller.
 
+pub(super) mod audience;
 pub(super) mod config;
 pub(super) mod edge;
 pub(super) mod events;

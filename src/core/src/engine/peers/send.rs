@@ -97,6 +97,21 @@ impl Peers {
         cx.stats.crossed_out += 1;
     }
 
+    /// Sends a report that answers an imported request to the shard `to` of that request, now or
+    /// when its lane has room.
+    pub(crate) fn pass_report(
+        &mut self,
+        cx: &mut Context,
+        edge: &mut impl Edge,
+        to: u16,
+        message: &Envelope<'_>,
+    ) {
+        match self.outbound.has_room(edge, to) {
+            true => self.push_detour(cx, to, Detour::Report, message),
+            false => self.delay_detour(cx, (to, Place::ByLane), Detour::Report, message),
+        }
+    }
+
     /// Postpones a message for `shards` that is `taken` from a lane, if it must wait: for room, or
     /// behind earlier replies. Returns whether it must.
     ///

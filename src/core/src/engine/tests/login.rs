@@ -96,7 +96,7 @@ fn refusal_logs_the_user_only_with_a_user_list() {
     ] {
         let refusal = Refusal {
             detail: Some("Signature missing"),
-            is_late: false,
+            ..Refusal::default()
         };
         let rules = AuthRules {
             has_users,

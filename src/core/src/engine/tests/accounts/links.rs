@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::accounts::ResponseType;
+use crate::engine::Audience;
+use crate::permissions::{Entry, Rules};
 
 const ACK: &str = "$JS.ACK.S.c.1.1.1.1.0";
 
@@ -31,9 +33,30 @@ fn open_link(s: &mut Server, account: &str, is_throttled: bool, text: &str) -> C
     (0, key)
 }
 
+/// Answers the question of a link as its shard does.
 fn has_receivers(s: &mut Server, link: Conn, subject: &str, queue: Option<&str>) -> bool {
     let engine = &mut s.shards.test_shard(0).engine;
-    engine.has_receivers(link.1, subject.as_bytes(), queue.map(str::as_bytes))
+    let mut audience = engine.audience(link.1, subject.as_bytes(), queue.map(str::as_bytes));
+    while let Audience::BehindRequest(shard, reply) = &audience {
+        let w = s.shards.test_shard(usize::from(*shard));
+        let Some(inbox) = w.engine.find_inbox(reply, w.now) else {
+            return false;
+        };
+        audience = s.shards.test_shard(0).engine.audience_of_inbox(&inbox);
+    }
+    audience == Audience::Known(true)
+}
+
+/// Accounts in which `A` imports the streamed service `s` of `P`.
+fn with_imported_service() -> [AccountSpec; 2] {
+    let export = ExportSpec {
+        response: ResponseType::Streamed,
+        ..ExportSpec::service("s")
+    };
+    [
+        AccountSpec::named("P").exporting(export),
+        AccountSpec::named("A").importing(ImportSpec::service("P", "s")),
+    ]
 }
 
 #[test]
@@ -176,6 +199,7 @@ fn questions_tell_patterns_literals_and_groups_apart() {
 fn unread_link_slows_its_publishers_and_counts_what_it_drops() {
     let limits = Limits {
         pending_bytes_max: 400_000,
+        link_bytes_max: 400_000,
         slow_fast_publishers: false,
         ..Limits::default()
     };
@@ -212,5 +236,72 @@ fn link_follows_the_imports_of_its_account_and_ends_with_it() {
         let seats = Arc::clone(s.accounts.named(b"A").unwrap().seats());
         s.reload(std::slice::from_ref(&exporter));
         assert!(s.ended(link).is_some() && seats.here() == 0);
+    });
+}
+
+#[test]
+fn imported_request_has_receivers_only_while_its_inbox_has_a_subscription() {
+    with_streams(&with_imported_service(), &Limits::default(), |s| {
+        let link = open_link(s, "P", false, "SUB s 1\r\n");
+        let client = s.connect("A", "SUB r.* 1\r\nPUB s r.1 0\r\n\r\n");
+        let reply = s.received(link).split(' ').nth(3).unwrap().to_owned();
+        assert!(has_receivers(s, link, &reply, None));
+        s.send(client, "UNSUB 1\r\n");
+        assert!(!has_receivers(s, link, &reply, None));
+        s.send(client, "SUB r.1 2\r\n");
+        assert!(has_receivers(s, link, &reply, None));
+        s.send(link, &format!("PUB {reply} 0\r\n\r\n"));
+        assert!(!has_receivers(s, link, &reply, None), "it has ended");
+    });
+}
+
+#[test]
+fn link_ignores_max_pending_and_refuses_with_429_beyond_its_own_limit() {
+    let limits = Limits {
+        pending_bytes_max: 10_000,
+        link_bytes_max: 100_000,
+        ..Limits::default()
+    };
+    with_streams(&with_imported_service(), &limits, |s| {
+        let link = open_link(s, "P", false, "SUB s 1\r\nSUB $JS.ACK.> 2\r\n");
+        let filler = open_link(s, "P", false, "");
+        s.shards.test_shard(0).set_room(link.1, 0);
+        let message = format!("PUB s 1000\r\n{:1000}\r\n", "");
+        s.send(filler, &message.repeat(90));
+        assert_eq!(s.shards.test_shard(0).engine.dropped_by_links(), 0);
+        s.send(filler, &message.repeat(10));
+        for account in ["P", "A"] {
+            let client = s.connect(account, "SUB r 1\r\nPUB s r 0\r\n\r\n");
+            let answer = s.received(client);
+            assert_eq!(answer.matches("NATS/1.0").count(), 1, "{answer}");
+            assert!(answer.contains("NATS/1.0 429 ") && answer.contains("10167"));
+        }
+        let client = s.connect("P", &format!("SUB q 1\r\nPUB {ACK} q 0\r\n\r\n"));
+        assert_eq!(s.received(client), "", "an answer would confirm it");
+    });
+}
+
+#[test]
+fn denial_applies_to_stored_subjects_once_a_subscription_overlaps_it() {
+    with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
+        let mut rules = Rules::default();
+        rules.subscribe.deny.push(Entry {
+            subject: "s.secret".into(),
+            queue: None,
+        });
+        let client = s.connect_as("A", Some(Permissions::new(rules)), "SUB in 1\r\n");
+        let link = open_link(s, "A", true, "");
+        let deliveries = format!("PUB in {ACK}@s.secret 0\r\n\r\nPUB in {ACK}@s.open 0\r\n\r\n");
+        for (text, expected) in [
+            ("SUB other.* 2\r\n", [1, 1]),
+            ("SUB s.* 3\r\n", [0, 1]),
+            ("SUB > 4\r\nSUB in q 5\r\n", [0, 3]),
+        ] {
+            s.send(client, text);
+            s.send(link, &deliveries);
+            let received = s.received(client);
+            let counts = ["MSG s.secret ", "MSG s.open "].map(|it| received.matches(it).count());
+            assert_eq!(counts, expected, "{text}");
+        }
     });
 }

@@ -114,3 +114,16 @@ fn status_503_is_not_sent_to_a_shadow_in_the_own_account() {
         assert!(s.received(client).starts_with("HMSG box.2 2 "));
     });
 }
+
+#[test]
+fn literal_subject_imported_to_a_pattern_reaches_its_subscribers() {
+    let specs = [
+        AccountSpec::named("P").exporting(ExportSpec::stream("out.*")),
+        AccountSpec::named("A").importing(ImportSpec::stream("P", "out.a").to("in.*")),
+    ];
+    on_each_server(&specs, |s| {
+        let reader = s.connect("A", "SUB in.a 1\r\nSUB other 2\r\n");
+        s.connect("P", "PUB out.b 0\r\n\r\nPUB out.a 0\r\n\r\n");
+        assert_eq!(s.received(reader), "MSG in.* 1 0\r\n\r\n");
+    });
+}
