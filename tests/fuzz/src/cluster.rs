@@ -49,7 +49,8 @@ struct Effect {
     ended: Option<CloseReason>,
 }
 
-fn config() -> EngineConfig {
+/// Returns the options of a member of a cluster.
+pub fn config() -> EngineConfig {
     let cluster = ClusterConfig {
         info: RouteInfo {
             server_id: "S".into(),

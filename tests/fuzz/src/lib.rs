@@ -1,11 +1,13 @@
 //! Shared code of the fuzz targets that run whole engines.
 
 pub mod cluster;
+pub mod linked;
 pub mod server;
 #[allow(dead_code, reason = "only the tests of the engine use all of it")]
 #[path = "../../../src/core/src/engine/tests/sockets.rs"]
 mod sockets;
 pub mod streams;
+pub mod strict_reader;
 
 // `sockets` imports these modules from the root of its crate.
 use gnatsd_core::{auth, client, engine, interest, route};

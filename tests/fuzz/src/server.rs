@@ -3,8 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use gnatsd_core::auth::{Login, User};
 use gnatsd_core::client::CloseReason;
-use gnatsd_core::engine::{Engine, EngineConfig, NewConnection, Next, Setup};
+use gnatsd_core::engine::{Audience, Edge, Engine, EngineConfig, NewConnection, Next, Setup};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::time::Time;
 
@@ -69,6 +70,44 @@ impl Server {
         }
         engine.open(sockets, conn.1, opening, Time::ZERO);
         conn
+    }
+
+    /// Lets the next logins succeed. Those of clients lead into `account`.
+    pub fn grant(&mut self, account: &str) {
+        let user = Arc::new(User {
+            name: account.into(),
+            permissions: None,
+            account: Some(account.into()),
+        });
+        for (_, sockets) in &mut self.shards {
+            sockets.login = Login::Granted(Arc::clone(&user));
+        }
+    }
+
+    /// Opens a link of the streams on shard 0.
+    pub fn open_link(&mut self, account: &str, is_throttled: bool) -> Conn {
+        let (engine, sockets) = &mut self.shards[0];
+        let conn = Conn(0, sockets.open());
+        assert!(engine.open_link(conn.1, account, is_throttled, Time::ZERO));
+        sockets.arm_read(conn.1);
+        self.connections.push(conn);
+        conn
+    }
+
+    /// Closes the other side of a connection.
+    pub fn close(&mut self, conn: Conn) {
+        self.socket(conn).is_finished = true;
+        self.run_until_idle();
+    }
+
+    /// Returns whether a message of a link would reach anybody. See [`Engine::audience`].
+    pub fn has_receivers(&mut self, link: Conn, subject: &[u8], literal_in: Option<&[u8]>) -> bool {
+        self.shards[0].0.audience(link.1, subject, literal_in) == Audience::Known(true)
+    }
+
+    /// Returns the version of the interest on shard 0.
+    pub fn interest_version(&self) -> u64 {
+        self.shards[0].0.interest_version()
     }
 
     /// Sends a piece of input and runs the server until it is idle.
