@@ -10,8 +10,8 @@ use std::ops::Range;
 use gnatsd_core::engine::{Sent, Transmit};
 use gnatsd_shards::{Io, SocketWrite};
 
+use super::layers::sent;
 use super::sockets::Sockets;
-use super::stream::sent;
 use crate::websocket::Framing;
 
 /// Lists for the writes of one batch. They are empty between two batches, and keep their memory.

@@ -8,6 +8,7 @@ mod edge;
 mod handshake;
 mod handshakes;
 pub mod lanes;
+mod layers;
 pub mod links;
 pub mod logins;
 mod long_turns;
@@ -20,7 +21,6 @@ mod recheck;
 mod rollout;
 mod routes;
 mod sockets;
-mod stream;
 pub mod summary;
 pub mod system;
 mod turn_cause;
@@ -49,6 +49,7 @@ use handshake::{Ending, Part};
 pub use handshakes::HandshakeHelpers;
 use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
+use layers::Layers;
 use links::{LinkControl, Links};
 use logins::LoginService;
 use long_turns::LongTurns;
@@ -60,7 +61,6 @@ use recheck::CertificateRecheck;
 use rollout::LiveConfig;
 pub use rollout::roll_out;
 use sockets::{Socket, Sockets, key_of};
-use stream::Stream;
 use system::{EventSender, SystemControl};
 use turn_cause::TurnCause;
 
@@ -175,7 +175,7 @@ impl ShardService {
         if is_websocket || (port.tls.is_some() || port.accepts_proxy_header) && !is_refused {
             return self.handshakes.begin(io, &config, socket, connection, dial);
         }
-        let key = self.sockets.insert(socket, Stream::default());
+        let key = self.sockets.insert(socket, Layers::default());
         let (engine, mut edge, now) = self.parts(io);
         engine.open(&mut edge, key, connection, now);
     }
@@ -288,7 +288,7 @@ impl ShardService {
                 let stream = TcpStream::from(OwnedFd::from(stream));
                 // After a failure the socket is closed, and the internal client tries again.
                 if let Ok(socket) = Socket::attach(edge.io, stream, (0, PortKind::Client), false) {
-                    let key = edge.sockets.insert(socket, Stream::default());
+                    let key = edge.sockets.insert(socket, Layers::default());
                     engine.open_internal(&mut edge, key, now);
                 }
             }

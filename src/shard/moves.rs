@@ -12,14 +12,14 @@ use gnatsd_core::port::PortKind;
 use gnatsd_shards::Io;
 
 use super::control::Control;
+use super::layers::Layers;
 use super::sockets::{Socket, Sockets};
-use super::stream::Stream;
 
 /// Connection on its way to another shard.
 #[derive(Debug)]
 struct Parcel {
     stream: TcpStream,
-    layers: Stream,
+    layers: Layers,
     cid: u64,
     kind: PortKind,
     connection: MovedConnection,

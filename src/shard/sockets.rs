@@ -12,9 +12,9 @@ use gnatsd_core::port::PortKind;
 use gnatsd_shards::{Io, Token};
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 
+use super::layers::{Layers, Workspace};
 use super::links::Links;
 use super::peer_name::PeerName;
-use super::stream::{Stream, Workspace};
 use crate::listen::OpenCounts;
 use crate::tls::Session;
 use crate::websocket::{Sizes, WebSocket};
@@ -33,7 +33,7 @@ pub(super) struct Sockets {
     /// Whether the last read may have left data in its socket, although it has returned less than
     /// the engine asked for.
     pub(super) has_more_input: bool,
-    /// Sum of [`Stream::input_bytes`] over all sockets.
+    /// Sum of [`Layers::input_bytes`] over all sockets.
     input_bytes: usize,
     /// Connections without a socket. `None` except on shard 0 of a server with streams.
     pub(super) links: Option<Box<Links>>,
@@ -49,7 +49,7 @@ pub(super) struct Socket {
     pub(super) kind: PortKind,
     /// Whether the connection is included in [`OpenCounts`]. Refused connections are not.
     pub(super) is_counted: bool,
-    pub(super) layers: Stream,
+    pub(super) layers: Layers,
 }
 
 impl Socket {
@@ -70,7 +70,7 @@ impl Socket {
             cid,
             kind,
             is_counted,
-            layers: Stream::default(),
+            layers: Layers::default(),
         })
     }
 
@@ -108,7 +108,7 @@ impl Sockets {
     }
 
     /// Adds a socket with its layers, and returns its key.
-    pub(super) fn insert(&mut self, socket: Socket, layers: Stream) -> ConnKey {
+    pub(super) fn insert(&mut self, socket: Socket, layers: Layers) -> ConnKey {
         let token = socket.token;
         if self.slots.len() <= token.index() {
             self.slots.resize_with(token.index() + 1, || None);

@@ -74,6 +74,34 @@ pub fn matches(pattern: &[u8], subject: &[u8]) -> bool {
     }
 }
 
+/// Returns whether the pattern `wide` matches every subject that the pattern `narrow` matches.
+pub fn covers(wide: impl AsRef<[u8]>, narrow: impl AsRef<[u8]>) -> bool {
+    let mut wanted = tokens(wide.as_ref());
+    let mut given = tokens(narrow.as_ref());
+    loop {
+        match (wanted.next(), given.next()) {
+            (None, None) => return true,
+            (Some(b">"), Some(_)) => return wanted.next().is_none(),
+            (Some(b"*"), Some(token)) if token != b">" => {}
+            (Some(want), Some(token)) if want == token => {}
+            _ => return false,
+        }
+    }
+}
+
+/// Returns whether some subject matches both patterns.
+pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
+    let mut a = tokens(a.as_ref());
+    let mut b = tokens(b.as_ref());
+    loop {
+        match (a.next(), b.next()) {
+            (None, None) | (Some(b">"), Some(_)) | (Some(_), Some(b">")) => return true,
+            (Some(a), Some(b)) if a == b || a == b"*" || b == b"*" => {}
+            _ => return false,
+        }
+    }
+}
+
 /// Returns whether a reply subject is one that only servers may use. Source: nats-server 2.15.
 ///
 /// A nats-server trusts such subjects in messages from other servers. For example, it delivers a

@@ -33,7 +33,7 @@ use self::proxy_header::{HeaderState, ProxyHeader};
 pub(super) use self::slow_step::SlowStep;
 pub(super) use self::wire::Wire;
 use super::config::ShardConfig;
-use super::stream::Stream;
+use super::layers::Layers;
 use crate::auth::new_nonce;
 use crate::config::{PortSettings, PortTls};
 use crate::tls::{Scratch, Session, Step};
@@ -102,7 +102,7 @@ pub(super) enum Progress {
 #[derive(Debug)]
 pub(super) enum Ending {
     /// The connection can be served through these layers.
-    Open(Stream),
+    Open(Layers),
     Failed(Failure),
     /// The handshake has ended after [`Progress::Refused`], which has reported the reason.
     Refused,
@@ -145,7 +145,7 @@ impl Phase {
         match port {
             Some(port) if port.tls.is_some() => Phase::Hello(Hello::default()),
             Some(port) if port.upgrade.is_some() => Phase::Upgrade(Exchange::new(None)),
-            _ => Phase::Ended(Ending::Open(Stream::default())),
+            _ => Phase::Ended(Ending::Open(Layers::default())),
         }
     }
 
@@ -221,7 +221,7 @@ impl Handshake {
                 Ok(session) if self.connection.kind == PortKind::WebSocket => {
                     self.step_upgrade(Exchange::new(Some(session)), wire, current, scratch)
                 }
-                Ok(session) => Progress::Ended(Ending::Open(Stream::new(Some(session)))),
+                Ok(session) => Progress::Ended(Ending::Open(Layers::new(Some(session)))),
                 Err(progress) => progress,
             },
             Phase::OnHelper => self.enter(Phase::OnHelper, Progress::OnHelper),
@@ -311,7 +311,7 @@ impl Handshake {
         match mem::take(&mut self.phase) {
             // If TLS is optional, a client that has received INFO may stay silent for a while.
             Phase::Hello(hello) if is_optional && !hello.has_begun() => {
-                Ending::Open(Stream::default())
+                Ending::Open(Layers::default())
             }
             phase => phase.fail(TIMED_OUT),
         }
@@ -381,7 +381,7 @@ impl Handshake {
             HeaderState::Absent([]) | HeaderState::Read(None) => Phase::after_proxy(port),
             HeaderState::Absent(taken) if is_nats => {
                 it.early_input = taken;
-                Phase::Ended(Ending::Open(Stream::default()))
+                Phase::Ended(Ending::Open(Layers::default()))
             }
             HeaderState::Absent(_) => fail(&mut self.phase, "invalid signature"),
             HeaderState::Read(Some(source)) => {
@@ -402,7 +402,7 @@ impl Handshake {
             HelloState::Incomplete => return self.enter(Phase::Hello(hello), Progress::WantsRead),
             HelloState::Ready => return self.enter(Phase::Hello(hello), Progress::WantsPlace),
             HelloState::Clear if self.tls().is_some_and(|tls| tls.is_optional) => {
-                return Progress::Ended(Ending::Open(Stream::default()));
+                return Progress::Ended(Ending::Open(Layers::default()));
             }
             HelloState::Clear if self.connection.kind == PortKind::WebSocket => {
                 return self.refuse(Exchange::new(None), Refusal::without_tls(), wire, scratch);
@@ -482,10 +482,10 @@ impl Handshake {
 
     /// Returns the layers of a WebSocket client, with the response and INFO as their first output.
     /// INFO is a message of its own, because nats.py drops whatever else that message contains.
-    fn upgrade(&mut self, exchange: Exchange, upgrade: Upgrade) -> Stream {
+    fn upgrade(&mut self, exchange: Exchange, upgrade: Upgrade) -> Layers {
         self.connection.forwarded_for = upgrade.forwarded_for;
         let frames = WebSocket::new(upgrade.features, upgrade.response, &self.take_info());
-        Stream::new(exchange.into_tls()).with_websocket(frames, upgrade.cookies)
+        Layers::new(exchange.into_tls()).with_websocket(frames, upgrade.cookies)
     }
 
     fn refuse(

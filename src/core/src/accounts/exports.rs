@@ -3,8 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use super::index::PatternIndex;
-use super::pattern::{covers, is_clean, is_clean_literal};
+use super::pattern::{is_clean, is_clean_literal};
 use super::spec::{ExportSpec, ImportSpec, ResponseType, Sampling};
+use crate::subject::covers;
 
 /// Exports of one account.
 pub(super) struct Exports<'a>(PatternIndex<Export<'a>>);

@@ -35,11 +35,6 @@ pub fn intersection(a: &[u8], b: &[u8]) -> Option<Vec<u8>> {
     Some(common.join(&TOKEN_SEPARATOR))
 }
 
-/// Returns whether `wide` matches every subject that `narrow` matches.
-pub(super) fn covers(wide: &[u8], narrow: &[u8]) -> bool {
-    intersection(wide, narrow).is_some_and(|common| common == narrow)
-}
-
 /// Returns the text before the first wildcard, or all of a pattern without wildcards.
 pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let literals = tokens(pattern).take_while(|token| generality(token) == 0);

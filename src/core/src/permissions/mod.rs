@@ -168,27 +168,12 @@ fn is_covered(list: &PatternTree, subject: &[u8], queue: Option<&[u8]>) -> bool 
         return list.covering(subject, |scope| scope.is_plain);
     };
     let (mut is_plain, mut names_queues) = (false, false);
-    let fits = |pattern: &[u8]| pattern == queue || covers(pattern, queue);
+    let fits = |pattern: &[u8]| pattern == queue || subject::covers(pattern, queue);
     list.covering(subject, |scope| {
         is_plain |= scope.is_plain;
         names_queues |= !scope.queues.is_empty();
         scope.queues.iter().any(|pattern| fits(pattern))
     }) || (is_plain && !names_queues)
-}
-
-/// Returns whether `pattern` matches every subject that a subscription to `subject` can receive.
-/// `subject` must be valid for a subscription.
-fn covers(pattern: &[u8], subject: &[u8]) -> bool {
-    let (mut wanted, mut given) = (subject::tokens(pattern), subject::tokens(subject));
-    loop {
-        match (wanted.next(), given.next()) {
-            (None, None) => return true,
-            (Some(b">"), Some(_)) => return wanted.next().is_none(),
-            (Some(b"*"), Some(token)) if token != b">" => {}
-            (Some(want), Some(token)) if want == token => {}
-            _ => return false,
-        }
-    }
 }
 
 impl fmt::Debug for Permissions {

@@ -1,6 +1,7 @@
 //! Checks of names and subjects. What passes them is safe in protocol lines and headers.
 
-use gnatsd_core::subject::{self, tokens};
+use gnatsd_core::subject;
+pub use gnatsd_core::subject::{covers, overlaps};
 
 use super::error::{ApiError, refuse};
 
@@ -46,27 +47,6 @@ pub fn is_reserved_destination(text: impl AsRef<[u8]>) -> bool {
     subject::is_service_reply(text)
         || subject::is_reserved_subject(text, false)
         || subject::is_jetstream_command(text)
-}
-
-/// Returns whether some subject matches both patterns.
-pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
-    let mut a = tokens(a.as_ref());
-    let mut b = tokens(b.as_ref());
-    loop {
-        match (a.next(), b.next()) {
-            (None, None) | (Some(b">"), Some(_)) | (Some(_), Some(b">")) => return true,
-            (Some(a), Some(b)) if a == b || a == b"*" || b == b"*" => {}
-            _ => return false,
-        }
-    }
-}
-
-/// Returns whether `wide` matches every subject that `narrow` matches.
-pub fn covers(wide: impl AsRef<[u8]>, narrow: impl AsRef<[u8]>) -> bool {
-    let is_open = |pattern: &[u8]| pattern == b">" || pattern.ends_with(b".>");
-    let wide = wide.as_ref();
-    let narrow = narrow.as_ref();
-    subject::matches(wide, narrow) && (is_open(wide) || !is_open(narrow))
 }
 
 /// Returns whether one of two patterns covers the other.

@@ -57,7 +57,7 @@ impl Limits {
             messages: limit(config.max_msgs),
             bytes: limit(config.max_bytes),
             messages_per_subject: limit(config.max_msgs_per_subject),
-            message_bytes: limit(config.max_msg_size.into()),
+            message_bytes: limit(config.max_msg_size),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 use super::definition::{ConsumerDefinition, StreamDefinition};
 use super::directory::{Directory, ROOT, SegmentName};
-use super::rewrite::save_listing;
+use super::rewrite::save_index;
 use crate::api::Compression;
 use crate::api::PublishHeaders;
 use crate::format::{
@@ -126,7 +126,7 @@ impl<'a> Builder<'a> {
     fn write_segment(&mut self) -> io::Result<()> {
         self.write_file(&self.temporary.segment(self.segment_name), &self.segment)?;
         let listing = SegmentIndex::scan(&self.segment, self.directory.salt())?;
-        save_listing(self.disk, &self.temporary, self.segment_name, &listing);
+        save_index(self.disk, &self.temporary, self.segment_name, &listing);
         self.segment.clear();
         Ok(())
     }

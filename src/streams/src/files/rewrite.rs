@@ -10,7 +10,7 @@ use crate::format::{FileKind, Records, Runs, SegmentIndex};
 use crate::interface::Disk;
 
 /// Writes an index file. It needs no sync and may fail, because a scan can replace it.
-pub(super) fn save_listing(
+pub(super) fn save_index(
     disk: &dyn Disk,
     directory: &Directory,
     name: SegmentName,
@@ -35,7 +35,7 @@ pub(crate) fn write_index(
 ) {
     let scan = || scan_segment(disk, directory, name).map(|(listing, _)| listing);
     if let Ok(listing) = known.map_or_else(scan, Ok) {
-        save_listing(disk, directory, name, &listing);
+        save_index(disk, directory, name, &listing);
     }
 }
 
@@ -68,7 +68,7 @@ impl Rewrite {
             .map_err(CommitError::Write)?;
         disk.sync_directory(directory.path())
             .map_err(CommitError::Sync)?;
-        save_listing(disk, directory, self.target, &listing);
+        save_index(disk, directory, self.target, &listing);
         Ok(listing)
     }
 

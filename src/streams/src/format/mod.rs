@@ -1,15 +1,15 @@
 //! Layout of the stored files. FORMAT.md in this crate describes it.
 
+mod index;
 mod journal;
-mod listing;
 mod notes;
 mod numbers;
 mod record;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use index::{Ending, Entry, SegmentIndex};
 pub(crate) use journal::{Batch, Journal, Position, Unacknowledged};
-pub(crate) use listing::{Ending, Entry, SegmentIndex};
 pub(crate) use notes::{Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
 pub(crate) use record::{

@@ -4,8 +4,9 @@ use gnatsd_tiers::by_tier;
 
 use super::*;
 use crate::accounts::index::PatternIndex;
-use crate::accounts::pattern::{covers, intersection};
+use crate::accounts::pattern::intersection;
 use crate::rng::Rng;
+use crate::subject::{covers, overlaps};
 use crate::subject::{is_valid_subscription, matches};
 
 fn seeds() -> impl Iterator<Item = Rng> {
@@ -63,6 +64,8 @@ fn an_intersection_matches_what_both_patterns_match() {
         }
         let is_covered = subjects.iter().all(|s| is_match(&a, s) || !is_match(&b, s));
         assert_eq!(covers(a.as_bytes(), b.as_bytes()), is_covered, "{a} {b}");
+        let has_common = intersection(a.as_bytes(), b.as_bytes()).is_some();
+        assert_eq!(overlaps(a.as_bytes(), b.as_bytes()), has_common, "{a} {b}");
     }
 }
 

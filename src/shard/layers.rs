@@ -1,6 +1,6 @@
 //! The layers between a socket and the engine: TLS, WebSocket, or WebSocket over TLS.
 //!
-//! A [`Stream`] has the same few operations whatever its layers are. It is plain data that can move
+//! [`Layers`] has the same few operations for each combination of layers. It is plain data that can move
 //! to another thread: the socket and the buffers of the shard are passed with each call. If it
 //! has no layers, the shard uses the socket directly.
 
@@ -20,7 +20,7 @@ use crate::websocket::{self, Input, Sizes, Violation, WebSocket};
 
 /// Layers of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Stream {
+pub(super) struct Layers {
     tls: Option<Box<Session>>,
     websocket: Option<Box<WebSocketLayer>>,
     /// Address of the client, if a PROXY header has replaced that of the socket.
@@ -29,7 +29,7 @@ pub(super) struct Stream {
 
 const _: () = {
     const fn is_send<T: Send>() {}
-    is_send::<Stream>();
+    is_send::<Layers>();
 };
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Workspace {
     }
 }
 
-/// Result of [`Stream::receive`].
+/// Result of [`Layers::receive`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
     pub(super) received: Received,
@@ -77,12 +77,12 @@ pub(super) struct Arrival {
     pub(super) violation: Option<Violation>,
 }
 
-impl Stream {
+impl Layers {
     /// Creates a stream with TLS if there is a session.
     pub(super) fn new(tls: Option<Box<Session>>) -> Self {
-        Stream {
+        Layers {
             tls,
-            ..Stream::default()
+            ..Layers::default()
         }
     }
 
@@ -93,7 +93,7 @@ impl Stream {
         cookies: Option<Box<Credentials>>,
     ) -> Self {
         let websocket = Some(Box::new(WebSocketLayer { frames, cookies }));
-        Stream { websocket, ..self }
+        Layers { websocket, ..self }
     }
 
     /// Returns whether the connection has no layers.
