@@ -21,6 +21,8 @@ pub(super) const OWN_DIRECTORY: &str = "streams-gnatsd";
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
 /// Most open files, unless that is more than a quarter of what the process may have.
 const OPEN_FILES_MAX: u64 = 4096;
+/// Time between two attempts to read a block.
+const READ_ERROR_PAUSE: Duration = Duration::from_millis(750);
 /// Type that `statfs` reports for a file system in memory.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -215,6 +217,10 @@ impl Disk for RealDisk {
             }
         }
         Ok(filled)
+    }
+
+    fn pause_after_read_error(&self) {
+        std::thread::sleep(READ_ERROR_PAUSE);
     }
 
     fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {

@@ -470,6 +470,11 @@ impl Consumers {
         Ok(())
     }
 
+    /// Lets all consumers compute their timers anew.
+    pub(crate) fn wake_all(&mut self) {
+        self.change_all(|_, _| {});
+    }
+
     /// Ends all pull requests and closes all links. The consumers stay.
     pub(crate) fn disconnect(&mut self, context: &mut Context) {
         self.change_all(|_, consumer| consumer.disconnect(status::SERVER_SHUTDOWN, context));

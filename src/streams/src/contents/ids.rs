@@ -30,6 +30,8 @@ pub(super) struct Ids {
     forgotten_bytes: usize,
     /// The newest id and its sequence. It outlives the window.
     last: (Vec<u8>, u64),
+    /// A sequence, and a time of day that no message up to that sequence is younger than.
+    known_before: (u64, Nanos),
 }
 
 impl Ids {
@@ -98,11 +100,10 @@ impl Ids {
         }
     }
 
-    /// Starts the window of the ids anew that seem to come from the future.
-    pub(crate) fn limit_times(&mut self, now: Nanos) {
-        for known in &mut self.known {
-            known.time = known.time.min(now);
-        }
+    /// Starts the window anew for those ids up to `last` that seem to come from the future. Their
+    /// times stay, because the clock may be the wrong one.
+    pub(crate) fn limit_times(&mut self, last: u64, now: Nanos) {
+        self.known_before = (last, now);
     }
 
     /// Returns the sequence of the message with an id.
@@ -132,12 +133,20 @@ impl Ids {
     }
 
     pub(super) fn oldest_time(&self) -> Option<Nanos> {
-        self.known.front().map(|known| known.time)
+        let (last, limit) = self.known_before;
+        let oldest = self.known.front()?;
+        Some(if oldest.sequence <= last {
+            oldest.time.min(limit)
+        } else {
+            oldest.time
+        })
     }
 
     /// Forgets the ids of the messages up to a time.
     pub(super) fn forget(&mut self, until: Nanos) {
-        while let Some(known) = self.known.pop_front_if(|known| known.time <= until) {
+        while self.oldest_time().is_some_and(|time| time <= until)
+            && let Some(known) = self.known.pop_front()
+        {
             if let Ok(entry) = self
                 .table
                 .find_entry(known.hash, |place| *place == self.forgotten)

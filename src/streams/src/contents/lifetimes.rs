@@ -7,7 +7,7 @@ use crate::api::{
     self, Discard, GoDuration, MILLISECOND, PublishHeaders, SECOND, StreamConfig, Ttl,
 };
 use crate::format::{Entry, Flags, Record};
-use crate::interface::Nanos;
+use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::links::protocol::Headers;
 use crate::runtime::NEVER;
 use crate::store::Fault;
@@ -90,6 +90,14 @@ impl Lifetimes {
     /// Lets the next run look at the oldest message, because `max_age` may have changed.
     pub(super) fn check_ages_again(&mut self) {
         self.aged_at = 0;
+    }
+
+    /// Lets the lifetime of a mirror's copy start now if the origin has given it a future time.
+    pub(super) fn note_copy(&mut self, record: &Record, now: Nanos) {
+        if record.time.saturating_sub(now) > CLOCK_STEP_MIN {
+            self.known_before = (record.sequence, now);
+            self.check_ages_again();
+        }
     }
 
     /// Notes the time of a new message.
@@ -177,7 +185,9 @@ impl Contents {
         for (sequence, timed) in std::mem::take(&mut lifetimes.timed) {
             lifetimes.insert(sequence, timed);
         }
-        self.ids.limit_times(now);
+        // A pause ends at a time of day.
+        self.consumers.wake_all();
+        self.ids.limit_times(self.store.last(), now);
     }
 
     /// Returns whether a message is a schedule that has not fired.

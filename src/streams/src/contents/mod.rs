@@ -39,6 +39,7 @@ use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, Services, StreamName};
 use crate::store::{Fault, Store};
+use crate::subjects::Filter;
 
 /// The limits of a stream. [`u64::MAX`] stands for "no limit", which the API writes as -1.
 #[derive(Clone, Copy, Default)]
@@ -276,6 +277,10 @@ impl Contents {
     #[inline]
     fn remember(&mut self, record: Record) {
         self.lifetimes.note_time(record.time, self.config.max_age);
+        if record.flags.has(Flags::COPIED) {
+            self.lifetimes
+                .note_copy(&record, self.runtime.time_of_day());
+        }
         if record.flags.has(Flags::ID | Flags::TIMED) {
             let fields = PublishHeaders::parse(record.headers);
             if record.flags.has(Flags::ID) {
@@ -296,6 +301,12 @@ impl Contents {
         let work = self
             .consumers
             .note_removed(entry.sequence, subject, is_advised);
+        if self.store.has_losses() && cause != Cause::Limit && self.limits.messages_per_subject == 1
+        {
+            // This value has replaced any lost one of its key, which must not return in its place.
+            let filter = Filter::literal(self.store.subjects().name(entry.subject));
+            self.store.remove_lost_matching(&filter, entry.sequence);
+        }
         self.store.remove(entry);
         if entry.flags.has(Flags::TIMED) {
             self.lifetimes.remove(entry.sequence);

@@ -223,6 +223,8 @@ impl Contents {
         // The copies come before the erasure, and before the first commit, which deletes unused
         // segments and ends the doubt for later starts.
         for name in verdicts.doubtful.iter().copied() {
+            // A segment that still grew would need a further copy at each start.
+            self.store.seal();
             let segment = directory.segment(name);
             let directory = directory.clone();
             let job = self

@@ -252,6 +252,7 @@ impl Contents {
             )
             .await;
         self.store.reclaim();
+        self.unjournaled.has_requested_removals = true;
         Ok(before - self.store.messages())
     }
 
@@ -261,6 +262,7 @@ impl Contents {
     /// rewrite would leave a copy of the message.
     pub(crate) async fn delete(&mut self, entry: &Entry, is_erased: bool) {
         self.remove(entry, Cause::Single).await;
+        self.unjournaled.has_requested_removals = true;
         if is_erased {
             self.store.erase(entry);
             if self.config.mirror.is_some() && self.store.is_last_record(entry) {

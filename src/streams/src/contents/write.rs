@@ -18,6 +18,8 @@ pub(super) struct Unjournaled {
     pub(super) has_unrepeatable_removals: bool,
     /// Whether a new message has removed an older one.
     pub(super) has_displacements: bool,
+    /// Whether a client has purged or deleted messages.
+    pub(super) has_requested_removals: bool,
 }
 
 /// Erasures that have failed after the journal had their removals. They outlast a recovery.
@@ -74,6 +76,8 @@ impl Contents {
         let writes = self.store.begin_writes(is_synced);
         Some(Commit {
             writes,
+            is_way_out: self.unjournaled.has_requested_removals
+                || self.unjournaled.batch.has_definition(),
             mutant: self.runtime.mutant(),
             ..Commit::new(directory, self.runtime.scaled(RESERVE_BYTES))
         })
@@ -102,6 +106,7 @@ impl Contents {
         self.unjournaled.mark = self.store.last();
         self.unjournaled.has_unrepeatable_removals = false;
         self.unjournaled.has_displacements = false;
+        self.unjournaled.has_requested_removals = false;
         batch
     }
 
@@ -143,9 +148,10 @@ impl Contents {
     pub(crate) fn cancel_commit(&mut self, commit: Commit) {
         // Without the batch, the messages come back and must stay intact.
         if commit.journal.is_none() {
-            let records = &mut self.failed_erasures.records;
-            records.retain(|record| !commit.erasures.contains(record));
-            records.extend(&commit.erasures);
+            if self.failed_erasures.are_in_flight {
+                self.failed_erasures.records.clear();
+            }
+            self.failed_erasures.records.extend(&commit.erasures);
         }
         self.store.cancel_plan(commit);
     }

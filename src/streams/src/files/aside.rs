@@ -18,12 +18,21 @@ pub(crate) fn set_segment_aside(
     name: SegmentName,
 ) -> io::Result<Option<String>> {
     let source = directory.segment(name);
-    let path = format!("{}{ASIDE}", source.trim_end_matches(".seg"));
-    // An existing copy is older than any erasure by recovery, so it must not be replaced.
-    if disk.length(&path).is_ok() {
-        return Ok(None);
-    }
     let (file, _) = read_file(disk, directory, &source)?;
+    let first = format!("{}{ASIDE}", source.trim_end_matches(".seg"));
+    let mut path = first.clone();
+    let mut number = 1;
+    // An existing copy is never replaced. It may have records that are erased or unreadable now.
+    while disk.length(&path).is_ok() {
+        let (copy, _) = read_file(disk, directory, &path)?;
+        let is_in_copy =
+            |(offset, byte): (usize, &u8)| *byte == 0 || copy.get(offset) == Some(byte);
+        if file.iter().enumerate().all(is_in_copy) {
+            return Ok(None);
+        }
+        number += 1;
+        path = format!("{first}{number}");
+    }
     let temporary = format!("{path}{TEMPORARY}");
     disk.create(&temporary)
         .and_then(|()| disk.write(&temporary, 0, &file))
@@ -50,7 +59,7 @@ pub(crate) fn set_directory_aside(disk: &dyn Disk, directory: &Directory) -> io:
 /// Leaves one directory for each stream. Returns the others, each with the one that replaces it.
 ///
 /// The stream that was created last wins, then the one with the higher mark, then the higher name.
-/// A directory whose journal cannot be read loses.
+/// If a journal cannot be read, nothing is decided, and the stream stays offline until a restart.
 pub(crate) fn take_duplicates(
     disk: &dyn Disk,
     directories: &mut Vec<Directory>,
@@ -81,7 +90,10 @@ pub(crate) fn take_duplicates(
     let mut duplicates = Vec::new();
     for mut rivals in streams.into_values() {
         rivals.sort_by_cached_key(|(rank, directory)| (*rank, directory.path().to_owned()));
-        if let Some((_, winner)) = rivals.pop() {
+        if let [(None, unreadable), _, ..] = &mut rivals[..] {
+            unreadable.is_contested = true;
+            directories.push(unreadable.clone());
+        } else if let Some((_, winner)) = rivals.pop() {
             duplicates.extend(rivals.into_iter().map(|(_, it)| (it, winner.clone())));
             directories.push(winner);
         }

@@ -44,7 +44,10 @@ pub(crate) fn read_around(
     let place = |start: u64| (start - offset) as usize..(page_end(start) - offset) as usize;
     let starts = std::iter::successors(Some(offset), |start| Some(page_end(*start)));
     let mut unreadable = Vec::from_iter(starts.take_while(|start| *start < end));
-    for _ in 0..ATTEMPTS {
+    for attempt in 0..ATTEMPTS {
+        if attempt > 0 {
+            disk.pause_after_read_error();
+        }
         // This comes first, so that a disk that is away does not get a read for each page.
         check_answering(disk, directory)?;
         // The system reads ahead, and can then fail the neighbours of a bad page with it.

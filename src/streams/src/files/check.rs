@@ -93,7 +93,9 @@ impl Check {
 
     fn add_verdicts(&mut self, directory: &Directory, verdicts: &Verdicts) {
         for messages in describe(&verdicts.lost) {
-            let text = format!("{messages} damaged or missing. A start reports the loss");
+            let text = format!(
+                "{messages} damaged or missing. The server reports the loss at its start or at the first read"
+            );
             self.findings.push(line(directory, &text));
         }
         if verdicts.fetched_again > 0 {

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::blocks::{read_around, read_file};
+use super::blocks::read_file;
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::reserve::{self, Claim, is_full, with_reserve};
 use crate::format::{HEAD_BYTES, Journal, stored_length};
@@ -36,10 +36,12 @@ pub(crate) struct Commit {
     /// Segments of earlier commits that are synced first, with the journal and the directory.
     pub(crate) unsynced: Option<Vec<Arc<str>>>,
     /// Records to overwrite after the journal has their removal, by segment and offset. After
-    /// a run, they are still here only if they are not erased.
+    /// a run, they are still here only if they must be tried again.
     pub(crate) erasures: Vec<(SegmentName, u32)>,
     /// Segments to remove after the journal has the removal of their messages.
     pub(crate) garbage: Vec<SegmentName>,
+    /// Whether the batch has a purge or a deletion, which may use the whole reserve.
+    pub(crate) is_way_out: bool,
     /// Size of the reserve in bytes.
     pub(crate) reserve_bytes: usize,
     /// Set by a run that has replaced the journal for lack of space: the length of the new one,
@@ -78,7 +80,7 @@ pub(crate) fn erase(
         let path = directory.segment(records[0].0);
         let overwrite = |offset: u64| {
             let mut head = [0; HEAD_BYTES];
-            read_around(disk, directory, &path, offset, &mut head)?;
+            disk.read(&path, offset, &mut head)?;
             let Some(length) = stored_length(&head, directory.salt()) else {
                 return Ok(());
             };
@@ -117,6 +119,7 @@ impl Commit {
             unsynced: None,
             erasures: Vec::new(),
             garbage: Vec::new(),
+            is_way_out: false,
             reserve_bytes,
             compacted_length: None,
             mutant: None,
@@ -204,8 +207,14 @@ impl Commit {
         let Some(write) = &self.journal else {
             return Ok(());
         };
-        let claim = if write.offset == 0 {
+        let is_way_out = self.is_way_out || !self.garbage.is_empty();
+        let for_snapshot = if is_way_out {
             Claim::Whole
+        } else {
+            Claim::Most
+        };
+        let claim = if write.offset == 0 {
+            for_snapshot
         } else {
             Claim::Half
         };
@@ -217,12 +226,12 @@ impl Commit {
         }
         // A snapshot frees the old journal, so it can be repeated however long the disk stays full.
         let snapshot = self.compact(disk, write).map_err(CommitError::Write)?;
-        result = self.write_batch(disk, &snapshot, Claim::Whole, was_full);
+        result = self.write_batch(disk, &snapshot, for_snapshot, was_full);
         if !matches!(result, Err(CommitError::Write(_))) {
             self.compacted_length = Some(snapshot.data.len() as u64);
             self.journal = Some(snapshot);
-        } else if lacks_room(&result) && !self.garbage.is_empty() {
-            // The state is larger than the reserve, but this batch lets segments go.
+        } else if lacks_room(&result) && is_way_out {
+            // The state is larger than the reserve, but this batch makes it smaller.
             result = self.write_batch(disk, write, Claim::Whole, was_full);
         }
         result
@@ -234,8 +243,8 @@ impl Commit {
         file.truncate(write.offset as usize);
         file.extend_from_slice(&write.data);
         let salt = self.directory.salt();
-        // Both copies must fit into half of the reserve. A way out matters more than old ids.
-        let batch = Journal::decode(&file, salt)?.snapshot(self.reserve_bytes / 8);
+        // Both copies must fit into the last pieces of the reserve. A way out matters more than old ids.
+        let batch = Journal::decode(&file, salt)?.snapshot(self.reserve_bytes / 16);
         let data = batch.encode(1, salt);
         Ok(JournalWrite { offset: 0, data })
     }
@@ -287,7 +296,11 @@ impl Commit {
         let result = erase(disk, &self.directory, &self.erasures);
         later.into_iter().for_each(remove);
         self.garbage.clear();
-        result.map(|()| self.erasures.clear())
+        // Only a lack of space passes. Any other error would fail each later commit, too.
+        if !lacks_room(&result) {
+            self.erasures.clear();
+        }
+        result
     }
 
     /// Takes back the writes, so that refused messages are not stored. The journal goes first,

@@ -22,6 +22,8 @@ const NAME_BYTES_MAX: usize = 108;
 pub(crate) struct Directory {
     path: Arc<str>,
     salt: Salt,
+    /// Whether another directory may have the same stream, and the start could not compare them.
+    pub(super) is_contested: bool,
 }
 
 /// Name of a segment and of its index file.
@@ -76,6 +78,7 @@ impl Directory {
         Self {
             path: format!("{ROOT}/{}.{}.{id:016x}", escape(account), escape(stream)).into(),
             salt: Salt(id as u32),
+            is_contested: false,
         }
     }
 
@@ -85,6 +88,7 @@ impl Directory {
         Some(Self {
             path: format!("{ROOT}/{name}").into(),
             salt: Salt(u64::from_str_radix(id, 16).ok()? as u32),
+            is_contested: false,
         })
     }
 
@@ -103,7 +107,7 @@ impl Directory {
         let rest = name.split_once('.').map_or(name, |(_, rest)| rest);
         Self {
             path: format!("{ROOT}/{}.{rest}", escape(account)).into(),
-            salt: self.salt,
+            ..*self
         }
     }
 
@@ -111,7 +115,7 @@ impl Directory {
     pub(super) fn temporary(&self) -> Self {
         Self {
             path: format!("{}{TEMPORARY}", self.path).into(),
-            salt: self.salt,
+            ..*self
         }
     }
 

@@ -75,6 +75,11 @@ pub(crate) fn open_until(
 ) -> io::Result<Found> {
     let path = directory.journal();
     let read = || -> io::Result<Found> {
+        if directory.is_contested {
+            return Err(io::Error::other(
+                "it was unreadable at the start, and another directory has the same stream",
+            ));
+        }
         if trust == Trust::AfterSync {
             disk.sync_directory(directory.path())?;
             disk.sync(&path)?;
@@ -83,6 +88,11 @@ pub(crate) fn open_until(
         let (mut file, unreadable) = read_file(disk, directory, &path)?;
         file.truncate(end.map_or(file.len(), |end| end as usize));
         let mut journal = Journal::decode(&file, directory.salt())?;
+        // Two pages can hide both copies of the last batches, and no later one would tell of them.
+        // A snapshot would then destroy them, although the error may pass.
+        if pages_behind(&unreadable, journal.end) >= 2 {
+            return Err(io::Error::other("its end cannot be read"));
+        }
         journal.has_flaws |= !unreadable.is_empty();
         if journal.definition.is_empty() {
             return Err(io::Error::new(
@@ -121,6 +131,12 @@ pub(crate) fn open_until(
         remove_doubtful_indexes(disk, directory, &found)?;
     }
     Ok(found)
+}
+
+/// Returns how many of the `unreadable` pages have bytes from an offset on.
+fn pages_behind(unreadable: &[u64], offset: u64) -> usize {
+    let is_behind = |start: &&u64| **start + PAGE_BYTES as u64 > offset;
+    unreadable.iter().filter(is_behind).count()
 }
 
 /// Removes the index files of the segments that can have lost messages, so that they are scanned.
@@ -162,8 +178,11 @@ pub(super) fn scan_segment(
     let mut pages = unreadable
         .iter()
         .map(|start| *start..start + PAGE_BYTES as u64);
-    if listing.end < listing.file_length && pages.any(|page| page.contains(&end)) {
-        listing.ending = Ending::Damaged;
+    let hidden_bytes = pages_behind(&unreadable, end) * PAGE_BYTES;
+    // Readable zeros behind the last record show that no record follows on a later page.
+    let may_go_on = listing.ending != Ending::Clean || pages.any(|page| page.contains(&end));
+    if listing.end < listing.file_length && hidden_bytes > 0 && may_go_on {
+        listing.note_unreadable_end(hidden_bytes);
     } else if !unreadable.is_empty() && listing.ending == Ending::Clean {
         listing.ending = Ending::Closed;
     }

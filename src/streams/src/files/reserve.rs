@@ -25,7 +25,9 @@ const PIECE_BYTES_MIN: usize = 6 << 10;
 pub(super) enum Claim {
     /// Half of the pieces. Busy consumers must not use up the way out of a full disk.
     Half,
-    /// All pieces, for a write that frees space afterwards.
+    /// All but two pieces, for a snapshot. It gives most of its space back, but not always all.
+    Most,
+    /// All pieces, for a purge or a deletion.
     Whole,
 }
 
@@ -48,6 +50,7 @@ pub(super) fn with_reserve(
 ) -> io::Result<()> {
     let lowest = match claim {
         Claim::Half => PIECES / 2,
+        Claim::Most => 2,
         Claim::Whole => 0,
     };
     let mut result = write();
@@ -63,20 +66,24 @@ pub(super) fn with_reserve(
     result
 }
 
-/// Writes those of the first `count` pieces that are missing, for a reserve of `bytes`.
+/// Completes the first `count` pieces of a reserve of `bytes`.
 fn write_pieces(disk: &dyn Disk, bytes: usize, count: usize) -> io::Result<()> {
     let length = (bytes / PIECES).max(PIECE_BYTES_MIN);
     for path in (0..count).map(path) {
-        if !disk.length(&path).is_ok_and(|it| it == length as u64) {
-            disk.create(&path)
-                .and_then(|()| disk.write(&path, 0, &vec![0; length]))
-                .inspect_err(|_| drop(disk.remove(&path)))?;
+        let mut written = disk.length(&path).map_or(0, |it| it as usize);
+        if written == 0 || written > length {
+            disk.create(&path)?;
+            written = 0;
+        }
+        // A part of a piece stays, or another program would get its space.
+        if written < length {
+            disk.write(&path, written as u64, &vec![0; length - written])?;
         }
     }
     Ok(())
 }
 
-/// Takes back the pieces that only [`Claim::Whole`] may use, before another program gets the space.
+/// Takes back the pieces that [`Claim::Half`] may not use, before another program gets the space.
 pub(super) fn refill(disk: &dyn Disk, bytes: usize) {
     let _ = write_pieces(disk, bytes, PIECES / 2);
 }

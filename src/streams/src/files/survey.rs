@@ -53,7 +53,8 @@ pub(crate) struct Survey<'a> {
 fn places(journal: &Journal) -> Vec<(u64, Place)> {
     let removed = journal.expected.gaps(0..journal.mark + 1);
     let listed = journal.lost.iter().map(|it| *it..it.saturating_add(1));
-    let never_listed = removed.without(&Runs::from_unordered(listed.collect()));
+    let listed = Runs::from_unordered(listed.collect()).union(&journal.notes.losses.abandoned);
+    let never_listed = removed.without(&listed);
     let never_lost = journal.expected.without(&journal.notes.losses.sequences);
     let mut places = vec![(journal.mark + 1, Place::AfterMark)];
     for (runs, place) in [

@@ -55,6 +55,8 @@ pub(crate) struct SegmentIndex {
     pub(crate) ending: Ending,
     /// The sequences of the heads behind `end` that pass their check.
     broken: Vec<u64>,
+    /// Number of bytes behind `end` that cannot be read.
+    unreadable_bytes: usize,
     names: Vec<u8>,
     name_ends: Vec<u32>,
 }
@@ -78,6 +80,12 @@ impl SegmentIndex {
         self.ending = Ending::Closed;
     }
 
+    /// Notes that bytes behind the last valid record cannot be read.
+    pub(crate) fn note_unreadable_end(&mut self, bytes: usize) {
+        self.ending = Ending::Damaged;
+        self.unreadable_bytes = bytes;
+    }
+
     /// Returns the last sequence that the invalid bytes at the end have used, if `first` is the
     /// first one.
     pub(crate) fn last_broken(&self, first: u64) -> u64 {
@@ -85,10 +93,12 @@ impl SegmentIndex {
         // from a chance match, and would make the stream jump.
         let room = self.file_length.saturating_sub(self.end) as usize / HEAD_BYTES;
         let possible = first..=first + room as u64;
+        // Unreadable bytes may be full of the shortest records.
+        let hidden = room.min(self.unreadable_bytes / HEAD_BYTES);
         let sequences = self.broken.iter().copied();
         sequences
             .filter(|sequence| possible.contains(sequence))
-            .fold(first, u64::max)
+            .fold(first + hidden as u64, u64::max)
     }
 
     fn add_subject(&mut self, subject: &[u8]) -> u32 {

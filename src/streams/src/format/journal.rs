@@ -217,6 +217,8 @@ pub(crate) struct Journal {
     pub(crate) number: u64,
     /// Length of the file in bytes.
     pub(crate) length: u64,
+    /// Offset behind the last valid record.
+    pub(crate) end: u64,
     /// Number of batches of which both copies are damaged.
     pub(crate) missing_batches: u64,
     /// Whether the file has damaged or torn parts.
@@ -246,6 +248,7 @@ impl Journal {
             *lost = lost.without(&lost.without(&journal.expected));
         }
         journal.length = file.len() as u64;
+        journal.end = end as u64;
         journal.has_flaws =
             !has_head || copies != journal.number.saturating_mul(2) || end != file.len();
         Ok(journal)

@@ -14,6 +14,9 @@ const LOSSES: u64 = 1;
 /// Tag of the note with one [`RemovedId`].
 const REMOVED_ID: u64 = 2;
 
+/// Tag of the note that replaces [`Losses::abandoned`].
+const ABANDONED: u64 = 3;
+
 /// The messages of a stream that are lost, but return if they are found again.
 ///
 /// The journal still expects these messages. Only a client or a limit removes them.
@@ -24,6 +27,8 @@ pub(crate) struct Losses {
     /// The filters of purges and rollups since a loss, each with the sequence below which it has
     /// removed all matches. The subject of a lost message is known only when the message returns.
     pub(crate) purges: BTreeMap<Vec<u8>, u64>,
+    /// Lost messages that count as removed, only because there were too many purges to keep.
+    pub(crate) abandoned: Runs,
 }
 
 /// The id of a message that was removed within its duplicate window.
@@ -55,6 +60,9 @@ pub(super) fn put_losses(out: &mut Vec<u8>, losses: &Losses) {
         put(&mut content, *end);
     }
     put_note(out, LOSSES, &content);
+    content.clear();
+    losses.abandoned.encode(&mut content);
+    put_note(out, ABANDONED, &content);
 }
 
 pub(super) fn put_removed_id(out: &mut Vec<u8>, sequence: u64, time: Nanos, id: &[u8]) {
@@ -81,6 +89,7 @@ impl Notes {
                         self.losses.purges.insert(filter, content.number()?);
                     }
                 }
+                ABANDONED => self.losses.abandoned = Runs::decode(&mut content)?,
                 REMOVED_ID => {
                     let sequence = content.number()?;
                     let time = content.number()?.cast_signed();

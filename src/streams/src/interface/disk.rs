@@ -39,6 +39,9 @@ pub trait Disk: Send + Sync {
     /// is [`io::ErrorKind::InvalidData`].
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
+    /// Waits for a moment, so that a passing error can end before a read is repeated.
+    fn pause_after_read_error(&self) {}
+
     /// Reads as many bytes from `offset` on as it can without a wait, and returns their count.
     fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize;
 

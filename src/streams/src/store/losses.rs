@@ -30,6 +30,12 @@ impl Store {
         }
     }
 
+    /// Returns whether any lost message can return.
+    #[inline]
+    pub(crate) fn has_losses(&self) -> bool {
+        !self.losses.sequences.is_empty()
+    }
+
     /// Notes that messages are lost. The store must not have them any more.
     pub(crate) fn note_lost(&mut self, sequences: &Runs) {
         self.losses.sequences = self.losses.sequences.union(sequences);
@@ -76,6 +82,7 @@ impl Store {
         self.has_new_losses = true;
         if self.losses.purges.len() > PURGES_MAX {
             // No purged message may return, so none does. Recovery sets their files aside.
+            self.losses.abandoned = self.losses.abandoned.union(&self.losses.sequences);
             self.remove_lost_below(u64::MAX);
         }
     }

@@ -455,6 +455,7 @@ impl Store {
         }
         self.note_removed(self.floor..self.last + 1);
         self.remove_lost_below(u64::MAX);
+        self.has_new_losses |= !std::mem::take(&mut self.losses.abandoned).is_empty();
         (self.subjects, self.messages, self.bytes, self.floor) =
             (Subjects::default(), 0, 0, self.last + 1);
         self.seal();

@@ -87,7 +87,7 @@ impl Store {
 
     /// Adds the mark, and all removals and losses, to a snapshot. Returns the removals.
     pub(crate) fn write_progress(&self, batch: &mut Batch) -> Runs {
-        if !self.losses.sequences.is_empty() {
+        if self.has_losses() || !self.losses.abandoned.is_empty() {
             batch.losses(&self.losses);
         }
         self.write_removals(batch, &self.sequences().gaps(1..self.last + 1))

@@ -93,7 +93,7 @@ fn check_says_what_the_start_does() {
     server.disk().remove(&file.0).unwrap();
     assert_eq!(
         server.checked(),
-        "Stream 'A > S': messages 4 to 6 are damaged or missing. A start reports the loss"
+        "Stream 'A > S': messages 4 to 6 are damaged or missing. The server reports the loss at its start or at the first read"
     );
     server.start();
     assert_eq!(server.state("S")["lost"]["msgs"], json!([4, 5, 6]));
@@ -331,4 +331,71 @@ fn power_failure_costs_no_synced_message() {
         assert_eq!(server.payloads("S")[0], "synced", "seed {seed}");
         assert_eq!(server.payloads("K").len(), 1, "seed {seed}");
     }
+}
+
+#[test]
+fn unreadable_end_lets_no_sequence_be_used_again() {
+    for ending in [".seg", "journal"] {
+        let mut server = with_stream(json!({}));
+        server.put("s.a", &"x".repeat(4200));
+        server.advance(2 * SECOND);
+        server.fill(2..=41);
+        if ending == "journal" {
+            server.api("STREAM.PURGE.S", Value::Null);
+        }
+        server.kill();
+        let path = server
+            .disk()
+            .files()
+            .into_keys()
+            .find(|it| it.ends_with(ending))
+            .unwrap();
+        server.disk().set_unreadable(&path, 4096..u64::MAX);
+        server.start();
+        server.advance(SECOND);
+        server.disk().set_unreadable(&path, 0..0);
+        server.advance(5 * SECOND);
+        assert!(server.put("s.a", "") > 41, "{ending}");
+    }
+}
+
+#[test]
+fn read_error_decides_nothing_between_two_directories() {
+    let mut server = with_stream(json!({}));
+    let old = server.disk().files();
+    server.api("STREAM.DELETE.S", Value::Null);
+    server.add_stream("S", json!({}));
+    server.fill([1]);
+    server.stop();
+    let path = server
+        .disk()
+        .files()
+        .into_keys()
+        .find(|it| it.ends_with("journal"))
+        .unwrap();
+    for (path, content) in &old {
+        server.disk().put(path, content);
+    }
+    server.disk().set_unreadable(&path, 0..u64::MAX);
+    server.start();
+    server.disk().set_unreadable(&path, 0..0);
+    server.advance(5 * SECOND);
+    assert_eq!(server.report().failed_streams, 1);
+    server.restart();
+    assert_eq!(server.payloads("S"), ["1"]);
+}
+
+#[test]
+fn too_many_purges_set_a_restored_file_aside() {
+    let mut server = with_three_segments(json!({}));
+    let file = server.lose_segment_with("<5>");
+    for number in 0..257 {
+        server.api(
+            "STREAM.PURGE.S",
+            json!({"filter": format!("s.none.{number}")}),
+        );
+    }
+    server.restore(&file);
+    assert_eq!(server.sequences(), [1, 2, 3, 7, 8, 9]);
+    assert!(server.has_aside("<5>"));
 }
