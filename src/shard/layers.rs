@@ -1,7 +1,7 @@
 //! The layers between a socket and the engine: TLS, WebSocket, or WebSocket over TLS.
 //!
-//! [`Layers`] has the same few operations for each combination of layers. It is plain data that can move
-//! to another thread: the socket and the buffers of the shard are passed with each call. If it
+//! [`Layers`] has the same few operations for each combination of layers. It is plain data that can
+//! move to another thread: the socket and the buffers of the shard are passed with each call. If it
 //! has no layers, the shard uses the socket directly.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};

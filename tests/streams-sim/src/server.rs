@@ -44,7 +44,8 @@ pub struct Settings {
     pub options: Options,
     /// Whether messages and file operations are printed.
     pub is_traced: bool,
-    /// Whether the invariants of all streams are checked after each step, which visits all messages.
+    /// Whether the invariants of all streams are checked after each step, which visits all
+    /// messages.
     pub checks_invariants: bool,
 }
 

@@ -260,8 +260,8 @@ impl Consumers {
         work
     }
 
-    /// Notes that a purge of `pattern` has left no message up to the sequence `all`, no matching one
-    /// up to `matching`, and with `is_empty` none at all. The consumers move as in nats-server.
+    /// Notes that a purge of `pattern` has left no message up to the sequence `all`, no matching
+    /// one up to `matching`, and with `is_empty` none at all. The consumers move as in nats-server.
     pub(crate) async fn note_purge(
         &mut self,
         pattern: &str,

@@ -13,7 +13,7 @@ const WRITTEN_IDS_MAX: usize = 1_000_000;
 struct Known {
     sequence: u64,
     time: Nanos,
-    /// Number of bytes of all ids up to and with this one.
+    /// Offset behind this id, counted from the first id ever.
     end: usize,
     hash: u64,
 }
@@ -114,12 +114,14 @@ impl Ids {
             .map(|place| self.known[place - self.forgotten].sequence)
     }
 
-    /// Notes the id of the newest message. Only with `is_in_window` does it detect duplicates.
+    /// Notes the id of the newest message. [`find`](Self::find) returns it only if it
+    /// `is_in_window`.
     pub(super) fn add(&mut self, id: &[u8], sequence: u64, time: Nanos, is_in_window: bool) {
         id.clone_into(&mut self.last.0);
         self.last.1 = sequence;
         if is_in_window {
-            let (hash, place) = (self.hasher.hash_one(id), self.forgotten + self.known.len());
+            let hash = self.hasher.hash_one(id);
+            let place = self.forgotten + self.known.len();
             self.bytes.extend(id);
             self.known.push_back(Known {
                 sequence,
@@ -154,9 +156,12 @@ impl Ids {
                 entry.remove();
             }
             self.bytes.drain(..known.end - self.forgotten_bytes);
-            (self.forgotten, self.forgotten_bytes) = (self.forgotten + 1, known.end);
+            self.forgotten = self.forgotten + 1;
+            self.forgotten_bytes = known.end;
             if self.known.is_empty() {
-                (self.table, self.known, self.bytes) = Default::default();
+                self.table = Default::default();
+                self.known = Default::default();
+                self.bytes = Default::default();
             }
         }
     }

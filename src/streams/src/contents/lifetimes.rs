@@ -42,11 +42,11 @@ struct Timed {
 #[derive(Default)]
 pub(super) struct Lifetimes {
     timed: BTreeMap<u64, Timed>,
-    /// The earlier time of each message in `timed`, with its sequence.
+    /// The time at which each message in `timed` expires or fires, with its sequence.
     queue: BTreeSet<(Nanos, u64)>,
-    /// No message reaches `max_age` before this time.
+    /// Lower bound for the time at which the next message reaches `max_age`.
     aged_at: Nanos,
-    /// All messages below this sequence are eternal.
+    /// Sequence below which `max_age` has nothing to remove.
     aged_from: u64,
     /// Earliest time of the next run of the expiry.
     not_before: Nanos,

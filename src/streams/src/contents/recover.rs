@@ -345,7 +345,8 @@ impl Contents {
         Ok(())
     }
 
-    /// Notes what the headers of a loaded message say. After the mark, it also repeats its rules.
+    /// Notes the id, lifetime and origin of a loaded message. After the [mark](crate::commit), this
+    /// also repeats its removals.
     async fn replay(
         &mut self,
         entry: &Entry,

@@ -18,7 +18,8 @@ impl Contents {
             || self.must_discard()
     }
 
-    /// Removes what a new message displaces. Recovery repeats this for the messages after the mark.
+    /// Removes the messages that a new one displaces. Recovery repeats this for the messages after
+    /// the [mark](crate::commit).
     pub(crate) async fn displace(
         &mut self,
         entry: &Entry,

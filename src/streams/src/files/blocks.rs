@@ -9,7 +9,7 @@ use crate::interface::Disk;
 /// Number of failed reads after which a page counts as damaged.
 const ATTEMPTS: usize = 3;
 
-/// What a read has returned.
+/// Result of a read that goes on behind unreadable pages.
 pub(crate) struct Filled {
     /// Number of bytes in the buffer. It is smaller than the buffer only at the end of the file.
     pub(crate) count: usize,

@@ -243,7 +243,8 @@ impl Commit {
         file.truncate(write.offset as usize);
         file.extend_from_slice(&write.data);
         let salt = self.directory.salt();
-        // Both copies must fit into the last pieces of the reserve. A way out matters more than old ids.
+        // Both copies must fit into the last pieces of the reserve. A way out matters more than old
+        // ids.
         let batch = Journal::decode(&file, salt)?.snapshot(self.reserve_bytes / 16);
         let data = batch.encode(1, salt);
         Ok(JournalWrite { offset: 0, data })
@@ -281,8 +282,8 @@ impl Commit {
         self.sync_directory(disk)
     }
 
-    /// Removes what the journal no longer needs. Segments go first, because an erasure can need their
-    /// space.
+    /// Removes what the journal no longer needs. Segments go first, because an erasure can need
+    /// their space.
     fn clean_up(&mut self, disk: &dyn Disk) -> Result<(), CommitError> {
         // A removal is not synced, so the records in such a segment are erased before it.
         let is_erased = |name: &SegmentName| self.erasures.iter().any(|(it, _)| it == name);

@@ -29,7 +29,7 @@ pub(crate) struct Directory {
 /// Name of a segment and of its index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentName {
-    /// No record has a lower sequence.
+    /// Lower bound for the sequences of the records in the segment.
     pub(crate) first: u64,
     /// Counter of the stream's files. A rewritten segment has a higher one than those it replaces.
     pub(crate) number: u64,

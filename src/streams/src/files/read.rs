@@ -23,7 +23,7 @@ pub(crate) enum Trust {
 pub(crate) struct Found {
     pub(crate) definition: StreamDefinition,
     pub(crate) journal: Journal,
-    /// Definitions of the consumers in the journal, in the same order.
+    /// Definitions of the consumers, in the order in which the journal has their names.
     pub(crate) consumers: Vec<ConsumerDefinition>,
     /// Segments in the order of their sequences. A rewritten one precedes those that it replaces.
     pub(crate) segments: Vec<SegmentName>,
@@ -32,7 +32,7 @@ pub(crate) struct Found {
 /// The messages of one segment.
 pub(crate) struct FoundSegment {
     pub(crate) listing: SegmentIndex,
-    /// Whether the listing comes from a valid index file.
+    /// Whether the list of messages comes from a valid index file, and not from a scan.
     pub(crate) is_indexed: bool,
     /// Whether any index file exists. Nothing may be appended to the segment then.
     pub(crate) is_sealed: bool,

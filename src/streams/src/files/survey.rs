@@ -22,7 +22,7 @@ pub(crate) struct Verdicts {
     pub(crate) torn: Runs,
     /// Number of intact copies that are fetched from their origin again.
     pub(crate) fetched_again: u64,
-    /// The records of those copies in a mirror, by segment and offset. They must be erased before
+    /// The records that a mirror fetches again, by segment and offset. They must be erased before
     /// their sequences are used again.
     pub(crate) dropped: Vec<(SegmentName, u32)>,
     /// Segments with intact records that are not served, but could still be wanted.
@@ -35,7 +35,8 @@ pub(crate) struct Survey<'a> {
     kind: StreamKind,
     /// The segments that are still to come, in their order.
     remaining: &'a [SegmentName],
-    /// The sequences from which on a place holds, in rising order. The first one is 0.
+    /// Ranges of sequences with the same [`Place`], each given by its first sequence, in rising
+    /// order. The first one starts at 0.
     places: Vec<(u64, Place)>,
     /// The result of the last search in `places`.
     current: (Range<u64>, Place),
@@ -70,7 +71,8 @@ fn places(journal: &Journal) -> Vec<(u64, Place)> {
 }
 
 impl<'a> Survey<'a> {
-    /// Starts a walk. The caller must pass each of the `segments` to [`sift`](Self::sift), in order.
+    /// Starts a walk. The caller must pass each of the `segments` to [`sift`](Self::sift), in
+    /// order.
     pub(crate) fn new(
         journal: &'a Journal,
         config: &StreamConfig,

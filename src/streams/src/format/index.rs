@@ -30,7 +30,7 @@ pub(crate) struct Entry {
     pub(crate) skip: [u8; 3],
 }
 
-/// What follows the last valid record of a segment.
+/// Kind of the bytes behind the last valid record of a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// Nothing, or only zeros.
@@ -62,7 +62,7 @@ pub(crate) struct SegmentIndex {
 }
 
 impl SegmentIndex {
-    /// Returns the subject with a number.
+    /// Returns the subject that has this number.
     pub(crate) fn subject(&self, number: u32) -> &[u8] {
         let start = number
             .checked_sub(1)
@@ -74,7 +74,7 @@ impl SegmentIndex {
         self.name_ends.len()
     }
 
-    /// Leaves out all that follows a sequence.
+    /// Removes the entries behind a sequence from the list.
     pub(crate) fn hide_after(&mut self, sequence: u64) {
         self.entries.retain(|entry| entry.sequence <= sequence);
         self.ending = Ending::Closed;
@@ -112,7 +112,8 @@ impl SegmentIndex {
         mut entries: Vec<Entry>,
         name: impl Fn(u32) -> &'a [u8],
     ) -> Self {
-        let (mut listing, mut numbers) = (Self::default(), AHashMap::new());
+        let mut listing = Self::default();
+        let mut numbers = AHashMap::new();
         for entry in &mut entries {
             entry.subject = *numbers
                 .entry(entry.subject)
@@ -125,8 +126,10 @@ impl SegmentIndex {
     /// Lists the valid records of a segment.
     pub(crate) fn scan(file: &[u8], salt: Salt) -> io::Result<Self> {
         let has_head = FileKind::Segment.check(file)?;
-        let (mut listing, mut numbers) = (Self::default(), AHashMap::new());
-        let (mut end, mut last) = (FILE_HEAD_BYTES, 0);
+        let mut listing = Self::default();
+        let mut numbers = AHashMap::new();
+        let mut end = FILE_HEAD_BYTES;
+        let mut last = 0;
         for found in Records::new(file, salt) {
             let (place, record) = found?;
             if record.sequence <= last {
@@ -144,9 +147,11 @@ impl SegmentIndex {
                 flags: record.flags | Flags::AFTER_GAP.when(place.start != end),
                 skip: [0; 3],
             });
-            (end, last) = (place.end, record.sequence);
+            end = place.end;
+            last = record.sequence;
         }
-        (listing.file_length, listing.end) = (file.len() as u32, end as u32);
+        listing.file_length = file.len() as u32;
+        listing.end = end as u32;
         let rest = file.get(end..).unwrap_or_default();
         if !is_zero(rest) {
             listing.ending = ending(rest, end, salt);
@@ -199,7 +204,8 @@ impl SegmentIndex {
         for _ in 0..reader.number()? {
             listing.add_subject(reader.bytes()?);
         }
-        let (count, mut entry) = (small(reader)? as usize, Entry::default());
+        let count = small(reader)? as usize;
+        let mut entry = Entry::default();
         listing.entries.reserve_exact(count.min(reader.0.len()));
         for _ in 0..count {
             entry.sequence += reader

@@ -46,7 +46,7 @@ pub(crate) struct Unacknowledged {
     pub(crate) due: Nanos,
 }
 
-/// Changes that reach the journal together or not at all.
+/// A *batch*: the changes that reach the journal together or not at all.
 #[derive(Default)]
 pub(crate) struct Batch {
     body: Vec<u8>,
@@ -229,18 +229,17 @@ impl Journal {
     /// Applies the valid batches of a file.
     pub(crate) fn decode(file: &[u8], salt: Salt) -> io::Result<Self> {
         let has_head = FileKind::Journal.check(file)?;
-        let (mut journal, mut removed) = (Self::default(), Vec::new());
+        let mut journal = Self::default();
+        let mut removed = Vec::new();
         let records = Records::new(file, salt).collect::<io::Result<Vec<_>>>()?;
         // The numbers of dropped batches are used again.
         for rising in records.chunk_by(|(_, a), (_, b)| a.sequence <= b.sequence) {
             journal.apply_batches(rising.iter().map(|(_, record)| record), &mut removed)?;
         }
-        let (copies, end) = (
-            records.len() as u64,
-            records
-                .last()
-                .map_or(FILE_HEAD_BYTES, |(place, _)| place.end),
-        );
+        let copies = records.len() as u64;
+        let end = records
+            .last()
+            .map_or(FILE_HEAD_BYTES, |(place, _)| place.end);
         journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
         // A server that ignores the notes may have removed lost messages since the last one.
         let lost = &mut journal.notes.losses.sequences;
@@ -318,7 +317,8 @@ impl Journal {
         match reader.number()? {
             tag::STREAM => self.definition = reader.bytes()?.to_vec(),
             tag::PROGRESS => {
-                (self.mark, self.last_time) = (sequence(reader)?, reader.number()?.cast_signed());
+                self.mark = sequence(reader)?;
+                self.last_time = reader.number()?.cast_signed();
                 removed.extend(Runs::decode(reader)?.iter());
             }
             tag::CONSUMER => {

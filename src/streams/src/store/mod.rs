@@ -88,7 +88,7 @@ pub(crate) struct Store {
     subjects: Subjects,
     messages: u64,
     bytes: u64,
-    /// No message has a lower sequence.
+    /// Lower bound for the sequences of all messages.
     floor: u64,
     last: u64,
     /// Time of the last message. It goes back only if the clock has been set back.
@@ -245,7 +245,8 @@ impl Store {
             let name = self.next_name(record.sequence);
             self.segments.push_back(self.new_segment(name));
         }
-        let (salt, is_in_files) = (self.salt(), self.directory.is_some());
+        let salt = self.salt();
+        let is_in_files = self.directory.is_some();
         let segment = self.segments.back_mut().expect("a segment is open");
         if segment.unwritten.capacity() == 0 {
             segment.unwritten = std::mem::take(&mut self.spare);
@@ -301,7 +302,7 @@ impl Store {
         }
     }
 
-    /// Ends the appending to the last segment.
+    /// Seals the last segment, so that the next message starts a new one.
     pub(crate) fn seal(&mut self) {
         if let Some(segment) = self
             .segments
@@ -345,7 +346,8 @@ impl Store {
         segment.entries.push(entry);
     }
 
-    /// Adds a segment that recovery has found. Its messages follow by [`add_recovered`](Self::add_recovered).
+    /// Adds a segment that recovery has found. Its messages follow by
+    /// [`add_recovered`](Self::add_recovered).
     pub(crate) fn add_recovered_segment(&mut self, name: SegmentName, found: &FoundSegment) {
         self.seal();
         self.last_segment_number = self.last_segment_number.max(name.number);
@@ -409,7 +411,8 @@ impl Store {
     pub(crate) fn remove(&mut self, entry: &Entry) {
         let place = self.segment_of(entry.sequence);
         let segment = &mut self.segments[place];
-        let (position, was_sparse) = (segment.position(entry.sequence), segment.is_sparse());
+        let position = segment.position(entry.sequence);
+        let was_sparse = segment.is_sparse();
         let stored = &mut segment.entries[position];
         assert!(stored.sequence == entry.sequence && stored.subject == entry.subject);
         stored.subject = REMOVED;
@@ -450,14 +453,18 @@ impl Store {
     /// Removes all messages without visiting them.
     pub(crate) fn clear(&mut self) {
         for segment in &mut self.segments {
-            (segment.entries, segment.evicted, segment.live_bytes) = (Vec::new(), None, 0);
+            segment.entries = Vec::new();
+            segment.evicted = None;
+            segment.live_bytes = 0;
             segment.is_doubtful = false;
         }
         self.note_removed(self.floor..self.last + 1);
         self.remove_lost_below(u64::MAX);
         self.has_new_losses |= !std::mem::take(&mut self.losses.abandoned).is_empty();
-        (self.subjects, self.messages, self.bytes, self.floor) =
-            (Subjects::default(), 0, 0, self.last + 1);
+        self.subjects = Subjects::default();
+        self.messages = 0;
+        self.bytes = 0;
+        self.floor = self.last + 1;
         self.seal();
         self.space.request();
     }

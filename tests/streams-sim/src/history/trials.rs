@@ -126,7 +126,8 @@ impl World<'_> {
             view.unfinished.keys().eq(early.unfinished.keys()),
             "{name} has other consumers"
         );
-        // What a stream adds by itself depends on the order of events, and displaces other messages.
+        // What a stream adds by itself depends on the order of events, and displaces other
+        // messages.
         if stream.rules().adds_messages() {
             return;
         }

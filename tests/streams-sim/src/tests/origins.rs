@@ -1,4 +1,5 @@
-//! Origins of mirrors and sources that remove messages, are created anew, or are in another account.
+//! Origins of mirrors and sources that remove messages, are created anew, or are in another
+//! account.
 
 use super::*;
 
