@@ -77,7 +77,7 @@ impl Store {
     }
 
     /// Adds the [mark](crate::commit), and the removals and losses since the last call, to a
-    /// [batch](Batch) of the journal.
+    /// [batch](Batch) of the journal. Returns these removals.
     pub(crate) fn take_progress(&mut self, batch: &mut Batch) -> Runs {
         let removed = Runs::from_unordered(std::mem::take(&mut self.removed));
         self.write_removals(batch, &removed.union(&Runs::from(1..self.floor)));
@@ -86,6 +86,7 @@ impl Store {
     }
 
     /// Adds the [mark](crate::commit), and all removals and losses, to a snapshot of the journal.
+    /// Returns the removals.
     pub(crate) fn write_progress(&self, batch: &mut Batch) -> Runs {
         if self.has_losses() || !self.losses.abandoned.is_empty() {
             batch.losses(&self.losses);
