@@ -16,8 +16,8 @@ complete -c gnatsd -s r -l remote_syslog -d 'Address of a syslog server to log t
 complete -c gnatsd -l max_traced_msg_len -d 'Maximum length of a message in the trace, in bytes. 0 means no limit.' -r -f
 complete -c gnatsd -s P -l pid -d 'File that the server writes its process id to.' -r -F
 complete -c gnatsd -l ports_file_dir -d 'Directory in which the server writes a JSON file with its addresses, called `gnatsd_<pid>.ports`.' -r -f -a "(__fish_complete_directories)"
-complete -c gnatsd -l cores -d 'Number of shards, 1 to 64. Without this key, there is one for each CPU that the process may use. A member of a cluster gives one of them to the routes, unless it has only one.' -r -f
-complete -c gnatsd -l pin -d 'Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards if they use all CPUs that the process may use (or 64 of them), no CPU quota applies, and no filter for system calls forbids it.' -r -f -a "on\t''
+complete -c gnatsd -l cores -d 'Number of shards, 1 to 64. The default is one for each CPU that the process may use.' -r -f
+complete -c gnatsd -l pin -d 'Whether each shard is pinned to a CPU of its own: on, off or auto. `auto` pins the shards if they use all CPUs that the process may use, no CPU quota applies, and no filter for system calls forbids it.' -r -f -a "on\t''
 off\t''
 auto\t''"
 complete -c gnatsd -l driver -d 'I/O driver: uring, epoll, or auto for the better one that is available.' -r -f -a "auto\t''
@@ -30,6 +30,7 @@ complete -c gnatsd -l cluster_advertise -d 'Address that other servers connect t
 complete -c gnatsd -l connect_retries -d 'Number of further attempts to connect to a server that another one has named. By default, a former member is tried for an hour, and any other server for three minutes.' -r -f
 complete -c gnatsd -s c -l config -d 'Reads a configuration file. Flags take precedence over it.' -r -F
 complete -c gnatsd -l test_reload -d 'With -t, prints what a reload changes in a server that was started with this configuration file and the same flags. The exit code is 1 if the server needs a restart.' -r -F
+complete -c gnatsd -l rename-account -l rename_account -d 'Moves all streams of the account `old` to the account `new`, in the store directory of a stopped server, and exits. A server without accounts has its streams in `$G`.' -r -f
 complete -c gnatsd -l sl -l signal -d 'Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. stop kills the server, quit and term shut it down, and ldm starts lame duck mode. A process id or the path of a pid file can follow after `=`.' -r -f -a "stop\t''
 quit\t''
 term\t''
@@ -48,7 +49,7 @@ complete -c gnatsd -l DV -l DVV -d 'Sets debug and trace, whatever other flags s
 complete -c gnatsd -l no_advertise -d 'Whether clients are not told the addresses of other servers.'
 complete -c gnatsd -s t -d 'Checks the configuration file and exits. The last line counts the settings that will be ignored.'
 complete -c gnatsd -l strict -d 'Makes each setting that would be ignored an error, with -t, at the start and in a reload.'
-complete -c gnatsd -l check-store -l check_store -d 'Verifies every record in the store directory of a stopped server, changes nothing, and exits. The exit code is 1 if something is damaged.'
+complete -c gnatsd -l check-store -l check_store -d 'Verifies every record in the store directory of a stopped server, says what a start would do, and changes nothing. The exit code is 1 if something is damaged.'
 complete -c gnatsd -s h -l help -d 'Prints all flags and exits.'
 complete -c gnatsd -s v -l version -d 'Prints the version and exits.'
 complete -c gnatsd -l build -d 'Prints the version, the git commit with its time, the profile and the target of this build, and exits.'
