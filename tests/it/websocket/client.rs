@@ -235,11 +235,15 @@ impl WebClient {
         line
     }
 
+    /// Reads the next message, answering any PING that precedes it.
     #[track_caller]
     pub(super) fn message(&mut self) -> Message {
-        match self.piece() {
-            Piece::Message(message, _) => message,
-            other => panic!("{other:?} instead of a message"),
+        loop {
+            match self.piece() {
+                Piece::Message(message, _) => return message,
+                Piece::Line(line, _) if line == "PING" => self.send("PONG\r\n"),
+                other => panic!("{other:?} instead of a message"),
+            }
         }
     }
 
