@@ -232,15 +232,21 @@ impl Contents {
         self.lifetimes.not_before = self.runtime.time_of_day() + PERIOD;
     }
 
+    /// Follows a step of the clock, unless that is done. A step forward makes timers due before the
+    /// command about that step arrives.
+    #[inline]
+    pub(super) fn catch_up_with_clock(&mut self) {
+        if self.lifetimes.clock_steps != self.runtime.clock_steps() {
+            self.follow_clock();
+        }
+    }
+
     /// Removes the expired messages, until one of them or a schedule needs a [`Successor`].
     ///
     /// The caller must store that message and call again. Without `may_append`, expired messages
     /// leave no markers, and schedules wait.
     pub(crate) async fn expire(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
-        // A step forward makes the timer due before the command about that step arrives.
-        if self.lifetimes.clock_steps != self.runtime.clock_steps() {
-            self.follow_clock();
-        }
+        self.catch_up_with_clock();
         if self.config.sealed {
             self.lifetimes = Lifetimes::default();
         }

@@ -55,3 +55,14 @@ fn clock_that_was_behind_shortens_no_lifetime() {
     server.advance(32 * SECOND);
     assert_eq!(server.payloads("S"), NOTHING);
 }
+
+#[test]
+fn clock_that_was_behind_shortens_no_duplicate_window() {
+    let mut server = with_stream(json!({}));
+    let message = || Message::new("s.a", "").with("Nats-Msg-Id", "a");
+    server.store(message());
+    server.step_clock(-DAY);
+    server.restart();
+    server.step_clock(DAY);
+    assert_eq!(server.store(message()), 1);
+}
