@@ -83,25 +83,8 @@ fn outcome(
     let mut by_flags = Draft::default();
     let result = flags::apply(&command_line.given, &mut by_flags, &mut Findings::default());
     let request = by_flags.request;
-    let version = || print(format!("{program}: v{VERSION}\n"));
-    // These flags take effect in this order, whatever their order on the command line.
-    match request {
-        Request { version: true, .. } => return Ok(version()),
-        Request { build: true, .. } => return Ok(print(build_info::description())),
-        Request { help: true, .. } => return Ok(print(usage())),
-        Request { help_tls: true, .. } => return Ok(print(help_tls::text())),
-        _ => {}
-    }
-    match &command_line.command {
-        Some(command) if command.eq_ignore_ascii_case("version") => return Ok(version()),
-        Some(command) if command.eq_ignore_ascii_case("help") => return Ok(print(usage())),
-        Some(command) => {
-            return Err(usage_error(
-                program,
-                &unknown_command(command, &command_line.given),
-            ));
-        }
-        None => {}
+    if let Some(outcome) = requested_text(program, &request, &command_line) {
+        return Ok(outcome);
     }
     result.map_err(|error| usage_error(program, &error))?;
     if !request.signal.is_empty() {
@@ -121,20 +104,7 @@ fn outcome(
     }
     // `-t` must change nothing.
     if let Some(accounts) = request.rename_account.as_deref().filter(|_| !request.check) {
-        let (old, new) = accounts
-            .split_once('=')
-            .filter(|(old, new)| !old.is_empty() && !new.is_empty() && old != new)
-            .ok_or_else(|| {
-                fail(
-                    program,
-                    "--rename-account needs two different accounts, as in '$G=APP'",
-                )
-            })?;
-        return Ok(Outcome::RenameAccount {
-            directory: store_directory(program, &resolved)?,
-            old: old.to_owned(),
-            new: new.to_owned(),
-        });
+        return rename_account(program, accounts, &resolved);
     }
     let (stdout_notes, ignored) = (resolved.stdout_notes.clone(), resolved.ignored);
     let prepared = prepare(resolved).map_err(|errors| file_error(&errors))?;
@@ -158,6 +128,37 @@ fn outcome(
             prepared: Box::new(prepared),
             stdout_notes,
         },
+    })
+}
+
+/// Returns the text that a flag or a command asks for, or the error for an unknown command.
+fn requested_text(program: &str, request: &Request, command_line: &CommandLine) -> Option<Outcome> {
+    let version = || print(format!("{program}: v{VERSION}\n"));
+    // These flags take effect in this order, whatever their order on the command line.
+    Some(match request {
+        Request { version: true, .. } => version(),
+        Request { build: true, .. } => print(build_info::description()),
+        Request { help: true, .. } => print(usage()),
+        Request { help_tls: true, .. } => print(help_tls::text()),
+        _ => match command_line.command.as_ref()? {
+            command if command.eq_ignore_ascii_case("version") => version(),
+            command if command.eq_ignore_ascii_case("help") => print(usage()),
+            command => usage_error(program, &unknown_command(command, &command_line.given)),
+        },
+    })
+}
+
+/// Handles `--rename-account` with the value `accounts`.
+fn rename_account(program: &str, accounts: &str, resolved: &Resolved) -> Result<Outcome, Outcome> {
+    let text = "--rename-account needs two different accounts, as in '$G=APP'";
+    let (old, new) = accounts
+        .split_once('=')
+        .filter(|(old, new)| !old.is_empty() && !new.is_empty() && old != new)
+        .ok_or_else(|| fail(program, text))?;
+    Ok(Outcome::RenameAccount {
+        directory: store_directory(program, resolved)?,
+        old: old.to_owned(),
+        new: new.to_owned(),
     })
 }
 

@@ -469,6 +469,11 @@ fn a_reload_is_refused_only_for_options_that_need_a_restart() {
                 false => read_options(test.text),
             };
             let result = changes(&default, &new);
+            // The reason for which no streams are served is no option, and a reload takes it over.
+            let new = Options {
+                unserved_streams: default.unserved_streams,
+                ..new
+            };
             let needs_restart = row.change == Change::Restart && new != default;
             assert_eq!(
                 result.is_err(),

@@ -13,7 +13,7 @@ const PACKAGED_FOLDER: &str = "configs/";
 const LOG_PAGE: &str = "configs/manual/reference/log.md";
 
 /// Names of other programs that the pages mention and that no code contains.
-const FOREIGN_NAMES: [&str; 2] = ["CPUAffinity", "SystemCallErrorNumber"];
+const FOREIGN_NAMES: [&str; 3] = ["CPUAffinity", "SystemCallErrorNumber", "runAsNonRoot"];
 
 /// Returns the lines of a page that are outside of fenced blocks, with their numbers.
 fn prose(page: &TextFile) -> impl Iterator<Item = (usize, &str)> {

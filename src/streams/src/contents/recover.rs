@@ -77,8 +77,32 @@ impl Contents {
             now.saturating_sub(self.config.duplicate_window),
         );
         self.follow_clock();
-        let was_clock_ahead = self.store.last_time().saturating_sub(now) > CLOCK_STEP_MIN;
         // The consumers come after the messages, because they count those that remain for them.
+        self.load_consumers(&mut journal, consumers, &verdicts.returned)
+            .await?;
+        // Only an import or a restore puts messages into the first batch.
+        if journal.number == 1 && journal.mark > 0 {
+            self.trim().await?;
+        }
+        // The next message must not reach the disk without these decisions. A later recovery would
+        // otherwise drop it with the copies behind the gap, or use a reported sequence again.
+        let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
+        Ok(Recovery {
+            journal,
+            has_decisions: verdicts.fetched_again > 0
+                || changes.iter().any(|runs| !runs.is_empty()),
+        })
+    }
+
+    /// Takes the consumers out of the journal. `returned` has the lost messages that are back.
+    async fn load_consumers(
+        &mut self,
+        journal: &mut Journal,
+        consumers: Vec<ConsumerDefinition>,
+        returned: &Runs,
+    ) -> Result<(), Fault> {
+        let now = self.runtime.time_of_day();
+        let was_clock_ahead = self.store.last_time().saturating_sub(now) > CLOCK_STEP_MIN;
         let states = std::mem::take(&mut journal.consumers);
         for ((name, mut state), mut definition) in states.into_iter().zip(consumers) {
             definition.config.name = name;
@@ -92,30 +116,14 @@ impl Contents {
             }
             // These streams keep a message only while a consumer needs it.
             if self.config.retention != Retention::Limits {
-                let reopened = reopen(
-                    &verdicts.returned,
-                    &definition,
-                    state.position,
-                    &mut self.store,
-                )
-                .await?;
+                let reopened =
+                    reopen(returned, &definition, state.position, &mut self.store).await?;
                 state.unacknowledged.extend(reopened);
             }
             self.add_consumer(definition, Some((state.position, state.unacknowledged)))
                 .await?;
         }
-        // Only an import or a restore puts messages into the first batch.
-        if journal.number == 1 && journal.mark > 0 {
-            self.trim().await?;
-        }
-        // The next message must not reach the disk without these decisions. A later recovery would
-        // otherwise drop it with the copies behind the gap, or use a reported sequence again.
-        let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
-        Ok(Recovery {
-            journal,
-            has_decisions: verdicts.fetched_again > 0
-                || changes.iter().any(|runs| !runs.is_empty()),
-        })
+        Ok(())
     }
 
     /// Drops all messages and all uncommitted changes, because the stream goes offline.
