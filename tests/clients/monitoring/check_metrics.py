@@ -196,10 +196,12 @@ def check_alerts(prometheus: Prometheus, servers: list[ConfiguredServer], folder
     for _ in range(20):
         with contextlib.suppress(ConnectionError), Client(third, "intruder", "unknown"):
             raise AssertionError("an unknown user has logged in")
-    write_certificate(folder, days=3)
-    third.reload("")
     second.reload("max_payload: plenty")
     first.process.send_signal(signal.SIGKILL)
+    # A missing member explains the route to it. After a reload has dropped the member, that route is a cause itself.
+    prometheus.expect('gnatsd_health_cause{cause="member_missing", server_id="east-3"} == 1')
+    write_certificate(folder, days=3)
+    third.reload("")
     with contextlib.ExitStack() as stack:
         for _ in range(CONNECTIONS_MAX - 5):
             stack.enter_context(Client(second, "crowd", "shop"))
