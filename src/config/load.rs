@@ -132,7 +132,11 @@ fn outcome(
 }
 
 /// Returns the text that a flag or a command asks for, or the error for an unknown command.
-fn requested_text(program: &str, request: &Request, command_line: &CommandLine) -> Option<Outcome> {
+fn requested_text(
+    program: &str,
+    request: &Request,
+    command_line: &CommandLine<&'static Flag>,
+) -> Option<Outcome> {
     let version = || print(format!("{program}: v{VERSION}\n"));
     // These flags take effect in this order, whatever their order on the command line.
     Some(match request {
