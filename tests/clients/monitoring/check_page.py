@@ -373,7 +373,7 @@ def trouble_is_found_among_many_streams(browser: Browser, program: str) -> None:
         add_stream(server, "ORDERS", ["four"] * 7)
         call(server, [new_stream(f"IDLE{number}", storage="memory") for number in range(1000, 2100)])
         call(server, [new_stream("SMALL", max_msgs=4), ("SMALL", "x"), new_stream("COPY", mirror={"name": "GONE"})])
-        with opened(browser, server) as page:
+        with Client(server, "watcher"), opened(browser, server) as page:
             expect(page.locator("#causes")).to_contain_text(re.compile("COPY cannot copy .* Make its origin available"))
             expect(page.locator("#streams .head")).to_contain_text(re.compile("1,103 streams, 1,000 .* free on"))
             expect(page.locator("#streams .marked .title")).to_have_text(["COPY"])
