@@ -294,7 +294,7 @@ impl Consumer {
     }
 
     /// Returns whether a matching message is not yet delivered or not acknowledged.
-    fn needs(&self, sequence: u64) -> bool {
+    pub(crate) fn needs(&self, sequence: u64) -> bool {
         self.cursor.contains(sequence) || self.acks.is_unacknowledged(sequence)
     }
 

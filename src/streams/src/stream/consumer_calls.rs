@@ -82,8 +82,13 @@ impl ConsumerCalls<'_> {
         if let Some(id) =
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
         {
-            self.confirm_copies(id, config.opt_start_seq.saturating_sub(1));
-            self.remove(id);
+            let passed = config.opt_start_seq.saturating_sub(1);
+            self.confirm_copies(id, passed);
+            if self.remove(id).needs(passed) {
+                // A purged mirror skips messages, which no acknowledgement will release.
+                let (consumers, _, context) = self.parts();
+                consumers.await_returns(context.now());
+            }
         } else if let Some(id) = existing {
             return Ok(Created {
                 info: self.create_again(id, config, action, may_repeat).await?,

@@ -9,7 +9,8 @@ fn histories_keep_all_promises() {
     let mut tally = Tally::new();
     // In seed 6292, the power fails during an update that lets messages expire. In 5218, a source
     // delivers during an interrupted start. In 15230, a crash keeps a message but not its consumer.
-    for seed in (1..=by_tier(50, 1000)).chain([5218, 6292, 15230]) {
+    // In 704, a purged mirror skips messages of an interest stream.
+    for seed in (1..=by_tier(50, 1000)).chain([704, 5218, 6292, 15230]) {
         assert_eq!(run(seed, None, false, &mut tally), Ok(()), "seed {seed}");
     }
     for event in [
