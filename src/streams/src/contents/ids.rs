@@ -156,7 +156,7 @@ impl Ids {
                 entry.remove();
             }
             self.bytes.drain(..known.end - self.forgotten_bytes);
-            self.forgotten = self.forgotten + 1;
+            self.forgotten += 1;
             self.forgotten_bytes = known.end;
             if self.known.is_empty() {
                 self.table = Default::default();
