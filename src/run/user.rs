@@ -176,7 +176,7 @@ impl User {
         result
     }
 
-    /// Gives this user the store, the log file and the PID file, as far as they belong to root.
+    /// Makes this user the owner of the store, the log file and the PID file, where root owns them.
     /// Errors are left to the check that follows, and to the start. Returns the place of the store.
     fn take_files(self, options: &Options) -> Result<Option<jetstream::Place>, String> {
         for (file, mode) in [(&options.log_file, 0o640), (&options.pid_file, 0o644)] {

@@ -352,12 +352,12 @@ impl Links {
         }
     }
 
-    /// Takes the questions whose inboxes only other shards know, by these shards.
+    /// Removes and returns the reply subjects that other shards must look up, grouped by shard.
     pub(super) fn take_searches(&mut self) -> BTreeMap<u16, Vec<(u64, Address)>> {
         mem::take(&mut self.searches)
     }
 
-    /// Takes the inboxes that another shard has found. A turn must follow.
+    /// Stores the inboxes that another shard has looked up. The caller must run a turn to use them.
     pub(super) fn add_inboxes(&mut self, inboxes: Vec<(u64, Option<Address>)>) {
         self.inboxes.extend(inboxes);
     }

@@ -20,7 +20,7 @@ struct Open {
 pub(super) struct CauseLog(BTreeMap<(&'static str, String), Open>);
 
 impl CauseLog {
-    /// Takes the current causes. Returns the lines that tell what has changed.
+    /// Returns log lines for the causes that have begun or ended since the last call.
     pub(super) fn changes(&mut self, causes: &[Cause], now: Time) -> Vec<(Level, String)> {
         let mut ended = std::mem::take(&mut self.0);
         let mut lines = Vec::new();

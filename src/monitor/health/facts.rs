@@ -13,7 +13,7 @@ use crate::monitor::ActiveConfig;
 /// Time for which an event, such as a refused message, is a cause.
 pub(super) const EVENT_TIME: Duration = Duration::from_secs(60);
 
-/// What is known about the server at one time.
+/// The configuration and the last reports of the shards and streams, from which causes follow.
 pub(super) struct Facts<'a> {
     pub(super) now: Time,
     pub(super) config: &'a ActiveConfig,

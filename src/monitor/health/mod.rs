@@ -47,7 +47,7 @@ pub struct Health {
     /// Empty if the server stores no streams.
     streams: OnceLock<Arc<StreamsHandle>>,
     is_stopping: AtomicBool,
-    /// Nobody waits for another thread while holding this lock.
+    /// The last reports of the shards and streams. The lock is never held during a wait for them.
     answers: Mutex<Answers>,
     log: Mutex<CauseLog>,
 }

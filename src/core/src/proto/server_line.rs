@@ -1,7 +1,7 @@
 //! Parser for the lines that the engine sends to its internal clients.
 //!
-//! It accepts only the form that the engine writes. A reader that gets an error must end its
-//! connection: if it skipped the line, it would take the payload after it for operations.
+//! The parser accepts a line only in the exact form that the engine writes. After an error, the
+//! caller must close its connection. Skipping the line would let its payload pass for operations.
 
 use memchr::{memchr, memchr3};
 

@@ -410,7 +410,7 @@ impl Committer {
         });
     }
 
-    /// Gives a batch its number and its place in the journal.
+    /// Encodes a batch of changes as the next write to the journal, and moves the journal's end.
     fn append_batch(&mut self, mut batch: Batch, plan: Plan, commit: &Commit) -> JournalWrite {
         let bytes_min = self.journal_bytes_min();
         let journal = &mut self.journal;
@@ -456,7 +456,7 @@ impl Committer {
         unsynced.segments.extend(paths);
     }
 
-    /// Takes the result of the running commit. Its success releases the output that has waited.
+    /// Ends the running commit. If it has succeeded, this sends the output that has waited for it.
     ///
     /// An error means that the contents of the stream no longer agree with its files. The caller
     /// must pass that error to [`give_up`](Self::give_up), and recover the contents.
@@ -487,8 +487,8 @@ impl Committer {
         if keeps_state { Ok(()) } else { Err(error) }
     }
 
-    /// Takes the failure of the background job of the store. An error means the same as in
-    /// [`end`](Self::end).
+    /// Updates the health after a background job of the store has failed. After an error, the
+    /// caller must call [`give_up`](Self::give_up), and recover the contents.
     pub(crate) fn note_failed_work(&mut self, failure: &CommitError) -> Result<(), ApiError> {
         let error = self.note_failure(failure, FailedJob::Background);
         // Only a recovery reports the messages of a segment that somebody has removed.
@@ -530,7 +530,7 @@ impl Committer {
         self.health = health;
     }
 
-    /// Gives up all uncommitted changes, and answers the clients that wait for them with `error`.
+    /// Forgets the running commit, and sends `error` to each client that waits for a commit.
     pub(crate) fn give_up(&mut self, error: &ApiError) {
         self.flight = None;
         self.gate.fail(error);

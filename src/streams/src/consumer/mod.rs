@@ -147,7 +147,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Takes over the state of a consumer that recovery has found. The waiting clients stay.
+    /// Replaces the definition and progress by those on the disk, and keeps the waiting clients.
     fn revert_to(&mut self, stored: Self) {
         self.definition = stored.definition;
         self.cursor = stored.cursor;

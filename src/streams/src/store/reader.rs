@@ -16,7 +16,7 @@ use crate::runtime::{Job, Share};
 use crate::subjects::Filter;
 
 /// Most bytes in the windows of all consumers. Beyond it, a job reads only one message.
-const ALL_WINDOWS_BYTES: usize = 32 << 20;
+const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
 
 /// Result of a search that does not wait for the disk.
 pub(crate) enum Lookup {
@@ -127,7 +127,7 @@ impl Store {
         let name = segment.name;
         let path = segment.path.clone();
         let written_end = segment.written_end();
-        let has_room = self.windows.others() < self.runtime.scaled(ALL_WINDOWS_BYTES) as u64;
+        let has_room = self.windows.others() < self.runtime.scaled(READ_AHEAD_BYTES_MAX) as u64;
         let ahead = self
             .runtime
             .scaled(if has_room { WINDOW_BYTES_MAX } else { 0 });
