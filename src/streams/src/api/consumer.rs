@@ -29,7 +29,7 @@ choices! {
     /// The pace of deliveries.
     enum ReplayPolicy { AtOnce = "instant", Original = "original" }
     /// Policy that chooses among the waiting pull requests.
-    enum PriorityPolicy { None = "none", Overflow = "overflow", PinnedClient = "pinned_client" }
+    enum PriorityPolicy { None = "none", Overflow = "overflow", PinnedClient = "pinned_client", Prioritized = "prioritized" }
 }
 
 objects! {

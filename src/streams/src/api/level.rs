@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// Level of the API that the server has completely.
 pub const API_LEVEL: i64 = 1;
 /// The version of nats-server that introduced [`API_LEVEL`].
-pub const VERSION: &str = "2.11.0";
+pub const VERSION: &str = "2.12.0";
 
 pub(super) const METADATA_BYTES_MAX: usize = 128 << 10;
 

@@ -25,7 +25,7 @@ use self::health::FailedJob;
 pub(crate) use self::health::Health;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite};
-use crate::format::{Batch, Journal, PAGE_BYTES};
+use crate::format::{Batch, Journal, PAGE_BYTES, Version};
 use crate::interface::{Durability, Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, StreamName, Summary};
@@ -81,6 +81,8 @@ pub(crate) struct Plan {
 /// The end of the journal, and what must be added there.
 #[derive(Default)]
 struct JournalEnd {
+    /// Version of the journal after the next commit.
+    version: Version,
     /// Number of the last batch.
     number: u64,
     length: u64,
@@ -162,6 +164,7 @@ impl Committer {
             self.set_health(self.health_before_outage.clone());
         }
         self.journal = JournalEnd {
+            version: journal.version,
             number: journal.number,
             length: journal.length,
             length_max: self.journal_bytes_min(),
@@ -244,6 +247,16 @@ impl Committer {
     /// Lets the next batch replace the journal.
     pub(crate) fn request_snapshot(&mut self) {
         self.journal.needs_snapshot = self.is_writing();
+    }
+
+    /// Lets the next commit raise the version of the journal, if that is lower than `version`.
+    ///
+    /// The version changes with the rename of a snapshot, so a crash leaves the old or the new one.
+    pub(crate) fn require(&mut self, version: Version) {
+        if self.journal.version < version {
+            self.journal.version = version;
+            self.request_snapshot();
+        }
     }
 
     /// Lets the next commit record what a recovery has decided.

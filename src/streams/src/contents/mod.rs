@@ -33,7 +33,7 @@ use crate::api::{
 };
 use crate::commit::Gate;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Progress};
-use crate::files::{ConsumerDefinition, Directory};
+use crate::files::{self, ConsumerDefinition, Directory};
 use crate::format::{Entry, Flags, Record};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
@@ -133,6 +133,7 @@ impl Contents {
             config.compression != Compression::None,
             config.max_msgs_per_subject > 1,
         );
+        self.store.require(files::stream_version(&config));
         self.positions.configure(&config);
         self.lifetimes.check_ages_again();
         self.config = Rc::new(config);
@@ -363,6 +364,10 @@ impl Contents {
         let now = self.runtime.now();
         let consumer = Consumer::new(definition, progress, &self.config, &mut self.store, now);
         let consumer = consumer.await?;
+        if consumer.is_stored() {
+            self.store
+                .require(files::consumer_version(consumer.config()));
+        }
         let id = self.consumers.insert(consumer);
         if is_new {
             self.define_consumer(id);
@@ -387,6 +392,8 @@ impl Contents {
     fn define_consumer(&mut self, id: ConsumerId) {
         let consumer = self.consumers.get(id);
         if consumer.is_stored() {
+            self.store
+                .require(files::consumer_version(consumer.config()));
             let definition = consumer.definition().encode();
             let batch = &mut self.unjournaled.batch;
             batch.define_consumer(&consumer.config().name, &definition);

@@ -61,6 +61,7 @@ impl Contents {
             log::warn!("{name} has a torn or damaged entry in its journal");
         }
         // The rules that are repeated for the messages after the mark need the configuration.
+        self.store.require(journal.version);
         self.created = definition.created;
         self.positions = Positions::default();
         self.set_config(definition.config);

@@ -111,6 +111,7 @@ impl Contents {
     }
 
     fn prepare_batch(&self, batch: &mut Batch) {
+        batch.require(self.store.version());
         batch.set_clock_lead(self.runtime.clock_lead());
         batch.is_dense = self.runtime.mutant() == Some(Mutant::CopiesTogether);
     }

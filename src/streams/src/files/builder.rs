@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
-use super::definition::{ConsumerDefinition, StreamDefinition};
+use super::definition::{ConsumerDefinition, StreamDefinition, consumer_version, stream_version};
 use super::directory::{Directory, ROOT, SegmentName};
 use super::rewrite::save_index;
 use crate::api::Compression;
 use crate::api::PublishHeaders;
 use crate::format::{
     Batch, FileKind, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, SegmentIndex,
-    Unacknowledged,
+    Unacknowledged, Version,
 };
 use crate::interface::{Disk, Nanos};
 
@@ -39,6 +39,7 @@ impl<'a> Builder<'a> {
         let temporary = directory.temporary();
         disk.create_directory(temporary.path())?;
         let mut batch = Batch::default();
+        batch.require(stream_version(&definition.config));
         batch.define_stream(&definition.encode());
         Ok(Self {
             disk,
@@ -71,7 +72,7 @@ impl<'a> Builder<'a> {
             self.write_segment()?;
         }
         if self.segment.is_empty() {
-            self.segment.extend(FileKind::Segment.head());
+            self.segment.extend(FileKind::Segment.head(Version::One));
             self.segment_name = SegmentName {
                 first: record.sequence,
                 number: self.segment_name.number + 1,
@@ -101,6 +102,7 @@ impl<'a> Builder<'a> {
         position: Position,
         unacknowledged: &BTreeMap<u64, Unacknowledged>,
     ) {
+        self.batch.require(consumer_version(&definition.config));
         self.batch.define_consumer(name, &definition.encode());
         self.batch.position(
             name,

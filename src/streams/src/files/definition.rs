@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{ConsumerConfig, StreamConfig};
+use crate::api::{ConsumerConfig, PriorityPolicy, StreamConfig};
+use crate::format::Version;
 use crate::interface::Nanos;
 
 /// The account, creation time and configuration of a stream.
@@ -20,9 +21,27 @@ pub(crate) struct ConsumerDefinition {
     pub(crate) config: ConsumerConfig,
 }
 
+/// Returns the version of the format that the settings of a stream need.
+pub(crate) fn stream_version(config: &StreamConfig) -> Version {
+    if config.allow_atomic || config.allow_msg_counter {
+        Version::Two
+    } else {
+        Version::One
+    }
+}
+
 impl StreamDefinition {
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are strings")
+    }
+}
+
+/// Returns the version of the format that the settings of a consumer need.
+pub(crate) fn consumer_version(config: &ConsumerConfig) -> Version {
+    if config.priority_policy == PriorityPolicy::Prioritized {
+        Version::Two
+    } else {
+        Version::One
     }
 }
 

@@ -20,7 +20,9 @@ pub(crate) use blocks::read_around;
 pub(crate) use builder::Builder;
 pub use check::{Check, check};
 pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase};
-pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
+pub(crate) use definition::{
+    ConsumerDefinition, StreamDefinition, consumer_version, stream_version,
+};
 pub(crate) use directory::{Directory, ROOT, SegmentName};
 pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};
 pub use rename::rename_account;

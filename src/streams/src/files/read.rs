@@ -186,7 +186,7 @@ pub(super) fn scan_segment(
     } else if !unreadable.is_empty() && listing.ending == Ending::Clean {
         listing.ending = Ending::Closed;
     }
-    let is_sound = unreadable.is_empty() && FileKind::Segment.check(&file)?;
+    let is_sound = unreadable.is_empty() && FileKind::Segment.check(&file)?.is_some();
     Ok((listing, is_sound))
 }
 

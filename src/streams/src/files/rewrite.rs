@@ -6,7 +6,7 @@ use super::blocks::read_file;
 use super::commit::CommitError;
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::read::scan_segment;
-use crate::format::{FileKind, Records, Runs, SegmentIndex};
+use crate::format::{FileKind, Records, Runs, SegmentIndex, Version};
 use crate::interface::Disk;
 
 /// Writes an index file. It needs no sync and may fail, because a scan can replace it.
@@ -73,7 +73,7 @@ impl Rewrite {
     }
 
     fn copy(&self, disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
-        let mut new = FileKind::Segment.head();
+        let mut new = FileKind::Segment.head(Version::One);
         let mut last = 0;
         for (name, kept) in &self.sources {
             let path = directory.segment(*name);

@@ -6,7 +6,7 @@ use ahash::AHashMap;
 
 use super::numbers::{Reader, put, put_bytes};
 use super::record::{
-    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEQUENCE_MAX, Salt,
+    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version,
     checked_head, stored_length,
 };
 use crate::interface::Nanos;
@@ -125,7 +125,7 @@ impl SegmentIndex {
 
     /// Lists the valid records of a segment.
     pub(crate) fn scan(file: &[u8], salt: Salt) -> io::Result<Self> {
-        let has_head = FileKind::Segment.check(file)?;
+        let has_head = FileKind::Segment.check(file)?.is_some();
         let mut listing = Self::default();
         let mut numbers = AHashMap::new();
         let mut end = FILE_HEAD_BYTES;
@@ -182,7 +182,7 @@ impl SegmentIndex {
             put(&mut body, entry.flags.0.into());
             before = entry;
         }
-        let mut file = FileKind::Index.head();
+        let mut file = FileKind::Index.head(Version::One);
         Record {
             payload: &body,
             ..Record::default()
@@ -193,7 +193,10 @@ impl SegmentIndex {
 
     /// Reads an index file. Returns `None` if it is damaged or has another version.
     pub(crate) fn decode(file: &[u8], salt: Salt) -> Option<Self> {
-        let record = Record::decode(file.strip_prefix(FileKind::Index.head().as_slice())?, salt)?;
+        let record = Record::decode(
+            file.strip_prefix(FileKind::Index.head(Version::One).as_slice())?,
+            salt,
+        )?;
         let small = |reader: &mut Reader| u32::try_from(reader.number()?).ok();
         let reader = &mut Reader(record.payload);
         let mut listing = Self {

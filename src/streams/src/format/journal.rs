@@ -7,7 +7,7 @@ use std::ops::Range;
 use super::notes::{self, Losses, Notes};
 use super::numbers::{Reader, Runs, put, put_bytes};
 use super::record::{
-    FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Record, Records, SEQUENCE_MAX, Salt, unknown,
+    FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version, unknown,
 };
 use crate::interface::Nanos;
 
@@ -52,6 +52,8 @@ pub(crate) struct Batch {
     body: Vec<u8>,
     notes: Vec<u8>,
     has_definition: bool,
+    /// Version of the journal, if the batch starts one.
+    version: Version,
     /// Number of batches directly before this one that are not synced.
     unsynced: u32,
     /// Duration by which the deadlines of deliveries are ahead of the time of day.
@@ -80,6 +82,11 @@ impl Batch {
     /// Records that the `count` batches before this one are not synced yet.
     pub(crate) fn follow_unsynced(&mut self, count: u32) {
         self.unsynced = count;
+    }
+
+    /// Raises the version of the journal that the batch starts.
+    pub(crate) fn require(&mut self, version: Version) {
+        self.version = self.version.max(version);
     }
 
     /// Lets the batch store the deadlines of deliveries as times of day.
@@ -165,7 +172,7 @@ impl Batch {
     /// Returns two copies of the batch's record. The batch with the number 1 starts a new file.
     pub(crate) fn encode(&self, number: u64, salt: Salt) -> Vec<u8> {
         let mut out = if number == 1 {
-            FileKind::Journal.head()
+            FileKind::Journal.head(self.version)
         } else {
             Vec::new()
         };
@@ -202,6 +209,8 @@ pub(crate) struct StoredConsumer {
 /// The result of all batches of a journal.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
+    /// Version of the stream. If the head is damaged, recovery derives it from the features.
+    pub(crate) version: Version,
     pub(crate) definition: Vec<u8>,
     /// The *mark*: the last sequence that the journal knows. Segments may have later ones.
     pub(crate) mark: u64,
@@ -228,8 +237,11 @@ pub(crate) struct Journal {
 impl Journal {
     /// Applies the valid batches of a file.
     pub(crate) fn decode(file: &[u8], salt: Salt) -> io::Result<Self> {
-        let has_head = FileKind::Journal.check(file)?;
-        let mut journal = Self::default();
+        let version = FileKind::Journal.check(file)?;
+        let mut journal = Self {
+            version: version.unwrap_or_default(),
+            ..Self::default()
+        };
         let mut removed = Vec::new();
         let records = Records::new(file, salt).collect::<io::Result<Vec<_>>>()?;
         // The numbers of dropped batches are used again.
@@ -249,7 +261,7 @@ impl Journal {
         journal.length = file.len() as u64;
         journal.end = end as u64;
         journal.has_flaws =
-            !has_head || copies != journal.number.saturating_mul(2) || end != file.len();
+            version.is_none() || copies != journal.number.saturating_mul(2) || end != file.len();
         Ok(journal)
     }
 
@@ -289,6 +301,7 @@ impl Journal {
     /// Returns one batch with the whole state. Of the ids, it has the newest `id_bytes_max` bytes.
     pub(crate) fn snapshot(&self, id_bytes_max: usize) -> Batch {
         let mut batch = Batch::default();
+        batch.require(self.version);
         batch.define_stream(&self.definition);
         batch.lost(&self.lost);
         batch.losses(&self.notes.losses);

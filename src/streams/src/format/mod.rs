@@ -14,5 +14,5 @@ pub(crate) use notes::{Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
 pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, PAGE_BYTES, Record, Records, SEGMENT_BYTES,
-    SEQUENCE_MAX, Salt, stored_length,
+    SEQUENCE_MAX, Salt, Version, stored_length,
 };

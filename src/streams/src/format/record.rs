@@ -5,8 +5,14 @@ use std::ops::{BitOr, Range};
 
 use crate::interface::Nanos;
 
-/// Version of the format that this code writes.
-const VERSION: u32 = 1;
+/// Version of the format. A stream keeps the lowest one that has its features, so that older
+/// servers can still open it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Version {
+    #[default]
+    One = 1,
+    Two = 2,
+}
 
 /// Length of the head of a file.
 pub(crate) const FILE_HEAD_BYTES: usize = 16;
@@ -54,25 +60,27 @@ pub(crate) enum FileKind {
 
 impl FileKind {
     /// Returns the first bytes of a new file.
-    pub(crate) fn head(self) -> Vec<u8> {
+    pub(crate) fn head(self, version: Version) -> Vec<u8> {
         let magic = match self {
             Self::Segment => b"GNATSSEG",
             Self::Index => b"GNATSIDX",
             Self::Journal => b"GNATSJNL",
         };
-        let mut head = [magic.as_slice(), &VERSION.to_le_bytes()].concat();
+        let mut head = [magic.as_slice(), &(version as u32).to_le_bytes()].concat();
         head.extend(crc32fast::hash(&head).to_le_bytes());
         head
     }
 
-    /// Returns whether the head of a file is intact. An intact head of another version is an error.
-    pub(crate) fn check(self, file: &[u8]) -> io::Result<bool> {
+    /// Returns the version of a file, or `None` if its head is damaged. An intact head of an
+    /// unknown version is an error.
+    pub(crate) fn check(self, file: &[u8]) -> io::Result<Option<Version>> {
         match file.get(..FILE_HEAD_BYTES) {
-            Some(head) if head == self.head() => Ok(true),
+            Some(head) if head == self.head(Version::One) => Ok(Some(Version::One)),
+            Some(head) if head == self.head(Version::Two) => Ok(Some(Version::Two)),
             Some(head) if crc32fast::hash(&head[..12]).to_le_bytes() == head[12..] => {
                 Err(unknown("version"))
             }
-            _ => Ok(false),
+            _ => Ok(None),
         }
     }
 }

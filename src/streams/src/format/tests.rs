@@ -5,7 +5,7 @@ use super::*;
 const SALT: Salt = Salt(7);
 
 fn segment() -> Vec<u8> {
-    let mut file = FileKind::Segment.head();
+    let mut file = FileKind::Segment.head(Version::One);
     for sequence in 1..=4 {
         let headers: &[u8] = if sequence == 2 {
             b"NATS/1.0\r\n\r\n"

@@ -41,7 +41,7 @@ use self::space::Space;
 pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::api::ApiError;
 use crate::files::{Directory, FoundSegment, SegmentName};
-use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt};
+use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt, Version};
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::runtime::{Runtime, Share};
 use crate::services::Services;
@@ -82,6 +82,8 @@ pub(crate) struct Store {
     runtime: Rc<Runtime>,
     /// The files, or `None` for a stream in memory.
     directory: Option<Directory>,
+    /// Lowest version of the format that has all features that the stream has used.
+    version: Version,
     segments: VecDeque<Segment>,
     segment_bytes: usize,
     last_segment_number: u64,
@@ -129,6 +131,7 @@ impl Store {
             }),
             runtime,
             directory,
+            version: Version::One,
             segments: VecDeque::new(),
             last_segment_number: 0,
             subjects: Subjects::default(),
@@ -162,6 +165,15 @@ impl Store {
 
     pub(crate) fn directory(&self) -> Option<&Directory> {
         self.directory.as_ref()
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.version
+    }
+
+    /// Raises the version of the format. The next commit then replaces the journal.
+    pub(crate) fn require(&mut self, version: Version) {
+        self.version = self.version.max(version);
     }
 
     fn salt(&self) -> Salt {
@@ -252,7 +264,9 @@ impl Store {
             segment.unwritten = std::mem::take(&mut self.spare);
         }
         if segment.end == 0 {
-            segment.unwritten.extend(FileKind::Segment.head());
+            segment
+                .unwritten
+                .extend(FileKind::Segment.head(Version::One));
             segment.end = segment.unwritten.len();
         }
         let stored = if self.is_compressed {

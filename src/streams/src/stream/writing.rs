@@ -127,6 +127,7 @@ fn prepare(
     let mut commit = contents.take_records(interval.is_none())?;
     let frees_space = contents.plan_space(&mut commit, committer.has_room_for_work())
         && commit.mutant != Some(Mutant::RewriteBeforeJournal);
+    committer.require(contents.store().version());
     let plan = committer.plan(&unwritten, interval, frees_space);
     let batch = plan.journal.map(|part| {
         // The changes are taken in any case. A snapshot has them, too.
