@@ -11,6 +11,9 @@ use crate::interface::Nanos;
 /// Keys in the metadata for the time at which a source or a mirror has last seen its origin.
 const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
 
+/// Key in the metadata for the creation time of the origin of a source or mirror.
+const CREATED_KEY: &str = "_nats.origin.created";
+
 /// Most messages that a mirror or source gets before it has confirmed their copies.
 const UNCONFIRMED_COPIES_MAX: i64 = 4096;
 
@@ -128,6 +131,18 @@ impl ConsumerConfig {
             let time = self.metadata.get(SEEN_KEYS[usize::from(is_mirror)])?;
             Some((time.parse().ok()?, is_mirror))
         })
+    }
+
+    /// Names an origin by its creation time: in a request the one that has been copied so far, and
+    /// in the answer the present one.
+    pub fn set_origin_created(&mut self, time: Nanos) {
+        self.metadata.insert(CREATED_KEY.into(), time.to_string());
+    }
+
+    /// Returns the argument of [`set_origin_created`](Self::set_origin_created), if it was called.
+    pub fn origin_created(&self) -> Option<Nanos> {
+        let time = self.metadata.get(CREATED_KEY)?.parse().ok();
+        time.filter(|time| *time > 0)
     }
 
     /// Sets the acknowledgement policy for the consumer of a mirror or source. A work queue or

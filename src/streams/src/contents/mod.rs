@@ -24,7 +24,7 @@ use std::rc::Rc;
 use self::ids::Ids;
 use self::lifetimes::Lifetimes;
 pub(crate) use self::lifetimes::Successor;
-pub(crate) use self::positions::{Positions, SourcePosition, source_key};
+pub(crate) use self::positions::{Origin, Positions, SourcePosition, source_key};
 pub(crate) use self::recover::Reading;
 use self::write::{FailedErasures, Unjournaled};
 use crate::api::{

@@ -36,9 +36,51 @@ fn start_key(key: &str) -> String {
     format!("{key} start")
 }
 
-/// Returns the key under which the journal has [`SourcePosition::origin_seen`].
-fn created_key(key: &str) -> String {
-    format!("{key} created")
+/// Returns the keys under which the journal has the [numbers](Origin::numbers) of an origin.
+fn origin_keys(key: &str) -> [String; 2] {
+    [format!("{key} created"), format!("{key} exact")]
+}
+
+/// What tells an origin from other streams that have had its name.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    #[default]
+    Unknown,
+    /// A time at which it existed. This relies on the clock, and serves until the origin answers.
+    SeenAt(Nanos),
+    /// Its creation time, as it has told it.
+    CreatedAt(Nanos),
+}
+
+impl Origin {
+    /// Notes a time at which the origin existed.
+    #[inline]
+    pub(crate) fn note_seen(&mut self, time: Nanos) {
+        match self {
+            Self::Unknown if time > 0 => *self = Self::SeenAt(time),
+            Self::SeenAt(seen) => *seen = time.max(*seen),
+            _ => {}
+        }
+    }
+
+    /// Returns the stored form. An older server changes only the first number, which makes the
+    /// second one void.
+    fn numbers(self) -> [u64; 2] {
+        match self {
+            Self::Unknown => [0, 0],
+            Self::SeenAt(time) => [time.cast_unsigned(), 0],
+            Self::CreatedAt(time) => [time.cast_unsigned(); 2],
+        }
+    }
+
+    /// Takes the origin of the source with this key out of the stored numbers.
+    fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
+        match origin_keys(key).map(|key| stored.remove(&key).unwrap_or(0).cast_signed()) {
+            [..=0, _] => Self::Unknown,
+            [time, exact] if time == exact => Self::CreatedAt(time),
+            [time, _] => Self::SeenAt(time),
+        }
+    }
 }
 
 /// Returns a number that tells the configured starts of a source apart. It is 0 if there is none.
@@ -57,8 +99,17 @@ pub(crate) struct SourcePosition {
     start: u64,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
-    /// A time at which the origin that `sequence` belongs to existed, or 0 if that is unknown.
-    pub(crate) origin_seen: Nanos,
+    /// The stream that `sequence` belongs to.
+    pub(crate) origin: Origin,
+}
+
+impl SourcePosition {
+    /// Returns the keys and numbers that the journal has for the origin.
+    fn stored_origin(&self) -> impl Iterator<Item = (String, u64)> {
+        // The first copies may come from a later stream, and reach the disk before their batch.
+        let origin = Some(self.origin).filter(|_| self.sequence > 0);
+        std::iter::zip(origin_keys(&self.key), origin.unwrap_or_default().numbers())
+    }
 }
 
 /// The positions of all sources of a stream.
@@ -66,8 +117,8 @@ pub(crate) struct SourcePosition {
 pub(crate) struct Positions {
     /// One position for each origin, in the order of the configuration.
     current: Vec<SourcePosition>,
-    /// Positions and starts of sources that are no longer configured. A source that returns goes
-    /// on from there, unless it has a new start.
+    /// Positions, starts and origins of sources that are no longer configured, in four entries
+    /// each. A source that returns goes on from there, unless it has a new start.
     former: BTreeMap<String, u64>,
 }
 
@@ -84,16 +135,18 @@ impl Positions {
                 let goes_on = [0, former_start].contains(&start);
                 SourcePosition {
                     sequence: self.former.remove(&key).filter(|_| goes_on).unwrap_or(0),
+                    origin: Origin::take(&key, &mut self.former),
                     key,
-                    ..SourcePosition::default()
+                    start,
                 }
             });
             self.current.push(SourcePosition { start, ..position });
         }
         for (key, position) in old {
-            while self.former.len() >= 2 * FORMER_MAX {
+            while self.former.len() >= 4 * FORMER_MAX {
                 self.former.pop_first();
             }
+            self.former.extend(position.stored_origin());
             self.former.insert(start_key(&key), position.start);
             self.former.insert(key, position.sequence);
         }
@@ -109,8 +162,7 @@ impl Positions {
     pub(super) fn resume(&mut self, stored: &BTreeMap<String, u64>) {
         self.former.clone_from(stored);
         for position in &mut self.current {
-            let seen = self.former.remove(&created_key(&position.key));
-            position.origin_seen = seen.map_or(0, u64::cast_signed);
+            position.origin = Origin::take(&position.key, &mut self.former);
         }
         for position in &mut self.current {
             // The copies of nats-server 2.9 name only their origin.
@@ -142,8 +194,8 @@ impl Positions {
         for (key, number) in &self.former {
             batch.source(key, *number);
         }
-        for position in &self.current {
-            batch.source(&created_key(&position.key), position.origin_seen as u64);
+        for (key, number) in self.current.iter().flat_map(SourcePosition::stored_origin) {
+            batch.source(&key, number);
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::files::{
     self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
 };
 use crate::format::{Entry, Flags, Journal, Losses, Position, Record, Runs, Unacknowledged};
-use crate::interface::{CLOCK_STEP_MIN, Mutant};
+use crate::interface::Mutant;
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
@@ -78,6 +78,7 @@ impl Contents {
             now.saturating_sub(self.config.duplicate_window),
         );
         self.follow_clock();
+        let has_new_deadlines = journal.follow_clock(now);
         // The consumers come after the messages, because they count those that remain for them.
         self.load_consumers(&mut journal, consumers, &verdicts.returned)
             .await?;
@@ -90,7 +91,8 @@ impl Contents {
         let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
         Ok(Recovery {
             journal,
-            has_decisions: verdicts.fetched_again > 0
+            has_decisions: has_new_deadlines
+                || verdicts.fetched_again > 0
                 || changes.iter().any(|runs| !runs.is_empty()),
         })
     }
@@ -102,17 +104,10 @@ impl Contents {
         consumers: Vec<ConsumerDefinition>,
         returned: &Runs,
     ) -> Result<(), Fault> {
-        let now = self.runtime.time_of_day();
-        let was_clock_ahead = self.store.last_time().saturating_sub(now) > CLOCK_STEP_MIN;
         let states = std::mem::take(&mut journal.consumers);
         for ((name, mut state), mut definition) in states.into_iter().zip(consumers) {
             definition.config.name = name;
             for message in state.unacknowledged.values_mut() {
-                if was_clock_ahead {
-                    message.due = message
-                        .due
-                        .min(now.saturating_add(definition.config.ack_wait));
-                }
                 message.due = message.due.saturating_add(self.runtime.clock_lead());
             }
             // These streams keep a message only while a consumer needs it.

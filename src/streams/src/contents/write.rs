@@ -113,6 +113,9 @@ impl Contents {
     fn prepare_batch(&self, batch: &mut Batch) {
         batch.require(self.store.version());
         batch.set_clock_lead(self.runtime.clock_lead());
+        if self.consumers.count() > 0 {
+            batch.written_at(self.runtime.time_of_day());
+        }
         batch.is_dense = self.runtime.mutant() == Some(Mutant::CopiesTogether);
     }
 

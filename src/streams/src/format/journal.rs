@@ -9,7 +9,7 @@ use super::numbers::{Reader, Runs, put, put_bytes};
 use super::record::{
     FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version, unknown,
 };
-use crate::interface::Nanos;
+use crate::interface::{CLOCK_STEP_MIN, Nanos};
 
 /// Tags of the changes in a [`Batch`].
 mod tag {
@@ -92,6 +92,11 @@ impl Batch {
     /// Lets the batch store the deadlines of deliveries as times of day.
     pub(crate) fn set_clock_lead(&mut self, lead: Nanos) {
         self.clock_lead = lead;
+    }
+
+    /// Adds the time of day, from which a reader learns that the clock has been set back.
+    pub(crate) fn written_at(&mut self, time: Nanos) {
+        notes::put_written_at(&mut self.notes, time);
     }
 
     /// Adds the definition of the stream as JSON.
@@ -286,9 +291,11 @@ impl Journal {
                 }
             }
             self.number = batch.sequence;
+            let before = self.time();
             self.notes
                 .apply(batch.headers)
                 .ok_or_else(|| unknown("note of the journal"))?;
+            self.move_deadlines(before, self.time());
             let mut reader = Reader(batch.payload);
             while !reader.0.is_empty() {
                 self.apply(&mut reader, removed)
@@ -298,6 +305,33 @@ impl Journal {
         Ok(())
     }
 
+    /// Returns the time of the last batch. Older servers and imports tell only that of a message.
+    fn time(&self) -> Nanos {
+        self.notes.written_at.unwrap_or(self.last_time)
+    }
+
+    /// Adapts the deadlines of deliveries to a clock that has been set back since the last batch.
+    /// Returns whether that has changed any.
+    pub(crate) fn follow_clock(&mut self, now: Nanos) -> bool {
+        let before = self.time();
+        self.notes.written_at = Some(now);
+        self.move_deadlines(before, now)
+    }
+
+    /// If the clock has gone back, leaves each delivery the time that it had left `before`.
+    fn move_deadlines(&mut self, before: Nanos, now: Nanos) -> bool {
+        let step = before.saturating_sub(now);
+        let mut has_moved = false;
+        if step > CLOCK_STEP_MIN {
+            let consumers = self.consumers.values_mut();
+            for message in consumers.flat_map(|it| it.unacknowledged.values_mut()) {
+                message.due = message.due.saturating_sub(step).max(0);
+                has_moved = true;
+            }
+        }
+        has_moved
+    }
+
     /// Returns one batch with the whole state. Of the ids, it has the newest `id_bytes_max` bytes.
     pub(crate) fn snapshot(&self, id_bytes_max: usize) -> Batch {
         let mut batch = Batch::default();
@@ -305,6 +339,7 @@ impl Journal {
         batch.define_stream(&self.definition);
         batch.lost(&self.lost);
         batch.losses(&self.notes.losses);
+        batch.written_at(self.time());
         let removed = self.expected.gaps(1..self.mark + 1);
         batch.progress(self.mark, self.last_time, &removed);
         for (name, consumer) in &self.consumers {

@@ -17,6 +17,9 @@ const REMOVED_ID: u64 = 2;
 /// Tag of the note that replaces [`Losses::abandoned`].
 const ABANDONED: u64 = 3;
 
+/// Tag of the note that replaces [`Notes::written_at`].
+const WRITTEN_AT: u64 = 4;
+
 /// The messages of a stream that are lost, but return if they are found again.
 ///
 /// The journal still expects these messages. Only a client or a limit removes them.
@@ -44,6 +47,8 @@ pub(crate) struct Notes {
     pub(crate) losses: Losses,
     /// The ids by the sequences of their messages.
     pub(crate) removed_ids: BTreeMap<u64, RemovedId>,
+    /// Time of day of the last batch, by the clock that the deadlines of deliveries refer to.
+    pub(super) written_at: Option<Nanos>,
 }
 
 /// Appends a note. Its length lets a reader skip a tag that it does not know.
@@ -73,6 +78,10 @@ pub(super) fn put_removed_id(out: &mut Vec<u8>, sequence: u64, time: Nanos, id: 
     put_note(out, REMOVED_ID, &content);
 }
 
+pub(super) fn put_written_at(out: &mut Vec<u8>, time: Nanos) {
+    put_note(out, WRITTEN_AT, &time.to_le_bytes());
+}
+
 impl Notes {
     /// Applies the notes of one batch. Returns `None` if they are malformed.
     pub(super) fn apply(&mut self, notes: &[u8]) -> Option<()> {
@@ -95,6 +104,9 @@ impl Notes {
                     let time = content.number()?.cast_signed();
                     let id = content.0.to_vec();
                     self.removed_ids.insert(sequence, RemovedId { time, id });
+                }
+                WRITTEN_AT => {
+                    self.written_at = Some(Nanos::from_le_bytes(*content.0.first_chunk()?))
                 }
                 _ => {}
             }

@@ -12,7 +12,7 @@ use crate::commit::Committer;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
 use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
-use crate::interface::Nanos;
+use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::links::protocol::{self, Message};
 use crate::services::Account;
 use crate::store::{Fault, Store};
@@ -78,6 +78,7 @@ impl ConsumerCalls<'_> {
         )?;
         if config.sourcing {
             self.check_continuity(&config).await?;
+            config.set_origin_created(self.contents.created());
         }
         if let Some(id) =
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
@@ -157,13 +158,25 @@ impl ConsumerCalls<'_> {
         let Some((seen_at, is_mirror)) = config.origin_seen() else {
             return Ok(());
         };
-        let state = self.contents.state().await?;
         let created = self.contents.created();
-        // A stream that is restored from a backup has older messages, and keeps their sequences.
-        let is_restored = (1..created).contains(&state.first_ts.0);
+        let known = config.origin_created();
+        if known.map_or(created <= seen_at, |known| known == created) {
+            return Ok(());
+        }
+        let state = self.contents.state().await?;
+        // A stream that is restored from a backup has messages from outside of its own life, and
+        // keeps their sequences. If it was created in the future, its life is unknown.
+        let life = created..self.account.runtime().time_of_day() + CLOCK_STEP_MIN;
+        let is_restored =
+            state.messages > 0 && !life.is_empty() && !life.contains(&state.first_ts.0);
         let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
-        let is_new = created > seen_at && !is_restored && !misses_nothing;
-        Ok(refuse_if(is_new, ApiError::ORIGIN_CREATED_ANEW)?)
+        refuse_if(
+            !is_restored && !misses_nothing,
+            ApiError::ORIGIN_CREATED_ANEW,
+        )?;
+        // The reader must forget the old stream first. Otherwise, a crash could leave it with
+        // copies of this stream and the creation time of the other.
+        Ok(refuse_if(known.is_some(), ApiError::ORIGIN_REPLACED)?)
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.

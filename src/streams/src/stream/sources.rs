@@ -20,7 +20,7 @@ use crate::api::{
     SourceInfo, StreamConfig, SubjectTransform, subjects,
 };
 use crate::commit::{Committer, Gate};
-use crate::contents::{Contents, SourcePosition, source_key};
+use crate::contents::{Contents, Origin, SourcePosition, source_key};
 use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{self, Headers, Message};
@@ -133,8 +133,11 @@ impl SourceReader {
             ..ConsumerConfig::default()
         };
         self.set_start(position.sequence, &mut config);
-        if position.sequence > 0 && position.origin_seen > 0 {
-            config.set_origin_seen(position.origin_seen, self.is_mirror);
+        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin {
+            config.set_origin_seen(time, self.is_mirror);
+        }
+        if let Origin::CreatedAt(time) = position.origin {
+            config.set_origin_created(time);
         }
         let mut subject = subjects::consumer_create(&external.api, &source.name);
         match source.filters()[..] {
@@ -319,8 +322,10 @@ impl Sources {
             if reader.is_mirror {
                 position.sequence = last;
             }
-            if position.sequence > 0 && (reader.is_mirror || position.origin_seen == 0) {
-                position.origin_seen = position.origin_seen.max(last_time);
+            if position.sequence == 0 {
+                position.origin = Origin::Unknown;
+            } else if reader.is_mirror || position.origin == Origin::Unknown {
+                position.origin.note_seen(last_time);
             }
             reader.start(position, &self.account, gate);
             starts += 1;
@@ -357,7 +362,7 @@ impl Sources {
         let Some(index) = self.find(id) else { return };
         self.account.runtime().charge(1000);
         let reader = &mut self.readers[index];
-        let is_changeable = !contents.config().sealed;
+        let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = contents.positions().get(index);
         let mut answer =
             serde_json::from_slice::<serde_json::Map<_, _>>(message.payload).unwrap_or_default();
@@ -368,15 +373,18 @@ impl Sources {
                 .take_if(|error| *error != ApiError::ORIGIN_SILENT);
             let info: ConsumerInfo = serde_json::from_value(answer.into()).unwrap_or_default();
             let passed = info.delivered.stream_seq.min(SEQUENCE_MAX / 2);
+            let told = info.config.origin_created();
+            let origin = told.map_or(position.origin, Origin::CreatedAt);
+            let is_news = std::mem::replace(&mut position.origin, origin) != origin;
             if position.sequence > 0 {
-                position.origin_seen = position.origin_seen.max(info.created.0);
-            } else if reader.is_mirror && passed > 0 && is_changeable {
-                // A new mirror has the last sequence of its origin even if that has no messages.
-                position.origin_seen = info.created.0;
-                if committer.health().is_writing() {
-                    contents.skip_to(passed, 0);
+                if is_news {
                     committer.demand_journal();
                 }
+            } else if reader.is_mirror && passed > 0 && is_changeable {
+                // A new mirror has the last sequence of its origin even if that has no messages.
+                position.sequence = passed;
+                contents.skip_to(passed, 0);
+                committer.demand_journal();
             }
             return;
         }
@@ -390,9 +398,14 @@ impl Sources {
             reader.stop(&self.account);
             reader.consumer.clear();
             position.sequence = 0;
-            position.origin_seen = 0;
             // The next request waits until the journal has the new position.
-            committer.demand_journal();
+            committer.demand_sync();
+        } else if error == ApiError::ORIGIN_REPLACED
+            && matches!(position.origin, Origin::CreatedAt(_))
+        {
+            reader.stop(&self.account);
+            position.origin = Origin::Unknown;
+            committer.demand_sync();
         } else if message.payload.is_empty() && reader.retry_delay < RETRY_DELAY_MIN {
             // At a start, the request can precede the subscription of the API. Until the consumer
             // exists, the origin keeps no message for it.
@@ -453,11 +466,12 @@ impl Sources {
         }
         reader.retry_delay = 0;
         let position = contents.positions().get(index);
-        if position.origin_seen == 0 && !reader.is_mirror {
+        if position.sequence == 0 {
+            // From now on, the journal must know the origin.
             committer.demand_journal();
         }
         position.sequence = sequence;
-        position.origin_seen = position.origin_seen.max(time);
+        position.origin.note_seen(time);
         Ok(())
     }
 }

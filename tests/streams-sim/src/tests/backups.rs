@@ -159,3 +159,29 @@ fn name_of_a_stream_that_cannot_be_imported_is_reserved_until_its_deletion() {
     server.crash();
     assert_eq!(server.stream_code("S", json!({})), 0);
 }
+
+#[test]
+fn copies_go_on_when_their_origin_is_restored() {
+    for lead in [0, clock::DAY] {
+        let mut server = with_stream(json!({}));
+        server.add_stream("M", json!({"mirror": {"name": "S"}}));
+        server.add_stream("T", json!({"sources": [{"name": "S"}]}));
+        server.step_clock(lead);
+        server.fill(1..=2);
+        server.advance(10 * SECOND);
+        server.step_clock(-lead);
+        let request = begin(&mut server);
+        let archive = download(&mut server);
+        assert_eq!(restore(&mut server, &request, &archive), 0);
+        server.fill([3]);
+        server.advance(10 * SECOND);
+        // Without its old messages, the origin no longer looks like a restored one.
+        server.api("STREAM.PURGE.S", json!({"keep": 1}));
+        server.crash();
+        server.fill([4]);
+        server.advance(10 * SECOND);
+        for name in ["M", "T"] {
+            assert_eq!(server.payloads(name), ["1", "2", "3", "4"]);
+        }
+    }
+}

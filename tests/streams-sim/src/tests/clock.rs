@@ -2,7 +2,7 @@
 
 use super::*;
 
-const DAY: i64 = 86_400 * SECOND;
+pub(super) const DAY: i64 = 86_400 * SECOND;
 
 #[test]
 fn lifetimes_and_schedules_follow_a_clock_that_is_set_back() {
@@ -65,4 +65,36 @@ fn clock_that_was_behind_shortens_no_duplicate_window() {
     server.restart();
     server.step_clock(DAY);
     assert_eq!(server.store(message()), 1);
+}
+
+#[test]
+fn deadlines_keep_their_rest_when_the_clock_is_set_back_between_two_runs() {
+    for restarts in 0..3 {
+        let mut server = with_stream(json!({}));
+        server.fill(1..=2);
+        server.add_consumer("S", "C", json!({"ack_wait": 20 * SECOND}));
+        // No message shows the wrong clock.
+        server.step_clock(DAY);
+        let delayed = server.fetch("S.C", 2).remove(1);
+        server.acknowledge(&delayed, "-NAK 60s");
+        server.stop();
+        server.step_clock(-DAY);
+        server.start();
+        for round in 0..2 {
+            server.advance(8 * SECOND);
+            if round < restarts {
+                server.crash();
+            }
+        }
+        assert_eq!(texts(&server.fetch("S.C", 2)), NOTHING);
+        server.advance(5 * SECOND);
+        let again = server.fetch("S.C", 2);
+        assert_eq!(texts(&again), ["1"]);
+        server.acknowledge(&again[0], "+ACK");
+        server.restart();
+        server.advance(35 * SECOND);
+        assert_eq!(texts(&server.fetch("S.C", 2)), NOTHING);
+        server.advance(5 * SECOND);
+        assert_eq!(texts(&server.fetch("S.C", 2)), ["2"]);
+    }
 }

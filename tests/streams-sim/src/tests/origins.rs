@@ -1,6 +1,7 @@
 //! Origins of mirrors and sources that remove messages, are created anew, or are in another
 //! account.
 
+use super::clock::DAY;
 use super::*;
 
 /// Returns the entry for the stream `S` of the account `A`, as seen from an account.
@@ -165,4 +166,68 @@ fn mirror_leaves_direct_gets_to_an_origin_that_has_returned() {
     server.add_stream("S", json!({}));
     server.fill([2]);
     assert_eq!(server.request(get).text(), "2");
+}
+
+#[test]
+fn new_origin_is_noticed_after_a_clock_that_was_ahead() {
+    for case in 0..16 {
+        let [is_mirror, is_external, has_crash, is_corrected_first] =
+            [1, 2, 4, 8].map(|bit| case & bit != 0);
+        let account = if is_external { "B" } else { "A" };
+        let mut server = with_stream(json!({}));
+        server.step_clock(DAY);
+        server.fill(1..=2);
+        let config = match is_mirror {
+            true => json!({"mirror": origin(account)}),
+            false => json!({"sources": [origin(account)]}),
+        };
+        server.define_copy(account, "CREATE", config);
+        if is_corrected_first {
+            server.step_clock(-DAY);
+        }
+        server.create_origin_anew(json!({}));
+        if !is_corrected_first {
+            server.step_clock(-DAY);
+        }
+        server.fill(3..=5);
+        if has_crash {
+            server.crash();
+        }
+        server.advance(10 * SECOND);
+        if is_mirror {
+            assert_eq!(server.mirror_error(account), 10029, "{case}");
+            assert_eq!(server.copies(account), ["1", "2"], "{case}");
+        } else {
+            assert_eq!(server.copies(account), ["1", "2", "3", "4", "5"], "{case}");
+        }
+    }
+}
+
+#[test]
+fn origin_that_was_created_in_the_future_is_copied_once() {
+    let mut server = with_stream(json!({}));
+    server.step_clock(DAY);
+    server.create_origin_anew(json!({}));
+    server.step_clock(-DAY);
+    server.fill(1..=2);
+    server.define_copy("A", "CREATE", json!({"sources": [origin("A")]}));
+    server.crash();
+    server.fill([3]);
+    server.advance(10 * SECOND);
+    assert_eq!(server.copies("A"), ["1", "2", "3"]);
+}
+
+#[test]
+fn returning_source_notices_a_new_origin() {
+    let mut server = with_stream(json!({}));
+    let config = |sources| json!({"subjects": ["own"], "sources": sources});
+    server.fill([1]);
+    server.define_copy("A", "CREATE", config(json!([origin("A")])));
+    server.define_copy("A", "UPDATE", config(json!([])));
+    server.create_origin_anew(json!({}));
+    server.fill(2..=3);
+    server.put("own", "own");
+    server.restart();
+    server.define_copy("A", "UPDATE", config(json!([origin("A")])));
+    assert_eq!(server.copies("A"), ["1", "own", "2", "3"]);
 }
