@@ -28,8 +28,6 @@ LEFT_OUT = {
     "JetStream in a cluster": "_WithCluster$|StreamInfoAlternates$|TestJetStream(ConsumerConfigReplicasAndMemStorage|"
                               "ConsumerReplicasOption|PullSubscribeOptions|PullSubscribeFetchContext)$",
     "leaf nodes": "CrossDomains$",
-    "reset of consumers": "ResetConsumer",
-    "priority policy `prioritized`": "TestConsumerPrioritized$",
     "sources with their own consumer": "TestStreamSourceWithConsumer$",
     "repeated schedules": "Schedule(Every|Cron|Source|TTL|TimeZone|Rollup)|TestPublishAsyncWithSchedule$",
     "accounts and JWT": "SystemAccount|RemoteAccount|AccountMaxConnections|AuthExpired|JWT|UserCredential|"

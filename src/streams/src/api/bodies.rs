@@ -27,7 +27,7 @@ objects! {
         min_pending: i64,
         min_ack_pending: i64,
         id: String,
-        /// The server lacks this feature, and refuses a request that sets it.
+        /// Rank from 0 to 9 under the policy `prioritized`. The lowest is served first.
         priority: i64,
     };
 
@@ -109,10 +109,13 @@ impl PullRequest {
                 && policy != PriorityPolicy::Overflow => bad("Not a Overflow Priority consumer"),
             !pull.id.is_empty() && policy != PriorityPolicy::PinnedClient =>
                 bad("Not a Pinned Client Priority consumer"),
-            pull.priority != 0 => bad("priority is not supported"),
+            !(0..=9).contains(&pull.priority) => bad("Priority must be between 0 and 9"),
             needs_group && pull.group.is_empty() => bad("Priority Group missing"),
             needs_group && !config.priority_groups.contains(&pull.group) =>
                 bad("Invalid Priority Group"),
+        }
+        if policy != PriorityPolicy::Prioritized {
+            pull.priority = 0;
         }
         Ok(pull)
     }

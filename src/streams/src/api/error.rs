@@ -224,5 +224,6 @@ constructors! {
     transform_destination(reason) = 400 10156 "stream transform: {}";
     pedantic(reason) = 400 10157 "pedantic mode: {}";
     stream_offline(reason) = 500 10194 "stream is offline: {}";
+    invalid_reset(reason) = 400 10204 "invalid reset: {}";
     consumer_offline(reason) = 500 10195 "consumer is offline: {}";
 }

@@ -69,6 +69,8 @@ pub enum ConsumerCall {
     Pause(Option<Time>),
     /// `CONSUMER.UNPIN` with the group.
     Unpin(String),
+    /// `CONSUMER.RESET` with the next sequence, or 0 for the one after the floor.
+    Reset(u64),
 }
 
 /// Body of `STREAM.CREATE` and `STREAM.UPDATE`.
@@ -114,6 +116,7 @@ objects! {
     struct Offset { offset: i64, };
     struct Pause { pause_until: Option<Time>, };
     struct Unpin { group: String, };
+    struct Reset { seq: u64, };
     struct Mode { pedantic: bool, };
 }
 
@@ -193,6 +196,7 @@ fn stream_call(tokens: &[&str], body: Body) -> Parsed<StreamCall> {
                 "DELETE" => ("consumer_delete", body.none(ConsumerCall::Delete)),
                 "PAUSE" => ("consumer_pause", body.pause()),
                 "UNPIN" => ("consumer_unpin", body.unpin()),
+                "RESET" => ("consumer_reset", body.reset()),
                 _ => unknown(),
             };
             (
@@ -314,6 +318,11 @@ impl Body<'_> {
     fn pause(self) -> Result<ConsumerCall, ApiError> {
         let Pause { pause_until } = self.optional()?;
         Ok(ConsumerCall::Pause(pause_until.filter(|time| time.0 != 0)))
+    }
+
+    fn reset(self) -> Result<ConsumerCall, ApiError> {
+        let Reset { seq } = self.optional()?;
+        Ok(ConsumerCall::Reset(seq))
     }
 
     fn unpin(self) -> Result<ConsumerCall, ApiError> {

@@ -144,7 +144,7 @@ fn bad_consumers_get_their_codes() {
         (r#""opt_start_seq":1"#, 10094),
         (r#""max_deliver":1,"backoff":[1,2]"#, 10116),
         (r#""priority_policy":"overflow""#, 10159),
-        (r#""priority_policy":"prioritized""#, 10025),
+        (r#""priority_policy":"fastest""#, 10025),
     ] {
         assert_eq!(code(consumer(fields)), expected, "{fields}");
     }
@@ -171,7 +171,7 @@ fn subjects_select_the_call_also_for_a_bad_body() {
             ("consumer_create", 10018),
         ),
         ("META.LEADER.STEPDOWN", "", ("system", 10010)),
-        ("CONSUMER.RESET.S.c", "", ("system", 10003)),
+        ("CONSUMER.REWIND.S.c", "", ("system", 10003)),
     ] {
         let (kind, request) = Request::parse(subject.as_bytes(), body.as_bytes(), true);
         assert_eq!((kind, code(request)), expected, "{subject}");

@@ -31,7 +31,7 @@ use crate::api::{
     SequenceInfo, StreamConfig, Time, status, subjects,
 };
 use crate::files::ConsumerDefinition;
-use crate::format::{Batch, Position, Unacknowledged};
+use crate::format::{Batch, Position, SEQUENCE_MAX, Unacknowledged};
 use crate::interface::Nanos;
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
@@ -209,6 +209,33 @@ impl Consumer {
         }
         self.active_at = runtime.now();
         self.is_paused = self.config().pause_end() > runtime.time_of_day();
+        Ok(())
+    }
+
+    /// Forgets all deliveries, and goes on at `sequence`, or with 0 after the floor.
+    pub(crate) async fn reset(
+        &mut self,
+        sequence: u64,
+        store: &mut Store,
+        now: Nanos,
+    ) -> Result<(), Fault> {
+        let old = self.acks.position();
+        let before = sequence
+            .min(SEQUENCE_MAX)
+            .checked_sub(1)
+            .unwrap_or(old.floor);
+        let position = Position {
+            consumer_sequence: 0,
+            stream_sequence: before,
+            floor: before,
+            ..old
+        };
+        self.cursor = Cursor::new(Filter::new(self.config().filters()), position, store).await?;
+        self.acks = AckState::new(position, BTreeMap::new(), false);
+        self.replayed = None;
+        self.delivered_at = 0;
+        self.acknowledged_at = 0;
+        self.active_at = now;
         Ok(())
     }
 

@@ -69,6 +69,7 @@ struct Pin {
 /// The waiting requests of a consumer.
 #[derive(Default)]
 pub(super) struct Pulls {
+    /// The requests by their priorities, and then in the order of their turns.
     waiting: VecDeque<Pull>,
     /// The request that was filled last. The next one often has the same reply subject.
     filled: Option<Pull>,
@@ -157,8 +158,16 @@ impl Pulls {
         }
         self.due = self.due.min(pull.due());
         self.has_no_wait |= pull.request.no_wait;
-        self.waiting.push_back(pull);
+        self.enqueue(pull);
         Ok(())
+    }
+
+    /// Puts a request behind all that have the same priority or a lower number.
+    fn enqueue(&mut self, pull: Pull) {
+        let precedes = |other: &Pull| other.request.priority <= pull.request.priority;
+        let previous = self.waiting.iter().rposition(precedes);
+        self.waiting
+            .insert(previous.map_or(0, |place| place + 1), pull);
     }
 
     /// Asks for the receivers of the first `count` requests.
@@ -226,7 +235,7 @@ impl Pulls {
         !is_too_large
     }
 
-    /// Counts a delivery for the first request, and moves that request to the back or removes it.
+    /// Counts a delivery for the first request, and ends its turn or removes it.
     #[inline]
     pub(super) fn note_delivery(&mut self, bytes: usize, outlet: &mut Outlet, now: Nanos) {
         let pull = &mut self.waiting[0];
@@ -243,8 +252,10 @@ impl Pulls {
         }
         if pull.request.batch == 0 {
             self.filled = self.waiting.pop_front();
-        } else if self.count() > 1 {
-            self.waiting.rotate_left(1);
+        } else if self.count() > 1
+            && let Some(pull) = self.waiting.pop_front()
+        {
+            self.enqueue(pull);
         }
     }
 

@@ -389,6 +389,24 @@ impl Contents {
         Ok(())
     }
 
+    /// See [`Consumer::reset`]. The journal gets a deletion and the same definition again.
+    pub(crate) async fn reset_consumer(
+        &mut self,
+        id: ConsumerId,
+        sequence: u64,
+    ) -> Result<(), Fault> {
+        let consumer = self.consumers.wake(id).expect("the consumer exists");
+        consumer
+            .reset(sequence, &mut self.store, self.runtime.now())
+            .await?;
+        if consumer.is_stored() {
+            let batch = &mut self.unjournaled.batch;
+            batch.delete_consumer(&consumer.config().name);
+        }
+        self.define_consumer(id);
+        Ok(())
+    }
+
     fn define_consumer(&mut self, id: ConsumerId) {
         let consumer = self.consumers.get(id);
         if consumer.is_stored() {

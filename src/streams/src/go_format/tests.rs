@@ -210,7 +210,7 @@ fn bad_consumer_costs_only_itself() {
         (r#"{"ack_policy":"all"}"#, Some(""), true),
         (r#"{"ack_policy":"all"}"#, Some("0123"), false),
         ("", None, false),
-        (r#"{"priority_policy":"prioritized"}"#, None, false),
+        (r#"{"priority_policy":"fastest"}"#, None, false),
         (r#"{"ack_policy":"flow_control"}"#, None, false),
     ] {
         let mut files = sample();

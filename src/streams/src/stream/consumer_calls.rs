@@ -359,6 +359,7 @@ impl ConsumerCalls<'_> {
                 };
                 api::response(kind, &info)
             }
+            ConsumerCall::Reset(sequence) => api::response(kind, &self.reset(id, sequence).await?),
             ConsumerCall::Unpin(group) => {
                 refuse_if(
                     !config.priority_groups.contains(&group),
@@ -371,6 +372,35 @@ impl ConsumerCalls<'_> {
                 api::response(kind, &json!({}))
             }
         })
+    }
+
+    /// Handles `CONSUMER.RESET`, and returns the body of the answer.
+    async fn reset(&mut self, id: ConsumerId, sequence: u64) -> Result<Value, Failure> {
+        let config = self.consumer(id).config();
+        self.check_changeable(config)?;
+        let (is_refused, reason) = match config.deliver_policy {
+            // The mirror or source would miss messages.
+            _ if config.sourcing => (true, "not allowed"),
+            _ if sequence == 0 => (false, ""),
+            DeliverPolicy::All => (false, ""),
+            DeliverPolicy::ByStartSequence => (sequence < config.opt_start_seq, "below start seq"),
+            DeliverPolicy::ByStartTime => {
+                let time = config.opt_start_time.unwrap_or_default().0;
+                let start = self.contents.search().sequence_at(time).await?;
+                (sequence < start, "below start time")
+            }
+            _ => (true, "not allowed"),
+        };
+        refuse_if(is_refused, ApiError::invalid_reset(reason))?;
+        self.contents.reset_consumer(id, sequence).await?;
+        if self.consumer(id).is_stored() {
+            self.committer.demand_journal();
+        }
+        self.contents.remove_unneeded().await?;
+        let info = self.info(id).await;
+        let mut body = json!(info);
+        body["reset_seq"] = json!(info.delivered.stream_seq + 1);
+        Ok(body)
     }
 
     /// Handles a pull request. Without `is_serving`, the server is about to stop.

@@ -23,6 +23,7 @@ mod publishing;
 mod pulls;
 mod pushes;
 mod recovery;
+mod resets;
 
 use serde_json::{Value, json};
 

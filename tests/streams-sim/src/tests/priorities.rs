@@ -96,3 +96,19 @@ fn unpin_selects_another_client() {
     assert_ne!(pin(&mut server), id);
     assert_eq!(server.received(events)[0].json()["reason"], "admin");
 }
+
+#[test]
+fn lowest_priority_is_served_first_and_equal_ones_take_turns() {
+    let mut server = with_policy("prioritized", 0);
+    server.crash();
+    let request = |priority| json!({"batch": 2, "group": "g", "priority": priority});
+    for priority in [-1, 10] {
+        assert!(server.pulled(request(priority))[0].starts_with("400 "));
+    }
+    let gone = server.pull("S.C", request(0));
+    let inboxes = [9, 4, 4, 0].map(|priority| server.pull("S.C", request(priority)));
+    server.unsubscribe(gone);
+    server.fill(1..=8);
+    let received = inboxes.map(|inbox| server.texts(inbox).concat());
+    assert_eq!(received, ["78", "35", "46", "12"]);
+}
