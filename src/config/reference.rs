@@ -150,6 +150,7 @@ fn stream_tables() -> [Table; 4] {
         table("JetStream", "", jetstream::OPTIONS),
         table("JetStream", "jetstream", jetstream::BLOCK),
         table("JetStream", "jetstream.limits", jetstream::LIMITS),
+        table("JetStream", "jetstream.limits.batch", jetstream::BATCH),
         table(
             "Limits of an account",
             "accounts.NAME.jetstream",

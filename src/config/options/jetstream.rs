@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gnatsd_core::accounts::check_domain;
 use gnatsd_core::conf::{Entry, Value};
-use gnatsd_streams::interface::{Durability, Nanos, ServerLimits};
+use gnatsd_streams::interface::{BatchLimits, Durability, Nanos, ServerLimits};
 
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
@@ -29,8 +29,6 @@ const NOT_ENCRYPTED: &str = "files cannot be encrypted, so JetStream stays off a
 pub(super) const NOT_REPLICATED: &str = "streams are not replicated";
 /// Warning text for the options that tune the queues of nats-server.
 const FIXED_QUEUES: &str = "the queues of JetStream have fixed limits";
-/// Warning text for the limits of atomic batches.
-const NO_BATCHES: &str = "there are no atomic batches";
 
 /// Top-level options of JetStream.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
@@ -352,11 +350,92 @@ pub(in crate::config) const LIMITS: &[Opt<ServerLimits>] = &[
     },
     Opt {
         keys: &["batch"],
-        effect: Effect::Missing(NO_BATCHES),
+        is_unset: values::is_zero_value,
+        about: "Limits of atomic batches.",
+        change: Change::Live,
+        effect: Effect::Read(|limits, entry, findings| {
+            if let Some(map) = findings.take(&entry.value.position, values::map(&entry.value.value))
+            {
+                entries::apply(&[BATCH], STRICT, map, &mut limits.batch, findings);
+            }
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "jetstream { limits { batch { max_msgs: 1 } } }",
-            NO_BATCHES,
+        tests: &[reads("jetstream { limits { batch: '' } }", |o| {
+            of(o).limits.batch == BatchLimits::default()
+        })],
+        ..Opt::NEW
+    },
+];
+
+/// Options in the block `jetstream.limits.batch`.
+pub(in crate::config) const BATCH: &[Opt<BatchLimits>] = &[
+    Opt {
+        keys: &["max_msgs"],
+        about: "Messages in a batch.",
+        default: "1000",
+        is_unset: values::is_zero_value,
+        change: Change::Live,
+        effect: Effect::Set(|limits, value| {
+            limits.max_msgs = count(value)?.unwrap_or(limits.max_msgs);
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads(
+            "jetstream { limits { batch { max_msgs: 7 } } }",
+            |o| of(o).limits.batch.max_msgs == 7,
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["max_inflight_per_stream"],
+        about: "Open batches of a stream.",
+        default: "50",
+        is_unset: values::is_zero_value,
+        change: Change::Live,
+        effect: Effect::Set(|limits, value| {
+            limits.max_inflight_per_stream =
+                count(value)?.unwrap_or(limits.max_inflight_per_stream);
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads(
+            "jetstream { limits { batch { max_inflight_per_stream: 7 } } }",
+            |o| of(o).limits.batch.max_inflight_per_stream == 7,
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["max_inflight_total"],
+        about: "Open batches of the server.",
+        default: "1000",
+        is_unset: values::is_zero_value,
+        change: Change::Live,
+        effect: Effect::Set(|limits, value| {
+            limits.max_inflight_total = count(value)?.unwrap_or(limits.max_inflight_total);
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads(
+            "jetstream { limits { batch { max_inflight_total: 7 } } }",
+            |o| of(o).limits.batch.max_inflight_total == 7,
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["timeout"],
+        about: "Silence that ends a batch.",
+        default: "\"10s\"",
+        is_duration: true,
+        is_unset: values::is_zero_value,
+        change: Change::Live,
+        effect: Effect::Set(|limits, value| {
+            limits.timeout = nanos(value)?.unwrap_or(limits.timeout);
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads(
+            "jetstream { limits { batch { timeout: '1s' } } }",
+            |o| of(o).limits.batch.timeout == 1_000_000_000,
         )],
         ..Opt::NEW
     },

@@ -145,11 +145,16 @@ fn config(streams: &StreamsHandle) -> Value {
 
 fn limits(streams: &StreamsHandle) -> Value {
     let limits = streams.options().limits;
+    let batch = Some(limits.batch).filter(|batch| *batch != Default::default());
     without_nulls(json!({
         "max_request_batch": limits.max_request_batch,
         "max_ack_pending": limits.max_ack_pending,
         "max_duplicate_window": limits.duplicate_window,
         "default_max_consumers": limits.default_max_consumers,
+        "max_batch_inflight_per_stream": batch.map(|it| it.max_inflight_per_stream),
+        "max_batch_inflight_total": batch.map(|it| it.max_inflight_total),
+        "max_batch_size": batch.map(|it| it.max_msgs),
+        "max_batch_timeout": batch.map(|it| it.timeout),
     }))
 }
 

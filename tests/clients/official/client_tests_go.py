@@ -29,7 +29,7 @@ LEFT_OUT = {
                               "ConsumerReplicasOption|PullSubscribeOptions|PullSubscribeFetchContext)$",
     "leaf nodes": "CrossDomains$",
     "sources with their own consumer": "TestStreamSourceWithConsumer$",
-    "repeated schedules": "Schedule(Every|Cron|Source|TTL|TimeZone|Rollup)|TestPublishAsyncWithSchedule$",
+    "schedules with a source, time zone or rollup": "Schedule(Source|TimeZone|Rollup)",
     "accounts and JWT": "SystemAccount|RemoteAccount|AccountMaxConnections|AuthExpired|JWT|UserCredential|"
                         "Test(ReconnectMissingCredentials|UserInfoHandler)$",
     "servers without headers": "TestNoHeaderSupport$",

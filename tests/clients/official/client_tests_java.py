@@ -29,7 +29,6 @@ RESOURCES = FOLDER / "src/test/resources"
 # Features that this server does not have, with a regular expression for the names of their tests.
 LEFT_OUT = {
     "JetStream in a cluster": "JsCluster",
-    "atomic batches": "StreamConfigurationTests#testRoundTrip$",
     "leaf nodes": "#test(ObjectStoreDomains|KeyValueMirrorCrossDomains)$",
     "accounts and JWT": "JWT|Jwt|AuthTests#test(CloseOnReconnectWithSameError|ReconnectAfter|ReconnectWithAuth|"
                         "ThatAuthErrorIsCleared)|testForceReconnectWithAccount",

@@ -86,6 +86,15 @@ impl Server {
         answer["seq"].as_u64().expect("a sequence")
     }
 
+    /// Sends an atomic batch, and returns the answer to its last message.
+    #[track_caller]
+    pub fn commit(&mut self, messages: impl IntoIterator<Item = Message>) -> Value {
+        let mut batch = atomic_batch("batch", messages);
+        let last = batch.pop().expect("a message");
+        batch.iter().for_each(|it| self.send(it));
+        self.request(last).json()
+    }
+
     /// Sends a pull request to `stream.consumer`, and returns the subscription for its messages.
     pub fn pull(&mut self, consumer: &str, body: Value) -> Inbox {
         let inbox = self.ask(Message::api(
@@ -159,4 +168,16 @@ pub(crate) fn consumer_request(stream: &str, name: &str, config: Value) -> Messa
     let base = json!({"name": name, "durable_name": name, "ack_policy": "explicit"});
     let body = json!({"stream_name": stream, "config": merged(base, config)});
     Message::api(&format!("CONSUMER.CREATE.{stream}.{name}"), &body)
+}
+
+/// Gives messages the headers of an atomic batch that ends with the last one.
+pub(crate) fn atomic_batch(id: &str, messages: impl IntoIterator<Item = Message>) -> Vec<Message> {
+    let mut batch = Vec::from_iter(messages.into_iter().zip(1..).map(|(message, number)| {
+        message
+            .with("Nats-Batch-Id", id)
+            .with("Nats-Batch-Sequence", number)
+    }));
+    let last = batch.pop().map(|it| it.with("Nats-Batch-Commit", 1));
+    batch.extend(last);
+    batch
 }

@@ -46,6 +46,10 @@ pub enum StreamEvent<'a> {
     Created,
     Updated,
     Deleted,
+    BatchAbandoned {
+        batch: &'a str,
+        reason: &'a str,
+    },
     SnapshotCreate {
         client: &'a [u8],
         state: &'a StreamState,
@@ -180,6 +184,11 @@ impl StreamEvent<'_> {
             Self::Created => ("CREATED", "stream_action", json!({ "action": "create" })),
             Self::Updated => ("UPDATED", "stream_action", json!({ "action": "modify" })),
             Self::Deleted => ("DELETED", "stream_action", json!({ "action": "delete" })),
+            Self::BatchAbandoned { batch, reason } => (
+                "BATCH_ABANDONED",
+                "stream_batch_abandoned",
+                json!({ "batch": batch, "reason": reason }),
+            ),
             Self::SnapshotCreate { client, state } => (
                 "SNAPSHOT_CREATE",
                 "snapshot_create",

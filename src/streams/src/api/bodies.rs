@@ -229,10 +229,3 @@ impl Ttl {
         }
     }
 }
-
-/// Returns the time in a value of the header `Nats-Schedule`, which must be `@at <time>`.
-pub fn parse_schedule(value: &[u8]) -> Result<Nanos, ApiError> {
-    let text = str::from_utf8(value).unwrap_or_default();
-    let time = text.strip_prefix("@at ").and_then(Time::parse);
-    Ok(time.ok_or(ApiError::SCHEDULE_PATTERN_INVALID)?.0)
-}

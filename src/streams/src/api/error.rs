@@ -159,12 +159,22 @@ constants! {
     UNKNOWN_PRIORITY_GROUP = 400 10160 "Provided priority group does not exist for this consumer";
     EMPTY_GROUP = 400 10161 "Group name cannot be an empty string";
     GROUP_INVALID = 400 10162 "Valid priority group name must match A-Z, a-z, 0-9, -_/=)+ and may not exceed 16 characters";
+    EXPECTATION_IN_BATCH = 400 10164 "wrong last sequence";
     TTL_INVALID = 400 10165 "invalid per-message TTL";
     TTL_DISABLED = 400 10166 "per-message TTL is disabled";
     TOO_MANY_REQUESTS = 429 10167 "too many requests";
     COUNTERS_DISABLED = 400 10168 "message counters is disabled";
+    INCREMENT_MISSING = 400 10169 "message counter increment is missing";
+    COUNTER_WITH_PAYLOAD = 400 10170 "message counter has payload";
+    INCREMENT_INVALID = 400 10171 "message counter increment is invalid";
+    COUNTER_BROKEN = 400 10172 "message counter is broken";
+    MIRROR_WITH_COUNTERS = 400 10173 "stream mirrors can not also calculate counters";
     ATOMIC_DISABLED = 400 10174 "atomic publish is disabled";
+    BATCH_SEQUENCE_MISSING = 400 10175 "atomic publish sequence is missing";
+    BATCH_INCOMPLETE = 400 10176 "atomic publish batch is incomplete";
+    BATCH_EXPECTS_ID = 400 10177 "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id";
     PUSH_WITH_GROUP = 400 10178 "priority groups can not be used with push consumers";
+    BATCH_ID_INVALID = 400 10179 "atomic publish batch ID is invalid";
     NEGATIVE_ACK_WAIT = 400 10183 "consumer ack wait needs to be positive";
     NEGATIVE_BACKOFF = 400 10184 "consumer backoff needs to be positive";
     REQUIRED_API_LEVEL = 412 10185 "JetStream minimum api level required";
@@ -175,13 +185,17 @@ constants! {
     SCHEDULE_TARGET_INVALID = 400 10190 "message schedules target is invalid";
     SCHEDULE_TTL_INVALID = 400 10191 "message schedules invalid per-message TTL";
     SCHEDULE_ROLLUP_INVALID = 400 10192 "message schedules invalid rollup";
+    EXPECTED_SEQUENCE_MISSING = 400 10193 "missing sequence for expected last sequence per subject";
     GROUP_WITHOUT_POLICY = 400 10196 "consumer can not have priority groups when policy is none";
     TIMEOUT_WITHOUT_POLICY = 400 10197 "PinnedTTL cannot be set when PriorityPolicy is none";
+    MIRROR_WITH_ATOMIC = 400 10198 "stream mirrors can not also use atomic publishing";
+    BATCH_COMMIT_INVALID = 400 10200 "atomic publish batch commit is invalid";
+    BATCH_WITH_DUPLICATE = 400 10201 "atomic publish batch contains duplicate message id";
     SCHEDULE_SOURCE_INVALID = 400 10203 "message schedules source is invalid";
-    BATCH_DISABLED = 400 10205 "batch publish is disabled";
+    FAST_BATCH_DISABLED = 400 10205 "batch publish is disabled";
+    TOO_MANY_BATCHES = 429 10210 "atomic publish too many inflight";
     SCHEDULER_INVALID = 400 10212 "message schedules invalid scheduler";
     SCHEDULE_TIME_ZONE_INVALID = 400 10223 "message schedules time zone is invalid";
-    FAST_BATCH_DISABLED = 400 10205 "batch publish is disabled";
     SOURCE_HEADER_NOT_ALLOWED = 400 10227 "message stream source header is not allowed";
 }
 
@@ -223,6 +237,7 @@ constructors! {
     transform_source(reason) = 400 10155 "stream transform source: {}";
     transform_destination(reason) = 400 10156 "stream transform: {}";
     pedantic(reason) = 400 10157 "pedantic mode: {}";
+    batch_too_large(limit) = 400 10199 "atomic publish batch is too large: {}";
     stream_offline(reason) = 500 10194 "stream is offline: {}";
     invalid_reset(reason) = 400 10204 "invalid reset: {}";
     consumer_offline(reason) = 500 10195 "consumer is offline: {}";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Level of the API that the server has completely.
-pub const API_LEVEL: i64 = 1;
+pub const API_LEVEL: i64 = 2;
 /// The version of nats-server that introduced [`API_LEVEL`].
 pub const VERSION: &str = "2.12.0";
 

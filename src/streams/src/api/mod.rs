@@ -8,13 +8,14 @@
 //! | `error.rs`, `json.rs`, `time.rs`, `names.rs`, `level.rs` | basic values |
 //! | `stream.rs`, `stream_checks.rs`, `source_checks.rs` | configuration of a stream |
 //! | `consumer.rs`, `consumer_checks.rs` | configuration of a consumer |
-//! | `request.rs`, `bodies.rs` | what clients send |
+//! | `request.rs`, `bodies.rs`, `publish_headers.rs`, `schedule.rs`, `cron.rs` | what clients send |
 //! | `response.rs`, `advisory.rs` | what the server sends |
 
 mod advisory;
 mod bodies;
 mod consumer;
 mod consumer_checks;
+mod cron;
 mod error;
 mod json;
 mod level;
@@ -22,6 +23,7 @@ mod names;
 mod publish_headers;
 mod request;
 mod response;
+mod schedule;
 mod source_checks;
 pub(crate) mod status;
 mod stream;
@@ -32,7 +34,7 @@ mod tests;
 mod time;
 
 pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
-pub use bodies::{Ack, GetRequest, PullRequest, Ttl, parse_schedule};
+pub use bodies::{Ack, GetRequest, PullRequest, Ttl};
 pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy};
 pub use error::ApiError;
 pub use gnatsd_core::accounts::SubjectTransform;
@@ -51,6 +53,7 @@ pub use response::{
     PriorityGroupInfo, SUBJECTS_PAGE, SequenceInfo, SourceInfo, StoredMessage, StreamInfo,
     StreamState, error_response, response,
 };
+pub use schedule::Schedule;
 pub use stream::{
     Compression, ConsumerLimits, Discard, External, PersistMode, Placement, Republish, Retention,
     Source, Storage, StreamConfig, TransformConfig,

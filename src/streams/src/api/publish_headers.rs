@@ -1,7 +1,8 @@
 //! The header fields of a message that tell a stream what to do with it.
 
-use crate::api::StreamConfig;
+use crate::api::{Schedule, StreamConfig, Time, is_valid_literal};
 use crate::format::Flags;
+use crate::interface::Nanos;
 use crate::links::protocol;
 
 /// Values of the fields `Nats-…`. A missing field is empty.
@@ -28,7 +29,9 @@ pub(crate) struct PublishHeaders<'a> {
     pub(crate) source: &'a [u8],
     pub(crate) request_info: &'a [u8],
     pub(crate) increment: &'a [u8],
-    pub(crate) batch: &'a [u8],
+    pub(crate) batch_id: &'a [u8],
+    pub(crate) batch_sequence: &'a [u8],
+    pub(crate) batch_commit: &'a [u8],
 }
 
 impl<'a> PublishHeaders<'a> {
@@ -58,7 +61,9 @@ impl<'a> PublishHeaders<'a> {
                 b"Stream-Source" => &mut all.source,
                 b"Request-Info" => &mut all.request_info,
                 b"Incr" => &mut all.increment,
-                b"Batch-Id" | b"Batch-Sequence" | b"Batch-Commit" => &mut all.batch,
+                b"Batch-Id" => &mut all.batch_id,
+                b"Batch-Sequence" => &mut all.batch_sequence,
+                b"Batch-Commit" => &mut all.batch_commit,
                 _ => continue,
             };
             if field.is_empty() {
@@ -66,6 +71,20 @@ impl<'a> PublishHeaders<'a> {
             }
         }
         all
+    }
+
+    /// Returns the `batch_id` of a header block unless it is empty, without reading all fields.
+    pub(crate) fn find_batch_id(headers: &[u8]) -> Option<&[u8]> {
+        protocol::nats_fields(headers)
+            .find_map(|(name, value)| (name == b"Batch-Id" && !value.is_empty()).then_some(value))
+    }
+
+    /// Returns the pattern whose last sequence a message with this `subject` expects.
+    pub(crate) fn expected_subject_or(&self, subject: &'a [u8]) -> &'a [u8] {
+        match self.expected_subject {
+            b"" => subject,
+            other => other,
+        }
     }
 
     pub(crate) fn rolls_up_subject(&self) -> bool {
@@ -79,6 +98,23 @@ impl<'a> PublishHeaders<'a> {
     /// Returns whether the message removes the schedule on the subject in `scheduler`.
     pub(crate) fn ends_schedule(&self) -> bool {
         self.schedule_next == b"purge" && !self.scheduler.is_empty()
+    }
+
+    /// Returns the schedule of a stored message, if the server can run it. An imported one may have
+    /// a time zone or a source.
+    pub(crate) fn runnable_schedule(&self) -> Option<Schedule> {
+        let is_plain = self.schedule_source.is_empty() && self.schedule_time_zone.is_empty();
+        Schedule::parse(self.schedule)
+            .filter(|it| is_valid_literal(self.schedule_target) && (is_plain || !it.repeats()))
+    }
+
+    /// Returns when the schedule on the subject in `scheduler` runs again, if the message is one of
+    /// its runs.
+    pub(crate) fn next_run(&self) -> Option<Nanos> {
+        if self.scheduler.is_empty() {
+            return None;
+        }
+        Some(Time::parse(str::from_utf8(self.schedule_next).ok()?)?.0)
     }
 
     /// Returns whether the message replaces an expired message or a schedule.

@@ -240,8 +240,7 @@ impl Body<'_> {
             fields.retain(|key, _| !key.eq_ignore_ascii_case("pedantic"));
         }
         let mut config: StreamConfig = json::convert(&value, self.is_strict)?;
-        // `nats bench` asks for batches that it does not use. The answer shows that they are off.
-        config.allow_atomic = false;
+        // `nats bench` asks for fast batches, but does not use them. The answer shows them as off.
         config.allow_batched = false;
         refuse!(config.name != name => ApiError::STREAM_MISMATCH);
         Ok(Box::new(StreamRequest { config, pedantic }))

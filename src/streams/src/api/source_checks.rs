@@ -107,6 +107,8 @@ impl StreamConfig {
             self.first_seq > 0 => ApiError::MIRROR_WITH_FIRST_SEQ,
             !self.subjects.is_empty() => ApiError::MIRROR_WITH_SUBJECTS,
             !self.sources.is_empty() => ApiError::MIRROR_WITH_SOURCES,
+            self.allow_msg_counter => ApiError::MIRROR_WITH_COUNTERS,
+            self.allow_atomic => ApiError::MIRROR_WITH_ATOMIC,
             self.allow_msg_schedules => ApiError::MIRROR_WITH_SCHEDULES,
             mirror.has_both_filters() => ApiError::MIRROR_BOTH_FILTERS,
             self.subject_delete_marker_ttl > 0 =>

@@ -59,11 +59,11 @@ objects! {
         allow_msg_schedules: bool,
         persist_mode: PersistMode,
         metadata: Metadata,
-        /// Features that the server lacks. It refuses counters and templates, and turns off both
-        /// kinds of batches.
         allow_msg_counter: bool,
         allow_atomic: bool,
+        /// Whether fast batches are allowed. The server lacks them, and turns this off.
         allow_batched: bool,
+        /// The server lacks templates, and refuses a request that names one.
         template_owner: String,
     };
 

@@ -63,7 +63,10 @@ impl StreamConfig {
     }
 
     fn check_basics(&mut self, is_pedantic: bool) -> Result<(), ApiError> {
-        let required_level = if self.allow_msg_schedules || self.persist_mode == PersistMode::Async
+        let required_level = if self.allow_msg_schedules
+            || self.allow_atomic
+            || self.allow_msg_counter
+            || self.persist_mode == PersistMode::Async
         {
             2
         } else {
@@ -147,8 +150,14 @@ impl StreamConfig {
         refuse! {
             self.deny_purge && self.allow_rollup_hdrs =>
                 invalid("roll-ups require the purge permission"),
-            self.allow_msg_counter => invalid("allow_msg_counter is not supported"),
-            self.allow_atomic => invalid("allow_atomic is not supported"),
+            self.allow_msg_counter && self.discard == Discard::New && !self.sealed =>
+                invalid("counter stream cannot use discard new"),
+            self.allow_msg_counter && (self.allow_msg_ttl || has_markers) =>
+                invalid("counter stream cannot use message TTLs"),
+            self.allow_msg_counter && has_schedules =>
+                invalid("counter stream cannot use message schedules"),
+            self.allow_msg_counter && self.retention != Retention::Limits =>
+                invalid("counter stream can only use limits retention"),
             self.allow_batched => invalid("allow_batched is not supported"),
             !self.template_owner.is_empty() => invalid("template_owner is not supported"),
             self.discard_new_per_subject && self.discard != Discard::New =>
@@ -168,6 +177,8 @@ impl StreamConfig {
                 invalid("message scheduling cannot be set if roll-ups are disabled"),
             self.persist_mode == PersistMode::Async && self.storage != Storage::File =>
                 invalid("async persist mode is only supported on file storage"),
+            self.persist_mode == PersistMode::Async && self.allow_atomic =>
+                invalid("async persist mode is not supported with atomic batch publish"),
         }
         self.allow_msg_ttl |= has_markers;
         if (has_markers || has_schedules) && !self.sealed {
@@ -252,6 +263,8 @@ impl StreamConfig {
             self.mirror.is_some() && self.mirror != old.mirror => ApiError::MIRROR_NOT_UPDATABLE,
             old.allow_msg_ttl && !self.allow_msg_ttl =>
                 invalid("message TTL status can not be disabled"),
+            self.allow_msg_counter != old.allow_msg_counter =>
+                cannot("change message counter setting"),
             old.allow_msg_schedules && !self.allow_msg_schedules =>
                 invalid("message schedules can not be disabled"),
             self.persist_mode != old.persist_mode => cannot("change persist mode"),

@@ -55,7 +55,7 @@ fn errors_name_the_field() {
         (r#""subjects":[1]"#, "subjects"),
         (r#""sources":[{"colour":1}]"#, "colour"),
         (r#""mirror":{"opt_start_time":"x"}"#, "opt_start_time"),
-        (r#""allow_atomic":true"#, "allow_atomic"),
+        (r#""allow_batched":true"#, "allow_batched"),
     ] {
         let error = stream(fields, &[]).unwrap_err();
         assert!(error.description.contains(name), "{error}");
@@ -198,7 +198,6 @@ fn small_bodies_are_parsed_in_all_their_forms() {
     assert_eq!(Ack::parse(b"+TERM why"), Ack::Term("why".into()));
     assert_eq!(Ttl::parse(b"2.5s"), Ok(Ttl::After(2 * SECOND)));
     assert_eq!(code(Ttl::parse(b"-2s")), 10165);
-    assert_eq!(parse_schedule(b"@at 1970-01-01T01:00:01+01:00"), Ok(SECOND));
     assert_eq!(Time::parse("9999-12-31T23:59:59Z"), Some(Time(i64::MAX)));
     assert_eq!(Time::parse("0001-01-01T00:00:00Z"), Some(Time(0)));
 }

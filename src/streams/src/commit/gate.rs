@@ -127,20 +127,16 @@ impl Gate {
             + self.in_flight.as_ref().map_or(0, |(_, held)| held.bytes())
     }
 
-    /// Tells a publisher the sequence of its message.
+    /// Tells a publisher the sequence of its message. `end` has further fields of JSON in one line,
+    /// each behind a comma.
     #[inline]
-    pub(crate) fn acknowledge(&mut self, reply: &[u8], sequence: u64, is_duplicate: bool) {
+    pub(crate) fn acknowledge(&mut self, reply: &[u8], sequence: u64, end: &[u8]) {
         if reply.is_empty() {
             return;
         }
         let out = &mut self.next.acknowledgements;
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(sequence).as_bytes();
-        let end: &[u8] = if is_duplicate {
-            br#","duplicate": true"#
-        } else {
-            b""
-        };
         out.reserve(reply.len() + self.acknowledgement_start.len() + 64);
         out.extend_from_slice(b"PUB ");
         out.extend_from_slice(reply);
@@ -154,6 +150,13 @@ impl Gate {
         out.extend_from_slice(digits);
         out.extend_from_slice(end);
         out.extend_from_slice(b"}\r\n");
+    }
+
+    /// Tells a publisher that its message is part of an open atomic batch.
+    pub(crate) fn acknowledge_staged(&mut self, reply: &[u8]) {
+        if !reply.is_empty() {
+            protocol::publish(&mut self.next.acknowledgements, reply, b"");
+        }
     }
 
     /// Tells a publisher why its message is not stored.

@@ -47,7 +47,7 @@ fn sent(committer: &Committer) -> String {
 
 /// Acknowledges a message, and begins its commit.
 fn begin(committer: &mut Committer, sequence: u64, interval: Option<Nanos>) -> Commit {
-    committer.gate().acknowledge(b"inbox", sequence, false);
+    committer.gate().acknowledge(b"inbox", sequence, b"");
     assert!(committer.schedule(&RECORDS));
     let mut commit = Commit::new(Directory::new("A", "S", 1), 0);
     let plan = committer.plan(&RECORDS, interval, false);
@@ -65,7 +65,7 @@ fn begin(committer: &mut Committer, sequence: u64, interval: Option<Nanos>) -> C
 fn acknowledgement_waits_for_its_own_commit() {
     let mut committer = committer();
     let first = begin(&mut committer, 1, None);
-    committer.gate().acknowledge(b"later", 2, false);
+    committer.gate().acknowledge(b"later", 2, b"");
     committer.flush(RECORDS.record_bytes);
     assert_eq!(committer.next_commit(&RECORDS), NEVER);
     assert_eq!(sent(&committer), "");
@@ -94,7 +94,7 @@ fn answer_without_changes_waits_for_the_running_commit() {
 fn failed_commit_turns_all_waiting_acknowledgements_into_errors() {
     let mut committer = committer();
     let commit = begin(&mut committer, 1, None);
-    committer.gate().acknowledge(b"later", 2, false);
+    committer.gate().acknowledge(b"later", 2, b"");
     committer.gate().events().extend(b"PUB event 0\r\n\r\n");
     let failure = CommitError::Write(ErrorKind::Other.into());
     let error = committer.end(&commit, &Err(failure)).unwrap_err();

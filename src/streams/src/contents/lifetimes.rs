@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::schedules::Schedules;
 use super::{Cause, Contents};
 use crate::api::{
-    self, Discard, GoDuration, MILLISECOND, PublishHeaders, SECOND, StreamConfig, Ttl,
+    Discard, GoDuration, MILLISECOND, PublishHeaders, SECOND, StreamConfig, Time, Ttl,
 };
 use crate::format::{Entry, Flags, Record};
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
@@ -16,9 +17,9 @@ use crate::subjects::Filter;
 /// Shortest time between two runs of the expiry, so that it removes many messages at once.
 const PERIOD: Nanos = 10 * MILLISECOND;
 
-/// A message that takes the place of an expired message or of a schedule.
+/// A message that takes the place of an expired message, or is the run of a schedule.
 ///
-/// Its headers remove its cause, so no crash can separate the two changes.
+/// Its headers remove or postpone its cause, so no crash can separate the two changes.
 pub(crate) struct Successor {
     pub(crate) subject: Vec<u8>,
     pub(crate) headers: Vec<u8>,
@@ -42,6 +43,7 @@ struct Timed {
 #[derive(Default)]
 pub(super) struct Lifetimes {
     timed: BTreeMap<u64, Timed>,
+    pub(super) schedules: Schedules,
     /// The time at which each message in `timed` expires or fires, with its sequence.
     queue: BTreeSet<(Nanos, u64)>,
     /// Lower bound for the time at which the next message reaches `max_age`.
@@ -110,12 +112,13 @@ impl Lifetimes {
 
     pub(super) fn add(&mut self, record: &Record, fields: &PublishHeaders, config: &StreamConfig) {
         let ttl = Ttl::parse(fields.ttl).ok().filter(|_| config.allow_msg_ttl);
-        let is_schedule =
-            config.allow_msg_schedules && api::is_valid_literal(fields.schedule_target);
-        let fires_at = api::parse_schedule(fields.schedule)
-            .ok()
-            .filter(|_| is_schedule)
-            .unwrap_or(NEVER);
+        let schedule = config
+            .allow_msg_schedules
+            .then(|| fields.runnable_schedule());
+        let fires_at = match schedule.flatten() {
+            Some(schedule) => self.schedules.add(record.sequence, schedule, record.time),
+            None => NEVER,
+        };
         if ttl.is_none() && fires_at == NEVER {
             return;
         }
@@ -134,6 +137,7 @@ impl Lifetimes {
     }
 
     pub(super) fn remove(&mut self, sequence: u64) {
+        self.schedules.remove(sequence);
         if let Some(timed) = self.timed.remove(&sequence) {
             self.queue
                 .remove(&(timed.expires_at.min(timed.fires_at), sequence));
@@ -146,11 +150,18 @@ impl Lifetimes {
 
     /// Makes a schedule an ordinary message, because a later one has its subject.
     pub(super) fn cancel_schedule(&mut self, sequence: u64) {
-        if let Some(timed) = self.timed.get_mut(&sequence) {
+        self.set_next_run(sequence, NEVER);
+    }
+
+    fn set_next_run(&mut self, sequence: u64, time: Nanos) {
+        if let Some(timed) = self.timed.get_mut(&sequence)
+            && timed.fires_at != NEVER
+        {
             self.queue
                 .remove(&(timed.expires_at.min(timed.fires_at), sequence));
-            timed.fires_at = NEVER;
-            self.queue.insert((timed.expires_at, sequence));
+            timed.fires_at = time;
+            self.queue.insert((timed.expires_at.min(time), sequence));
+            self.schedules.set_next_run(sequence, time);
         }
     }
 
@@ -182,7 +193,9 @@ impl Contents {
         lifetimes.aged_at = 0;
         lifetimes.not_before = 0;
         lifetimes.queue.clear();
-        for (sequence, timed) in std::mem::take(&mut lifetimes.timed) {
+        for (sequence, mut timed) in std::mem::take(&mut lifetimes.timed) {
+            let corrected = lifetimes.schedules.corrected_run(sequence, timed.time, now);
+            timed.fires_at = corrected.unwrap_or(timed.fires_at);
             lifetimes.insert(sequence, timed);
         }
         // A pause ends at a time of day.
@@ -190,7 +203,21 @@ impl Contents {
         self.ids.limit_times(self.store.last(), now);
     }
 
-    /// Returns whether a message is a schedule that has not fired.
+    /// Postpones a repeating schedule if the message with these headers is one of its runs.
+    #[cold]
+    pub(super) fn note_run(&mut self, headers: &[u8]) {
+        let fields = PublishHeaders::parse(headers);
+        let subjects = self.store.subjects();
+        if let Some((time, id)) = fields.next_run().zip(subjects.find(fields.scheduler)) {
+            // Any later message on its subject would have cancelled the schedule.
+            let sequence = subjects.get(id).last;
+            if self.lifetimes.schedules.is_repeating(sequence) {
+                self.lifetimes.set_next_run(sequence, time);
+            }
+        }
+    }
+
+    /// Returns whether a message is a schedule that will run.
     pub(crate) fn is_schedule(&self, sequence: u64) -> bool {
         self.lifetimes.is_schedule(sequence)
     }
@@ -266,13 +293,15 @@ impl Contents {
                     self.remove_expired(&entry, Cause::Single, may_append)
                         .await?
                 }
-                // Recovery and imports do not repeat the cancellation.
+                // Imports and older servers do not record a cancellation.
                 Some(entry) if self.store.subjects().get(entry.subject).count > 1 => {
                     self.lifetimes.cancel_schedule(sequence);
                     self.runtime.pace(20).await;
                     continue;
                 }
-                Some(entry) if may_append => Some(self.scheduled_message(&entry).await?),
+                Some(entry) if may_append => {
+                    return self.run_schedule(&entry, time).await.map(Some);
+                }
                 Some(_) => break,
                 None => None,
             };
@@ -353,9 +382,10 @@ impl Contents {
         Ok(None)
     }
 
-    /// Returns the message that a schedule stores under its target.
-    async fn scheduled_message(&mut self, entry: &Entry) -> Result<Successor, Fault> {
-        const DROPPED: [&str; 5] = [
+    /// Ends or postpones a schedule that was `due`, and returns the message for its target.
+    async fn run_schedule(&mut self, entry: &Entry, due: Nanos) -> Result<Successor, Fault> {
+        const DROPPED: [&str; 6] = [
+            "Nats-Batch-",
             "Nats-Schedule",
             "Nats-Expected-",
             "Nats-Msg-Id:",
@@ -363,11 +393,21 @@ impl Contents {
             "Nats-Rollup:",
         ];
         let record = self.store.read(entry).await?;
+        let now = self.runtime.time_of_day();
+        let next = self
+            .lifetimes
+            .schedules
+            .following_run(entry.sequence, due, now);
+        match next {
+            Some(time) => self.lifetimes.set_next_run(entry.sequence, time),
+            None => self.lifetimes.remove(entry.sequence),
+        }
+        let next = next.map_or("purge".to_owned(), |time| Time(time).to_string());
         let fields = PublishHeaders::parse(record.headers);
         let mut buffer = Vec::new();
         let headers = Headers::copy(&mut buffer, record.headers, &DROPPED)
             .text("Scheduler", record.subject)
-            .text("Schedule-Next", "purge")
+            .text("Schedule-Next", next)
             .text("TTL", fields.schedule_ttl);
         Ok(Successor {
             subject: fields.schedule_target.to_vec(),

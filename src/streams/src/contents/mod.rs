@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `mod.rs` | the configuration, and adding or removing one message |
 //! | `retention.rs`, `lifetimes.rs` | removing messages by limits, requests and time |
+//! | `schedules.rs` | when schedules run again |
 //! | `ids.rs`, `positions.rs` | ids of recent messages, and how far each source has been copied |
 //! | `write.rs`, `recover.rs` | the way to the files, and back |
 
@@ -15,6 +16,7 @@ mod lifetimes;
 mod positions;
 mod recover;
 mod retention;
+mod schedules;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -34,7 +36,7 @@ use crate::api::{
 use crate::commit::Gate;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Progress};
 use crate::files::{self, ConsumerDefinition, Directory};
-use crate::format::{Entry, Flags, Record};
+use crate::format::{Entry, Flags, Record, Version};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, Services, StreamName};
@@ -254,6 +256,11 @@ impl Contents {
     pub(crate) fn append(&mut self, record: Record) -> Entry {
         let entry = self.store.append(record);
         self.remember(record);
+        if self.lifetimes.schedules.has_repeating() {
+            self.store.require(Version::Two);
+            // The messages of a restore include earlier runs.
+            self.note_run(record.headers);
+        }
         let work = self.consumers.note_added(record.sequence, record.subject);
         self.runtime.charge(work);
         entry

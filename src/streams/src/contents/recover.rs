@@ -4,6 +4,7 @@ use std::io;
 
 use gnatsd_core::quote::Printable;
 
+use super::schedules::Schedules;
 use super::write::Unjournaled;
 use super::{Cause, Contents, Ids, Lifetimes, Positions};
 use crate::api::{AckPolicy, PublishHeaders, Retention};
@@ -66,6 +67,7 @@ impl Contents {
         self.positions = Positions::default();
         self.set_config(definition.config);
         self.positions.resume(&journal.sources);
+        self.lifetimes.schedules = Schedules::resumed(std::mem::take(&mut journal.notes.next_runs));
         self.lost.clone_from(&journal.lost);
         self.unjournaled.mark = journal.mark;
         let verdicts = self
@@ -359,9 +361,11 @@ impl Contents {
         damaged: &mut Vec<u64>,
     ) -> Result<(), Fault> {
         let mut headers = Vec::new();
-        if entry
-            .flags
-            .has(Flags::ID | Flags::TIMED | Flags::REMOVES | Flags::COPIED)
+        let may_be_run = is_after_mark && self.lifetimes.schedules.has_repeating();
+        if may_be_run
+            || entry
+                .flags
+                .has(Flags::ID | Flags::TIMED | Flags::REMOVES | Flags::COPIED)
         {
             match self.store.read(entry).await {
                 Ok(record) => headers.extend_from_slice(record.headers),
@@ -378,6 +382,9 @@ impl Contents {
             payload: b"",
         };
         self.remember(record);
+        if may_be_run {
+            self.note_run(&headers);
+        }
         if is_after_mark {
             if entry.flags.has(Flags::COPIED)
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()

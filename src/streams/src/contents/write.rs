@@ -101,6 +101,7 @@ impl Contents {
         self.prepare_batch(&mut batch);
         let removed = self.store.take_progress(&mut batch);
         self.ids.write_removed(&removed, &mut batch);
+        self.lifetimes.schedules.take_changes(&mut batch);
         self.consumers.take_changes(&mut batch);
         self.positions.write(&mut batch);
         self.unjournaled.mark = self.store.last();
@@ -132,6 +133,7 @@ impl Contents {
         self.prepare_batch(&mut batch);
         let removed = self.store.write_progress(&mut batch);
         self.ids.write_removed(&removed, &mut batch);
+        self.lifetimes.schedules.write_all(&mut batch);
         self.consumers.write_all(&mut batch);
         self.positions.write(&mut batch);
         batch

@@ -113,6 +113,11 @@ impl<'a> Builder<'a> {
         );
     }
 
+    /// Notes when the repeating schedule with this sequence runs next.
+    pub(crate) fn add_next_run(&mut self, sequence: u64, time: Nanos) {
+        self.batch.next_run(sequence, time);
+    }
+
     /// Notes how far a source was copied, because its last copies may have been removed.
     pub(crate) fn add_source(&mut self, key: &str, sequence: u64) {
         let known = self.sources.entry(key.to_owned()).or_default();

@@ -8,6 +8,8 @@ pub(super) enum Finding {
     /// A valid copy from another stream, behind a damaged record after the
     /// [mark](crate::format::Journal::mark).
     CopyBehindGap,
+    /// A valid record that lacks the rest of its atomic batch, or an increment in its total.
+    Unchained,
     /// A valid record, but another segment covers its sequence.
     Displaced,
     /// No record, and the records before and after it are neighbours in one segment.
@@ -69,22 +71,26 @@ pub(super) enum Verdict {
 
 /// Decides about one message, for recovery and for the check of a store.
 pub(super) fn judge(finding: Finding, place: Place, kind: StreamKind) -> Verdict {
-    use Finding::{Absent, CopyBehindGap, Damaged, Displaced, Intact, Skipped, Torn};
+    use Finding::{Absent, CopyBehindGap, Damaged, Displaced, Intact, Skipped, Torn, Unchained};
     match (finding, place, kind) {
         // A confirmed removal stays in effect, whatever the files still have.
         (_, Place::Removed, _) => Verdict::Removed,
         // Older servers recorded each loss as a removal, so somebody may still want the record.
-        (Intact | CopyBehindGap | Displaced, Place::LostAndRemoved, _) => Verdict::SetAside,
+        (Intact | Unchained | CopyBehindGap | Displaced, Place::LostAndRemoved, _) => {
+            Verdict::SetAside
+        }
         (Skipped | Absent | Torn | Damaged, Place::LostAndRemoved, _) => Verdict::Removed,
         // A sequence is served from one segment only, and its content must never change.
         (Displaced, _, _) => Verdict::SetAside,
-        (Intact | CopyBehindGap, Place::Expected, _) => Verdict::Keep,
-        (Intact | CopyBehindGap, Place::Lost, _) => Verdict::Return,
+        (Intact | Unchained | CopyBehindGap, Place::Expected, _) => Verdict::Keep,
+        (Intact | Unchained | CopyBehindGap, Place::Lost, _) => Verdict::Return,
         // The segments are synced before the journal, so no torn write explains these.
         (Skipped | Absent | Torn | Damaged, Place::Expected, _) => Verdict::Lost,
         (Skipped | Absent | Torn | Damaged, Place::Lost, _) => Verdict::StillLost,
         // A put is confirmed after the sync of its segment alone.
         (Intact, Place::AfterMark, _) => Verdict::Keep,
+        // A chain is confirmed only after the journal has it.
+        (Unchained, Place::AfterMark, _) => Verdict::TornWrite,
         // The position in the origin would otherwise pass the message in the gap.
         (CopyBehindGap, Place::AfterMark, _) => Verdict::FetchAgain,
         (Torn | Damaged, Place::AfterMark, StreamKind::Mirror) => Verdict::FetchAgain,
@@ -116,6 +122,7 @@ mod tests {
         // A row has the verdicts for each place up to the mark, and for each kind after it.
         let table = [
             (Intact, [Keep, Return, Removed, SetAside], [Keep; 3]),
+            (Unchained, [Keep, Return, Removed, SetAside], [TornWrite; 3]),
             (
                 CopyBehindGap,
                 [Keep, Return, Removed, SetAside],

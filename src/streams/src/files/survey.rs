@@ -143,7 +143,7 @@ impl<'a> Survey<'a> {
             let finding = if is_covered || sequence >= reused_from {
                 Finding::Displaced
             } else if place == Place::AfterMark {
-                self.judge_gap_before(entry, index == 0)
+                self.judge_gap_before(entry, index == 0, listing)
             } else {
                 Finding::Intact
             };
@@ -158,6 +158,11 @@ impl<'a> Survey<'a> {
                 }
                 Verdict::SetAside if is_covered => covered.push(sequence..sequence + 1),
                 Verdict::SetAside => is_doubtful = true,
+                Verdict::TornWrite => {
+                    // The chain was confirmed if an operator has put an older journal back.
+                    is_doubtful = true;
+                    self.judge_missing(finding, place, sequence..sequence + 1);
+                }
                 Verdict::FetchAgain => {
                     // The origin may no longer have the message.
                     is_doubtful = true;
@@ -180,7 +185,12 @@ impl<'a> Survey<'a> {
 
     /// Judges the sequences between the previous record and one after the mark. Returns the finding
     /// for that record.
-    fn judge_gap_before(&mut self, entry: &Entry, is_first: bool) -> Finding {
+    fn judge_gap_before(
+        &mut self,
+        entry: &Entry,
+        is_first: bool,
+        listing: &SegmentIndex,
+    ) -> Finding {
         let gap = self.next_after_mark()..entry.sequence;
         if !gap.is_empty() {
             let finding = if entry.flags.has(Flags::AFTER_GAP) {
@@ -193,7 +203,14 @@ impl<'a> Survey<'a> {
             };
             self.judge_missing(finding, Place::AfterMark, gap);
         }
-        if self.has_gap && entry.flags.has(Flags::COPIED) {
+        if listing
+            .unchained
+            .overlaps(entry.sequence..entry.sequence + 1)
+        {
+            // Later copies must not move the position in their origin past this record.
+            self.has_gap = true;
+            Finding::Unchained
+        } else if self.has_gap && entry.flags.has(Flags::COPIED) {
             Finding::CopyBehindGap
         } else {
             Finding::Intact
@@ -224,7 +241,7 @@ impl<'a> Survey<'a> {
         self.judge_missing(finding, Place::AfterMark, self.next_after_mark()..end);
     }
 
-    /// Judges sequences without a valid record.
+    /// Judges sequences without a record that can be served.
     fn judge_missing(&mut self, finding: Finding, place: Place, run: Range<u64>) {
         if run.is_empty() {
             return;

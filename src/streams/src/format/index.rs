@@ -4,7 +4,8 @@ use std::io;
 
 use ahash::AHashMap;
 
-use super::numbers::{Reader, put, put_bytes};
+use super::chains::Chains;
+use super::numbers::{Reader, Runs, put, put_bytes};
 use super::record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version,
     checked_head, stored_length,
@@ -53,6 +54,8 @@ pub(crate) struct SegmentIndex {
     /// Offset behind the last valid record.
     pub(crate) end: u32,
     pub(crate) ending: Ending,
+    /// The valid records in [chains](super::chains) that a scan has found broken.
+    pub(crate) unchained: Runs,
     /// The sequences of the heads behind `end` that pass their check.
     broken: Vec<u64>,
     /// Number of bytes behind `end` that cannot be read.
@@ -130,6 +133,7 @@ impl SegmentIndex {
         let mut numbers = AHashMap::new();
         let mut end = FILE_HEAD_BYTES;
         let mut last = 0;
+        let mut chains = Chains::default();
         for found in Records::new(file, salt) {
             let (place, record) = found?;
             if record.sequence <= last {
@@ -144,12 +148,14 @@ impl SegmentIndex {
                 offset: place.start as u32,
                 length: record.plain_length() as u32,
                 subject,
-                flags: record.flags | Flags::AFTER_GAP.when(place.start != end),
+                flags: record.flags.indexed() | Flags::AFTER_GAP.when(place.start != end),
                 skip: [0; 3],
             });
+            chains.add(record.sequence, record.flags, place.start != end);
             end = place.end;
             last = record.sequence;
         }
+        listing.unchained = chains.finish();
         listing.file_length = file.len() as u32;
         listing.end = end as u32;
         let rest = file.get(end..).unwrap_or_default();

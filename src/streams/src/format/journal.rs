@@ -168,6 +168,11 @@ impl Batch {
         notes::put_removed_id(&mut self.notes, sequence, time, id);
     }
 
+    /// Adds the time at which the schedule with this sequence runs next.
+    pub(crate) fn next_run(&mut self, sequence: u64, time: Nanos) {
+        notes::put_next_run(&mut self.notes, sequence, time);
+    }
+
     /// Replaces the list of lost messages that clients see.
     pub(crate) fn lost(&mut self, sequences: &[u64]) {
         self.numbers(&[tag::LOST, sequences.len() as u64]);
@@ -258,6 +263,8 @@ impl Journal {
             .last()
             .map_or(FILE_HEAD_BYTES, |(place, _)| place.end);
         journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
+        let next_runs = &mut journal.notes.next_runs;
+        next_runs.retain(|it, _| journal.expected.overlaps(*it..it.saturating_add(1)));
         // A server that ignores the notes may have removed lost messages since the last one.
         let lost = &mut journal.notes.losses.sequences;
         if !lost.is_empty() {
@@ -350,6 +357,9 @@ impl Journal {
         }
         for (key, sequence) in &self.sources {
             batch.source(key, *sequence);
+        }
+        for (sequence, time) in &self.notes.next_runs {
+            batch.next_run(*sequence, *time);
         }
         let end = batch.notes.len().saturating_add(id_bytes_max);
         for (sequence, removed) in self.notes.removed_ids.iter().rev() {

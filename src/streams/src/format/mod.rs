@@ -1,5 +1,6 @@
 //! Layout of the stored files. FORMAT.md in this crate describes it.
 
+mod chains;
 mod index;
 mod journal;
 mod notes;

@@ -20,6 +20,9 @@ const ABANDONED: u64 = 3;
 /// Tag of the note that replaces [`Notes::written_at`].
 const WRITTEN_AT: u64 = 4;
 
+/// Tag of the note with one entry of [`Notes::next_runs`].
+const NEXT_RUN: u64 = 5;
+
 /// The messages of a stream that are lost, but return if they are found again.
 ///
 /// The journal still expects these messages. Only a client or a limit removes them.
@@ -45,6 +48,8 @@ pub(crate) struct RemovedId {
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     pub(crate) losses: Losses,
+    /// The next times of the schedules that have run or are cancelled, by their sequences.
+    pub(crate) next_runs: BTreeMap<u64, Nanos>,
     /// The ids by the sequences of their messages.
     pub(crate) removed_ids: BTreeMap<u64, RemovedId>,
     /// Time of day of the last batch, by the clock that the deadlines of deliveries refer to.
@@ -68,6 +73,13 @@ pub(super) fn put_losses(out: &mut Vec<u8>, losses: &Losses) {
     content.clear();
     losses.abandoned.encode(&mut content);
     put_note(out, ABANDONED, &content);
+}
+
+pub(super) fn put_next_run(out: &mut Vec<u8>, sequence: u64, time: Nanos) {
+    let mut content = Vec::new();
+    put(&mut content, sequence);
+    put(&mut content, time.cast_unsigned());
+    put_note(out, NEXT_RUN, &content);
 }
 
 pub(super) fn put_removed_id(out: &mut Vec<u8>, sequence: u64, time: Nanos, id: &[u8]) {
@@ -99,6 +111,11 @@ impl Notes {
                     }
                 }
                 ABANDONED => self.losses.abandoned = Runs::decode(&mut content)?,
+                NEXT_RUN => {
+                    let sequence = content.number()?;
+                    self.next_runs
+                        .insert(sequence, content.number()?.cast_signed());
+                }
                 REMOVED_ID => {
                     let sequence = content.number()?;
                     let time = content.number()?.cast_signed();

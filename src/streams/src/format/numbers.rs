@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Compact set of sequences. A *run* is a range of consecutive sequences.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Runs {
     /// Distance from the previous run and length, for all runs but the last.
     encoded: Vec<u8>,

@@ -110,15 +110,25 @@ impl Flags {
     pub(crate) const REMOVES: Self = Self(16);
     /// The message comes from a mirrored stream or a source.
     pub(crate) const COPIED: Self = Self(32);
+    /// The next record belongs to the same atomic batch. Only a segment has this flag.
+    pub(crate) const NEEDS_NEXT: Self = Self(64);
+    /// The record builds on the previous one, as a later message of an atomic batch or as the total
+    /// of a counter. Only a segment has this flag.
+    pub(crate) const NEEDS_PREVIOUS: Self = Self(128);
     /// Invalid bytes precede the record. Only an index has this flag.
     pub(crate) const AFTER_GAP: Self = Self(128);
 
     /// The bits that a record may have.
-    const KNOWN: u16 = 63;
+    const KNOWN: u16 = 255;
 
     /// Returns whether any of `flags` is set.
     pub(crate) fn has(self, flags: Self) -> bool {
         self.0 & flags.0 != 0
+    }
+
+    /// Returns those flags of a record that its entry in an index has, too.
+    pub(crate) fn indexed(self) -> Self {
+        Self(self.0 & !(Self::NEEDS_NEXT.0 | Self::NEEDS_PREVIOUS.0))
     }
 
     /// Returns these flags if `condition` holds, and none otherwise.

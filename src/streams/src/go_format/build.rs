@@ -1,18 +1,39 @@
 //! Writing what was read from a store or an archive as one of our streams.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::content::{Content, Sink};
 use crate::api::PublishHeaders;
-use crate::api::parse_schedule;
 use crate::files::{Builder, Directory, StreamDefinition};
 use crate::format::Record;
-use crate::interface::Disk;
+use crate::interface::{Disk, Nanos};
 
-/// Returns whether a message is a schedule of a kind that this server does not run.
-fn is_repeating_schedule(record: &Record) -> bool {
-    let schedule = PublishHeaders::parse(record.headers).schedule;
-    !schedule.is_empty() && parse_schedule(schedule).is_err()
+/// The schedules among the messages of a stream.
+#[derive(Default)]
+struct Schedules {
+    /// The sequences of the repeating schedules, by their subjects.
+    repeating: BTreeMap<Vec<u8>, u64>,
+    /// The times that the last runs have announced, by the sequences of their schedules.
+    next_runs: BTreeMap<u64, Nanos>,
+    /// Number of schedules that this server cannot run.
+    unsupported: u64,
+}
+
+impl Schedules {
+    fn add(&mut self, record: &Record) {
+        let fields = PublishHeaders::parse(record.headers);
+        match fields.runnable_schedule() {
+            Some(schedule) if schedule.repeats() => {
+                self.repeating
+                    .insert(record.subject.to_vec(), record.sequence);
+            }
+            None if !fields.schedule.is_empty() => self.unsupported += 1,
+            _ => {}
+        }
+        let schedule = self.repeating.get(fields.scheduler).copied();
+        self.next_runs.extend(schedule.zip(fields.next_run()));
+    }
 }
 
 /// Writes a new stream with the messages that `read` produces. The consumers with `mem_storage`
@@ -24,15 +45,20 @@ pub(super) fn build(
     read: impl FnOnce(Sink) -> io::Result<Content>,
 ) -> io::Result<Content> {
     let mut builder = Builder::new(disk, directory.clone(), definition.clone())?;
-    let mut schedules = 0;
+    let mut schedules = Schedules::default();
     let mut content = read(&mut |record| {
-        schedules +=
-            u64::from(definition.config.allow_msg_schedules && is_repeating_schedule(&record));
+        if definition.config.allow_msg_schedules {
+            schedules.add(&record);
+        }
         builder.add_message(record)
     })?;
-    if schedules > 0 {
+    for (sequence, time) in schedules.next_runs {
+        builder.add_next_run(sequence, time);
+    }
+    if schedules.unsupported > 0 {
         content.warnings.push(format!(
-            "{schedules} repeating schedule(s) are kept as messages, but no longer run"
+            "{} schedule(s) with a time zone or a source are kept as messages, but no longer run",
+            schedules.unsupported
         ));
     }
     for (name, saved) in content

@@ -365,8 +365,8 @@ fn refused_stream_is_named_with_its_reason() {
         ("meta.key", "", "encrypted"),
         (
             "meta.inf",
-            r#"{"name":"S","allow_atomic":true}"#,
-            "allow_atomic",
+            r#"{"name":"S","allow_batched":true}"#,
+            "allow_batched",
         ),
     ] {
         let mut files = sample();

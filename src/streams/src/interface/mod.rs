@@ -8,7 +8,7 @@ mod report;
 pub(crate) use disk::JobValue;
 pub use disk::{Disk, DiskJob, DiskResult};
 pub use links::{LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
-pub use options::{AccountLimits, Durability, Mutant, Options, ServerLimits, Setup};
+pub use options::{AccountLimits, BatchLimits, Durability, Mutant, Options, ServerLimits, Setup};
 pub use report::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,

@@ -43,6 +43,10 @@ pub enum Mutant {
     JournalOnlyGrows,
     /// Of two directories of a stream, the one that is read first wins.
     FirstDirectoryWins,
+    /// Recovery keeps the intact records of an atomic batch whose write was interrupted.
+    HalfBatch,
+    /// Recovery keeps a total that includes an increment whose record and id are gone.
+    TotalBehindGap,
     /// A mirror stores copies whose sequences a purge has used up.
     MirrorGoesBack,
     /// A work queue removes a message when any consumer is done with it.
@@ -92,6 +96,32 @@ pub struct ServerLimits {
     pub duplicate_window: Option<Nanos>,
     /// Number of consumers of a stream that has no other limit for them.
     pub default_max_consumers: Option<u64>,
+    /// Limits of atomic batches.
+    pub batch: BatchLimits,
+}
+
+/// The block `jetstream.limits.batch`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchLimits {
+    /// Most messages in an atomic batch.
+    pub max_msgs: u64,
+    /// Most open batches of a stream.
+    pub max_inflight_per_stream: u64,
+    /// Most open batches of the server.
+    pub max_inflight_total: u64,
+    /// Time without a message after which an open batch is abandoned.
+    pub timeout: Nanos,
+}
+
+impl Default for BatchLimits {
+    fn default() -> Self {
+        Self {
+            max_msgs: 1000,
+            max_inflight_per_stream: 50,
+            max_inflight_total: 1000,
+            timeout: 10_000_000_000,
+        }
+    }
 }
 
 /// Limits of an account. `None` means no limit.

@@ -81,6 +81,7 @@ pub(crate) struct Account {
     links: Cell<Option<AccountLinks>>,
     catalogue: Guarded<Catalogue>,
     totals: [Totals; 2],
+    batch_bytes: Rc<Cell<u64>>,
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
     /// Time, storage and size of the last message that a limit of the account has refused.
@@ -96,6 +97,7 @@ impl Account {
             links: Cell::new(None),
             catalogue: Guarded::default(),
             totals: Default::default(),
+            batch_bytes: Rc::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
             refusal: Cell::new(None),
@@ -194,6 +196,14 @@ impl Account {
         Scopes {
             server: Share::new(&totals.server.used),
             account: Share::new(&totals.account.used),
+        }
+    }
+
+    /// Returns empty parts of the bytes in the open atomic batches of the server and the account.
+    pub(crate) fn batch_shares(&self) -> Scopes<Share> {
+        Scopes {
+            server: Share::new(&self.services.batch_bytes),
+            account: Share::new(&self.batch_bytes),
         }
     }
 

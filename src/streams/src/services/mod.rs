@@ -51,6 +51,8 @@ pub(crate) struct Services {
     copied_bytes: Rc<Cell<u64>>,
     window_bytes: Rc<Cell<u64>>,
     unpacking: Rc<Cell<u64>>,
+    open_batches: Rc<Cell<u64>>,
+    batch_bytes: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
     lost_messages: Cell<u64>,
 }
@@ -68,6 +70,8 @@ impl Services {
             copied_bytes: Rc::default(),
             window_bytes: Rc::default(),
             unpacking: Rc::default(),
+            open_batches: Rc::default(),
+            batch_bytes: Rc::default(),
             is_disk_full: Cell::new(false),
             lost_messages: Cell::new(0),
         }
@@ -129,6 +133,11 @@ impl Services {
     /// Returns a part of the number of archives that are being unpacked.
     pub(crate) fn unpacking_share(&self) -> Share {
         Share::new(&self.unpacking)
+    }
+
+    /// Returns an empty part of the number of open atomic batches.
+    pub(crate) fn batch_share(&self) -> Share {
+        Share::new(&self.open_batches)
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

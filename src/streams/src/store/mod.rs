@@ -281,13 +281,13 @@ impl Store {
             offset: segment.end as u32,
             length: record.length() as u32,
             subject: self.subjects.intern(record.subject),
-            flags: stored.flags | Flags::HEADERS.when(!record.headers.is_empty()),
+            flags: stored.flags.indexed() | Flags::HEADERS.when(!record.headers.is_empty()),
             skip: [0; 3],
         };
         segment.end += stored.length();
         segment.total_bytes += record.length();
         self.unwritten_bytes += if is_in_files { stored.length() } else { 0 };
-        let is_full = segment.end >= self.segment_bytes;
+        let is_full = segment.end >= self.segment_bytes && !record.flags.has(Flags::NEEDS_NEXT);
         self.add(entry);
         if is_full {
             self.seal();

@@ -171,7 +171,7 @@ impl Store {
     }
 
     /// Returns the newest message of a subject that has messages.
-    async fn last_of(&mut self, id: SubjectId) -> Result<Entry, Fault> {
+    pub(crate) async fn last_of(&mut self, id: SubjectId) -> Result<Entry, Fault> {
         let subject = *self.subjects.get(id);
         let last = match self.resident(subject.last) {
             None => self

@@ -17,7 +17,7 @@ pub(crate) struct Subject {
     pub(super) first: u64,
     /// Upper bound for the sequences of the subject's messages. The message with this sequence may
     /// be removed.
-    pub(super) last: u64,
+    pub(crate) last: u64,
 }
 
 impl Subject {

@@ -2,8 +2,9 @@
 
 use gnatsd_core::subject::matches;
 
+use super::counters::check_increment;
 use super::failure::{Failure, refuse_if};
-use crate::api::{self, ApiError, PublishHeaders, SECOND, StreamConfig, Ttl};
+use crate::api::{self, ApiError, PublishHeaders, SECOND, Schedule, StreamConfig, Ttl};
 use crate::contents::Contents;
 use crate::format::{Flags, Record};
 use crate::links::protocol::{self, Headers};
@@ -19,6 +20,7 @@ pub(super) async fn check_headers<'a>(
     let fields = PublishHeaders::parse(record.headers);
     record.headers = stored_headers(contents.config(), record.headers, &fields, buffer);
     check_size(contents, record)?;
+    check_increment(contents.config(), &fields, record.payload)?;
     check_expectations(contents, record.subject, &fields).await?;
     check_schedule(contents, record.subject, &fields).await?;
     if let Some(sequence) = contents.find_id(fields.id) {
@@ -75,8 +77,10 @@ async fn check_expectations(
     fields: &PublishHeaders<'_>,
 ) -> Result<(), Failure> {
     let config = contents.config();
-    refuse_if(!fields.batch.is_empty(), ApiError::ATOMIC_DISABLED)?;
-    refuse_if(!fields.increment.is_empty(), ApiError::COUNTERS_DISABLED)?;
+    refuse_if(
+        !fields.batch_id.is_empty() && !config.allow_atomic,
+        ApiError::ATOMIC_DISABLED,
+    )?;
     refuse_if(
         !api::is_level_supported(fields.required_level),
         ApiError::REQUIRED_API_LEVEL,
@@ -89,17 +93,15 @@ async fn check_expectations(
         !config.allow_msg_ttl && Ttl::parse(fields.ttl).is_ok_and(|ttl| ttl != Ttl::Unset),
         ApiError::TTL_DISABLED,
     )?;
-    // As in nats-server 2.11, a subject without a sequence expects nothing.
     if !fields.expected_subject_sequence.is_empty() {
-        let subject = match fields.expected_subject {
-            b"" => subject,
-            other => other,
-        };
+        let subject = fields.expected_subject_or(subject);
         let last = contents.search().last_by_subject(subject).await?;
         let last = last.map_or(0, |entry| entry.sequence);
         if protocol::number(fields.expected_subject_sequence) != Some(last) {
             return Err(ApiError::wrong_last_sequence(last).into());
         }
+    } else if !fields.expected_subject.is_empty() {
+        return Err(ApiError::EXPECTED_SEQUENCE_MISSING.into());
     }
     let last = contents.store().last();
     if !fields.expected_sequence.is_empty()
@@ -123,7 +125,10 @@ async fn check_schedule(
     let scheduler = fields.scheduler;
     if !fields.schedule.is_empty() {
         refuse_if(!config.allow_msg_schedules, ApiError::SCHEDULES_DISABLED)?;
-        api::parse_schedule(fields.schedule)?;
+        contents.runtime().charge(200 + 4 * fields.schedule.len());
+        Schedule::parse(fields.schedule)
+            .and_then(|schedule| schedule.after(contents.runtime().time_of_day()))
+            .ok_or(ApiError::SCHEDULE_PATTERN_INVALID)?;
         let ttl = Ttl::parse(fields.schedule_ttl).map_err(|_| ApiError::SCHEDULE_TTL_INVALID)?;
         refuse_if(
             ttl != Ttl::Unset && !config.allow_msg_ttl,

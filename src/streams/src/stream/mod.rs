@@ -9,17 +9,21 @@
 //! | `stage.rs` | where the stream is in its life, and the timers of the turn |
 //! | `mailbox.rs`, `subscriptions.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources.rs` | messages of publishers and of other streams |
+//! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
 //! | `backup.rs`, `restore.rs`, `reservation.rs` | backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
 
 mod backup;
+mod batch_checks;
 mod calls;
 mod checks;
 mod consumer_calls;
+mod counters;
 mod failure;
 mod get;
 mod mailbox;
+mod open_batches;
 mod publish;
 mod reading;
 mod reservation;
@@ -231,6 +235,7 @@ impl Stream {
         }
         timer
             .min(self.backups.next_timer())
+            .min(self.intake.next_timer())
             .min(self.next_attempt())
             .min(self.contents.next_id_timer())
             .min(self.committer.next_commit(&self.contents.unwritten()))
@@ -364,6 +369,7 @@ impl Stream {
             self.handle_fault(fault).await;
         }
         if !self.has_ended() {
+            self.intake.run_timers(self.committer.gate());
             self.serve().await;
             self.rest();
             if let Err(fault) = self.settle().await {

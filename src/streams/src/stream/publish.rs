@@ -1,16 +1,20 @@
 //! The way of a message into a stream, from a publisher, a source or the expiry.
 
+use std::io;
 use std::rc::Rc;
 
+use super::batch_checks::CheckedBatch;
 use super::checks::{check_headers, check_size};
+use super::counters::{self, Counter};
 use super::failure::{Failure, refuse_if};
 use super::get::describe;
+use super::open_batches::{OpenBatch, OpenBatches, Staged};
 use crate::api::{self, ApiError, Discard, PublishHeaders, StreamConfig, SubjectTransform};
 use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, Successor};
 use crate::format::{Flags, Record};
-use crate::interface::Mutant;
-use crate::links::protocol::Message;
+use crate::interface::{Mutant, Nanos};
+use crate::links::protocol::{Headers, Message};
 use crate::runtime::Share;
 use crate::services::{Account, Scopes};
 use crate::store::Fault;
@@ -26,6 +30,10 @@ enum Accepted {
     Stored(u64),
     /// The message with this sequence has the same id.
     Duplicate(u64),
+    /// The last sequence of a counter or an atomic batch, and further fields for the answer.
+    Described(u64, Vec<u8>),
+    /// The message waits for the end of its atomic batch.
+    Staged,
 }
 
 /// Buffers for the subject and the headers of the message that is being handled.
@@ -42,6 +50,7 @@ pub(super) struct Intake {
     republish: Option<SubjectTransform>,
     /// The bytes of the stream's messages in the totals.
     used: Scopes<Share>,
+    batches: OpenBatches,
 }
 
 /// Returns the subject for the answer to a publisher, which is empty if it gets none.
@@ -57,6 +66,7 @@ impl Intake {
             account,
             transform: None,
             republish: None,
+            batches: OpenBatches::default(),
         }
     }
 
@@ -65,6 +75,22 @@ impl Intake {
         self.transform = transform.and_then(|rule| rule.compile().ok());
         let republish = config.republish.as_ref();
         self.republish = republish.and_then(|rule| rule.compile().ok());
+        if !config.allow_atomic {
+            self.batches = OpenBatches::default();
+        }
+    }
+
+    /// Returns when [`run_timers`](Self::run_timers) has work.
+    #[inline]
+    pub(super) fn next_timer(&self) -> Nanos {
+        self.batches.next_timer()
+    }
+
+    /// Abandons the atomic batches of silent publishers.
+    #[inline]
+    pub(super) fn run_timers(&mut self, gate: &mut Gate) {
+        self.batches
+            .abandon_silent(self.account.runtime().now(), gate);
     }
 
     /// Sets the bytes that the stream adds to the totals of the server and the account.
@@ -74,7 +100,7 @@ impl Intake {
 
     /// Handles the message of a publisher.
     pub(super) async fn publish(
-        &self,
+        &mut self,
         contents: &mut Contents,
         committer: &mut Committer,
         message: Message<'_>,
@@ -84,6 +110,16 @@ impl Intake {
         let record = contents.next_record(subject, message.headers, message.payload);
         let result = if message.reply.ends_with(FAST_BATCH_END) {
             Err(ApiError::FAST_BATCH_DISABLED.into())
+        } else if contents.config().allow_atomic
+            && let Some(id) = PublishHeaders::find_batch_id(record.headers)
+        {
+            match self.stage(contents, committer, record, &mut buffers.headers) {
+                Ok(Some(batch)) => {
+                    Box::pin(self.accept_batch(contents, committer, id, batch.messages())).await
+                }
+                Ok(None) => Ok(Accepted::Staged),
+                Err(error) => Err(error.into()),
+            }
         } else {
             self.accept(contents, committer, record, &mut buffers.headers)
                 .await
@@ -91,8 +127,12 @@ impl Intake {
         let reply = reply_subject(contents.config(), message);
         let gate = committer.gate();
         match result {
-            Ok(Accepted::Stored(sequence)) => gate.acknowledge(reply, sequence, false),
-            Ok(Accepted::Duplicate(sequence)) => gate.acknowledge(reply, sequence, true),
+            Ok(Accepted::Stored(sequence)) => gate.acknowledge(reply, sequence, b""),
+            Ok(Accepted::Duplicate(sequence)) => {
+                gate.acknowledge(reply, sequence, br#","duplicate": true"#)
+            }
+            Ok(Accepted::Described(sequence, fields)) => gate.acknowledge(reply, sequence, &fields),
+            Ok(Accepted::Staged) => gate.acknowledge_staged(reply),
             Err(failure) => {
                 let (error, result) = failure.split();
                 gate.refuse(reply, &error);
@@ -125,9 +165,91 @@ impl Intake {
         } else if let Some(sequence) = check_headers(contents, &mut record, buffer).await? {
             return Ok(Accepted::Duplicate(sequence));
         }
+        if contents.config().allow_msg_counter {
+            return Box::pin(self.count(contents, committer, record)).await;
+        }
         self.check_limits(contents, &record).await?;
         self.store(contents, committer, record).await?;
         Ok(Accepted::Stored(record.sequence))
+    }
+
+    /// Adds a checked message to the counter of its subject, and stores the total.
+    async fn count(
+        &self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        record: Record<'_>,
+    ) -> Result<Accepted, Failure> {
+        let mut counter = Counter::load(contents, record.subject).await?;
+        let counted = counter.add(&record, contents).await?;
+        let mut record = Record {
+            headers: &counted.headers,
+            payload: &counted.payload,
+            ..record
+        };
+        check_size(contents, &record)?;
+        self.check_limits(contents, &record).await?;
+        chain_total(contents, committer, &mut record);
+        self.store(contents, committer, record).await?;
+        Ok(Accepted::Described(
+            record.sequence,
+            counters::answer_field(record.payload),
+        ))
+    }
+
+    /// Adds a message to its atomic batch. Returns the batch if this message completes it.
+    fn stage<'a>(
+        &mut self,
+        contents: &Contents,
+        committer: &mut Committer,
+        mut record: Record<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Option<OpenBatch>, ApiError> {
+        let fields = PublishHeaders::parse(record.headers);
+        if !fields.request_info.is_empty() || !fields.required_level.is_empty() {
+            let dropped = ["Nats-Request-Info:", "Nats-Required-Api-Level:"];
+            record.headers = Headers::copy(buffer, record.headers, &dropped).end();
+        }
+        self.check_accepting(contents, committer)?;
+        check_size(contents, &record)?;
+        self.batches
+            .add(&record, &fields, &self.account, committer.gate())
+    }
+
+    /// Checks a complete atomic batch, and stores all of its messages.
+    ///
+    /// The turn handles nothing else meanwhile, so no reader and no commit gets a part of them.
+    async fn accept_batch(
+        &self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        id: &[u8],
+        staged: &[Staged],
+    ) -> Result<Accepted, Failure> {
+        let batch = CheckedBatch::new(contents, staged).await?;
+        self.check_storage(contents, batch.bytes())?;
+        // Recovery drops a broken batch only after the mark. So the mark must not reach the disk
+        // before the records, and the answer must wait for the mark.
+        committer.demand_sync();
+        let id = serde_json::json!(String::from_utf8_lossy(id));
+        let mut fields = format!(r#","batch":{id},"count":{}"#, staged.len()).into_bytes();
+        for index in 0..staged.len() {
+            let mut record = batch.record(index, contents);
+            if contents.config().allow_msg_counter {
+                chain_total(contents, committer, &mut record);
+                if index + 1 == staged.len() {
+                    fields.extend(counters::answer_field(record.payload));
+                }
+            }
+            if contents.runtime().mutant() == Some(Mutant::HalfBatch) {
+                record.flags = record.flags.indexed();
+            }
+            // Only a recovery takes the earlier messages back.
+            let stored = self.store(contents, committer, record).await;
+            stored.map_err(|fault| Fault::Disk(io::Error::other(fault.to_string())))?;
+            contents.runtime().pace(20 + record.length() / 32).await;
+        }
+        Ok(Accepted::Described(contents.store().last(), fields))
     }
 
     /// Checks and stores the copy of a message of another stream.
@@ -151,6 +273,11 @@ impl Intake {
             return Ok(());
         }
         record.flags = fields.flags(contents.config()) | Flags::COPIED;
+        if contents.config().allow_msg_counter {
+            return Box::pin(self.count(contents, committer, record))
+                .await
+                .map(drop);
+        }
         self.check_limits(contents, &record).await?;
         Ok(self.store(contents, committer, record).await?)
     }
@@ -171,12 +298,23 @@ impl Intake {
                 headers,
                 payload,
             } = &successor;
+            let fields = PublishHeaders::parse(headers);
             let record = Record {
-                flags: PublishHeaders::parse(headers).flags(contents.config()),
+                flags: fields.flags(contents.config()),
                 ..contents.next_record(subject, headers, payload)
             };
-            self.store(contents, committer, record).await?;
-            self.account.runtime().pace(100).await;
+            // A repeating schedule replaces nothing, so it skips its runs while storage is full.
+            let size = contents.store().size(record.length(), true);
+            if fields.ends_schedule()
+                || fields.scheduler.is_empty()
+                || self.check_storage(contents, size).is_ok()
+            {
+                self.store(contents, committer, record).await?;
+            }
+            self.account
+                .runtime()
+                .pace(100 + record.length() / 32)
+                .await;
         }
         contents.postpone_expiry();
         Ok(())
@@ -196,6 +334,22 @@ impl Intake {
         committer.health().check_accepting(contents.runtime().now())
     }
 
+    /// Checks that the server is within its limit, and that the account has room for `size` bytes.
+    #[inline]
+    fn check_storage(&self, contents: &Contents, size: u64) -> Result<(), ApiError> {
+        let storage = contents.config().storage;
+        let bytes = contents.store().bytes();
+        refuse_if(
+            self.used.server.others() + bytes > self.account.services().limit(storage),
+            ApiError::INSUFFICIENT_RESOURCES,
+        )?;
+        let needed = self.used.account.others() + contents.limits().bytes.min(bytes + size);
+        if needed > self.account.limit(storage) && size > 0 {
+            return Err(self.account.refuse_message(storage, size));
+        }
+        Ok(())
+    }
+
     /// Checks the limits of the server and the account, and those of a stream that discards new
     /// messages.
     async fn check_limits(
@@ -203,25 +357,16 @@ impl Intake {
         contents: &mut Contents,
         record: &Record<'_>,
     ) -> Result<(), Failure> {
-        let storage = contents.config().storage;
-        let bytes = contents.store().bytes();
-        refuse_if(
-            self.used.server.others() + bytes > self.account.services().limit(storage),
-            ApiError::INSUFFICIENT_RESOURCES,
-        )?;
         if contents.lacks_interest(record.subject) {
-            return Ok(());
+            return Ok(self.check_storage(contents, 0)?);
         }
         let config = contents.config();
         let limits = contents.limits();
         let store = contents.store();
         let size = store.size(record.length(), !record.headers.is_empty());
-        if self.used.account.others() + limits.bytes.min(bytes + size) > self.account.limit(storage)
-        {
-            return Err(self.account.refuse_message(storage, size).into());
-        }
+        self.check_storage(contents, size)?;
         let is_full = store.messages() >= limits.messages;
-        let is_too_large = bytes + size > limits.bytes;
+        let is_too_large = store.bytes() + size > limits.bytes;
         if config.discard == Discard::Old
             || !(is_full || is_too_large || config.discard_new_per_subject)
         {
@@ -273,6 +418,23 @@ impl Intake {
     }
 }
 
+/// Lets recovery drop the total of a counter if a power failure takes an earlier record of its
+/// commit. That increment would otherwise count without its id, and again when it is repeated.
+fn chain_total(contents: &Contents, committer: &mut Committer, record: &mut Record) {
+    if contents.store().unwritten_bytes() > 0
+        && contents.runtime().mutant() != Some(Mutant::TotalBehindGap)
+    {
+        record.flags = record.flags | Flags::NEEDS_PREVIOUS;
+        // A confirmed total must lie before the mark, where damage costs only its own record.
+        if committer
+            .sync_interval(contents.config().persist_mode)
+            .is_none()
+        {
+            committer.demand_journal();
+        }
+    }
+}
+
 /// Publishes a message that is about to be stored to the destination of `republish`.
 async fn republish(
     rule: &SubjectTransform,
@@ -288,8 +450,14 @@ async fn republish(
     let last = contents.search().last_by_subject(record.subject).await?;
     let config = contents.config();
     let is_headers_only = config.republish.as_ref().is_some_and(|it| it.headers_only);
+    let mut record = *record;
+    let mut unbatched = Vec::new();
+    if config.allow_atomic {
+        // A stream at the destination would refuse the message, or wait for the rest of its batch.
+        record.headers = Headers::copy(&mut unbatched, record.headers, &["Nats-Batch-"]).end();
+    }
     let mut buffer = Vec::with_capacity(256 + record.headers.len());
-    let headers = describe(&mut buffer, record, &config.name)
+    let headers = describe(&mut buffer, &record, &config.name)
         .number("Last-Sequence", last.map_or(0, |last| last.sequence))
         .number(
             "Msg-Size",

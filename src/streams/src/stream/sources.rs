@@ -231,7 +231,8 @@ impl SourceReader {
     /// Returns the headers of a copy.
     fn headers<'a>(&self, message: Message, sequence: u64, buffer: &'a mut Vec<u8>) -> &'a [u8] {
         if self.is_mirror {
-            return Headers::copy(buffer, message.headers, &["Nats-Expected-"]).end();
+            return Headers::copy(buffer, message.headers, &["Nats-Expected-", "Nats-Batch-"])
+                .end();
         }
         let (origin, rules) = self.key.split_once(' ').unwrap_or_default();
         let mut digits = itoa::Buffer::new();
@@ -247,7 +248,7 @@ impl SourceReader {
         let headers = Headers::copy(
             buffer,
             message.headers,
-            &["Nats-Expected-", "Nats-Stream-Source:"],
+            &["Nats-Expected-", "Nats-Batch-", "Nats-Stream-Source:"],
         );
         headers
             .with("Stream-Source", |out| {

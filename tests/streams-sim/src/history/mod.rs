@@ -2,6 +2,7 @@
 
 mod answers;
 mod audit;
+mod batches;
 mod faults;
 mod relay;
 mod requests;
@@ -16,7 +17,7 @@ pub use self::world::Tally;
 use self::world::World;
 
 /// All faults that can be planted in the streams.
-pub const MUTANTS: [Mutant; 13] = [
+pub const MUTANTS: [Mutant; 15] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
@@ -27,6 +28,8 @@ pub const MUTANTS: [Mutant; 13] = [
     Mutant::CopiesTogether,
     Mutant::JournalOnlyGrows,
     Mutant::FirstDirectoryWins,
+    Mutant::HalfBatch,
+    Mutant::TotalBehindGap,
     Mutant::MirrorGoesBack,
     Mutant::JobLeavesEarly,
     Mutant::UnconfirmedCopies,
@@ -40,6 +43,7 @@ pub fn run(
     tally: &mut Tally,
 ) -> Result<(), String> {
     let history = AssertUnwindSafe(|| {
+        batches::run(seed, mutant, is_traced, tally);
         relay::run(seed, mutant, is_traced, tally);
         let mut world = World::new(seed, mutant, is_traced, tally);
         for _ in 0..6 + world.random.below(14) {

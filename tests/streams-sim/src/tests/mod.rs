@@ -5,8 +5,10 @@
 mod acknowledgements;
 mod advisories;
 mod backups;
+mod batches;
 mod clock;
 mod copies;
+mod counters;
 mod crashes;
 mod direct_gets;
 mod disk;
@@ -24,6 +26,7 @@ mod pulls;
 mod pushes;
 mod recovery;
 mod resets;
+mod schedules;
 
 use serde_json::{Value, json};
 

@@ -140,15 +140,15 @@ fn accounts_have_their_own_streams() {
 }
 
 #[test]
-fn stream_may_ask_for_batches_but_refuses_their_messages() {
+fn stream_may_ask_for_fast_batches_but_refuses_their_messages() {
     let mut server = Server::default();
-    let config = stream_config("S", json!({"allow_atomic": true, "allow_batched": true}));
+    let config = stream_config("S", json!({"allow_batched": true}));
     let create =
         |level| Message::api("STREAM.CREATE.S", &config).with("Nats-Required-Api-Level", level);
     assert_eq!(server.code(create(5)), 10185);
     assert_eq!(server.code(create(4)), 0);
     let info = server.api("STREAM.INFO.S", Value::Null);
-    assert_eq!(info["config"]["allow_atomic"], Value::Null);
+    assert_eq!(info["config"]["allow_batched"], Value::Null);
     assert_eq!(info["cluster"], json!({"leader": "simulated"}));
     assert_eq!(
         server.code(Message::new("s.a", "").with("Nats-Batch-Id", "x")),

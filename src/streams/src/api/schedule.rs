@@ -1,0 +1,88 @@
+//! The times at which a scheduled message is stored.
+
+use super::cron::Cron;
+use super::time::{SECOND, Time, parse_duration};
+use crate::interface::Nanos;
+
+/// Value of the header `Nats-Schedule`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Schedule {
+    /// One run at this time.
+    At(Nanos),
+    /// Runs at this distance, which is at least a second.
+    Every(Nanos),
+    /// Runs at the times that a pattern selects.
+    Cron(Box<Cron>),
+}
+
+impl Schedule {
+    /// Parses `@at <time>`, `@every <duration>` or a cron pattern.
+    pub fn parse(value: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(value).ok()?;
+        match text.split_once(' ') {
+            Some(("@at", time)) => Some(Self::At(Time::parse(time)?.0)),
+            Some(("@every", period)) => parse_duration(period.as_bytes())
+                .filter(|period| *period >= SECOND)
+                .map(Self::Every),
+            _ => Some(Self::Cron(Box::new(Cron::parse(text)?))),
+        }
+    }
+
+    /// Returns whether the schedule stays after a run.
+    pub fn repeats(&self) -> bool {
+        !matches!(self, Self::At(_))
+    }
+
+    /// Returns the time of the next run, if the schedule was stored or has run at `time`.
+    pub fn after(&self, time: Nanos) -> Option<Nanos> {
+        match self {
+            Self::At(time) => Some(*time),
+            // As in nats-server, a period starts at the nearest whole second.
+            Self::Every(period) => {
+                (time.checked_add(SECOND / 2)? / SECOND * SECOND).checked_add(*period)
+            }
+            Self::Cron(cron) => cron.after(time),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn next(pattern: &str) -> Option<String> {
+        let friday = Time::parse("2027-01-15T08:30:10.7Z")?;
+        let time = Schedule::parse(pattern.as_bytes())?.after(friday.0)?;
+        Some(Time(time).to_string())
+    }
+
+    #[test]
+    fn patterns_give_their_next_times() {
+        for (pattern, expected) in [
+            ("@at 1970-01-01T01:00:01+01:00", "1970-01-01T00:00:01Z"),
+            ("@every 1m30s", "2027-01-15T08:31:41Z"),
+            ("* * * * * *", "2027-01-15T08:30:11Z"),
+            ("10 30 8 ? * *", "2027-01-16T08:30:10Z"),
+            ("5/20 * * * * *", "2027-01-15T08:30:25Z"),
+            ("0 10-20/5,45 9-17 * * Mon-FRI", "2027-01-15T09:10:00Z"),
+            ("@weekly", "2027-01-17T00:00:00Z"),
+            ("@yearly", "2028-01-01T00:00:00Z"),
+            ("0 0 0 29 feb *", "2028-02-29T00:00:00Z"),
+            // Of two restricted kinds of day, either one is enough.
+            ("0 0 0 20 * mon", "2027-01-18T00:00:00Z"),
+            ("0 0 0 */2 * mon", "2027-01-17T00:00:00Z"),
+            ("0 0 0 */1 * mon", "2027-01-18T00:00:00Z"),
+        ] {
+            assert_eq!(next(pattern).as_deref(), Some(expected), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn wrong_patterns_have_no_time() {
+        let wrong = "|@every 999ms|@every -1h|@at noon|@often|* * * * *|* * * * * * *|60 * * * * *\
+            |* * * 0 * *|* * * * * 7|*/0 * * * * *|9-3 * * * * *|, * * * * *|0 0 0 30 2 *";
+        for pattern in wrong.split('|') {
+            assert_eq!(next(pattern), None, "{pattern}");
+        }
+    }
+}

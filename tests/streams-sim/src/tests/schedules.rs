@@ -1,0 +1,73 @@
+//! Repeating schedules. The server starts at a full hour.
+
+use super::*;
+
+const MINUTE: i64 = 60 * SECOND;
+
+fn with_schedule(pattern: &str) -> Server {
+    let mut server = with_stream(json!({"allow_msg_schedules": true}));
+    let schedule = Message::new("s.plan", "x").with("Nats-Schedule", pattern);
+    server.store(schedule.with("Nats-Schedule-Target", "s.run"));
+    server.advance(100 * MILLISECOND);
+    server
+}
+
+impl Server {
+    /// Waits, and returns the number of messages that were stored after the schedule.
+    fn runs_after(&mut self, duration: i64) -> u64 {
+        self.advance(duration);
+        self.state("S")["last_seq"].as_u64().unwrap() - 1
+    }
+}
+
+#[test]
+fn crash_repeats_no_run_and_missed_runs_count_once() {
+    for pattern in ["@every 1m", "0 * * * * *"] {
+        let mut server = with_schedule(pattern);
+        assert_eq!(server.runs_after(2 * MINUTE), 2);
+        let last = server.read_all("S").pop().unwrap();
+        assert_eq!(
+            last.header("Nats-Schedule-Next"),
+            Some("2027-01-15T08:03:00Z")
+        );
+        server.crash();
+        assert_eq!(server.runs_after(SECOND), 2);
+        server.api("STREAM.PURGE.S", json!({"filter": "s.run"}));
+        server.crash();
+        assert_eq!(server.runs_after(SECOND), 2);
+        server.stop();
+        server.skip(60 * MINUTE);
+        server.start();
+        assert_eq!(server.runs_after(SECOND), 3);
+        assert_eq!(server.runs_after(MINUTE), 4);
+    }
+}
+
+#[test]
+fn cancellation_outlasts_its_message() {
+    for pattern in ["@every 1m", "@at 2027-01-15T08:01:00Z"] {
+        let mut server = with_schedule(pattern);
+        server.put("s.plan", "cancels");
+        server.api("STREAM.MSG.DELETE.S", json!({"seq": 2}));
+        server.crash();
+        assert_eq!(server.runs_after(5 * MINUTE), 1);
+    }
+}
+
+#[test]
+fn runs_follow_a_corrected_clock() {
+    let mut server = with_schedule("@every 1m");
+    server.step_clock(600 * MINUTE);
+    assert_eq!(server.runs_after(SECOND), 1);
+    server.step_clock(-600 * MINUTE);
+    assert_eq!(server.runs_after(2 * MINUTE), 3);
+}
+
+#[test]
+fn runs_stay_within_the_limit_of_the_account() {
+    let mut server = with_schedule("@every 1m");
+    server.reload(|it| it.accounts.get_mut("A").unwrap().max_storage = Some(400));
+    assert_eq!(server.runs_after(10 * MINUTE), 2);
+    server.api("STREAM.PURGE.S", json!({"filter": "s.run"}));
+    assert_eq!(server.runs_after(MINUTE), 3);
+}
