@@ -20,6 +20,8 @@ pub(crate) enum Job {
     Memory,
     /// This number of publishers, which wait for each acknowledgement.
     Waiting(usize),
+    /// Four publishers send atomic batches of 100 messages, and wait for the answer to each.
+    Atomic,
     /// A durable consumer reads and acknowledges all messages.
     Pull,
     /// An ordered consumer reads all messages.
@@ -36,11 +38,12 @@ pub(crate) enum Job {
     Recover,
 }
 
-const JOBS: [(&str, Job); 11] = [
+const JOBS: [(&str, Job); 12] = [
     ("publish", Job::Publish),
     ("memory", Job::Memory),
     ("sync1", Job::Waiting(1)),
     ("sync64", Job::Waiting(64)),
+    ("atomic", Job::Atomic),
     ("pull", Job::Pull),
     ("replay", Job::Replay),
     ("queue", Job::Queue),

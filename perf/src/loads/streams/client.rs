@@ -62,6 +62,25 @@ impl Client {
         outgoing.extend_from_slice(b"\r\n");
     }
 
+    /// Queues an atomic batch with the `id`. Only its last message asks for an answer.
+    pub(super) fn push_atomic(&mut self, id: u64, count: u64, size: usize) {
+        for number in 1..=count {
+            let mut headers =
+                format!("NATS/1.0\r\nNats-Batch-Id: {id}\r\nNats-Batch-Sequence: {number}\r\n");
+            let mut subjects = format!("s.{}.device.{number}.temperature", id % 100);
+            if number == count {
+                headers += "Nats-Batch-Commit: 1\r\n";
+                subjects = format!("{subjects} {}.{id}", self.inbox);
+            }
+            let head = headers.len() + 2;
+            let total = head + size;
+            let _ = write!(
+                self.outgoing,
+                "HPUB {subjects} {head} {total}\r\n{headers}\r\n{number:x<size$}\r\n"
+            );
+        }
+    }
+
     fn push_json(&mut self, call: &str, body: &Value) -> Result<()> {
         let body = if body.is_null() {
             String::new()

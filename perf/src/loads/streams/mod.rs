@@ -24,13 +24,15 @@ use crate::{Result, cpu};
 const READER: usize = 1000;
 /// Largest mean size of a payload. Several loads store a fixed number of messages.
 const PAYLOAD_BYTES_MAX: usize = 4096;
+/// Number of messages in an atomic batch.
+const ATOMIC_MESSAGES: u64 = 100;
 /// A second in the unit of the API.
 const SECOND: u64 = 1_000_000_000;
 
 /// Returns the number of messages that the stream has before the measurement.
 fn backlog(job: Job) -> u64 {
     match job {
-        Job::Publish | Job::Memory | Job::Waiting(_) => 0,
+        Job::Publish | Job::Memory | Job::Waiting(_) | Job::Atomic => 0,
         Job::Queue | Job::Put | Job::Get => 20_000,
         Job::Pull | Job::Replay => 200_000,
         Job::Start | Job::Recover => 1_000_000,
@@ -44,7 +46,7 @@ fn has_keys(job: Job) -> bool {
 
 /// Creates the stream, unless it exists.
 fn create(job: Job, load: &Load) -> Result<()> {
-    let config = json!({
+    let mut config = json!({
         "name": "S",
         "subjects": ["s.>"],
         "storage": if job == Job::Memory { "memory" } else { "file" },
@@ -54,6 +56,9 @@ fn create(job: Job, load: &Load) -> Result<()> {
         "allow_direct": has_keys(job),
         "allow_rollup_hdrs": has_keys(job),
     });
+    if job == Job::Atomic {
+        config["allow_atomic"] = true.into();
+    }
     Client::connect(load, READER + 1)?
         .call("STREAM.CREATE.S", &config)
         .map(drop)
@@ -100,6 +105,7 @@ pub(crate) fn run(
     let clients = match job {
         Job::Publish | Job::Memory => (2, 500),
         Job::Waiting(count) => (count, 1),
+        Job::Atomic => (4, 1),
         Job::Put | Job::Get => (4, 16),
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => (1, BATCH),
     };
@@ -111,12 +117,14 @@ pub(crate) fn run(
         Job::Publish | Job::Memory | Job::Waiting(_) | Job::Put => {
             requesters.publish(load.warm_up())?
         }
+        Job::Atomic => requesters.publish_atomic(load.warm_up())?,
         Job::Get => requesters.get(load.warm_up())?,
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
     };
     let meter = Meter::begin(load)?;
     let counted = match job {
         Job::Publish | Job::Memory | Job::Waiting(_) | Job::Put => requesters.publish(load.stop)?,
+        Job::Atomic => requesters.publish_atomic(load.stop)?,
         Job::Get => requesters.get(load.stop)?,
         Job::Queue => work(&mut requesters, load)?,
         Job::Pull | Job::Replay => read(job, load)?,
@@ -209,6 +217,23 @@ impl Requesters {
             expect("acknowledged sequence", found, wanted)?;
         }
         Ok(count)
+    }
+
+    /// Publishes atomic batches, and returns the number of their messages.
+    fn publish_atomic(&mut self, mut stop: Stop) -> Result<u64> {
+        if let Stop::Messages(count) = &mut stop {
+            *count = count.div_ceil(ATOMIC_MESSAGES);
+        }
+        let push = |client: &mut Client| {
+            self.last_sequence += ATOMIC_MESSAGES;
+            let id = self.last_sequence / ATOMIC_MESSAGES;
+            client.push_atomic(id, ATOMIC_MESSAGES, self.payload_bytes);
+        };
+        let batches = exchange(&mut self.clients, self.window, stop, push, |answer| {
+            let surplus = sequence_of(answer.payload)? % ATOMIC_MESSAGES;
+            expect("messages outside of whole batches", surplus, 0)
+        })?;
+        Ok(batches * ATOMIC_MESSAGES)
     }
 
     /// Gets the values of random keys, and returns their number.
