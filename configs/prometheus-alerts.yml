@@ -157,6 +157,14 @@ groups:
           summary: "{{ $labels.server_id }}: A mirror or source has an error{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Make its origin available, or remove it from the stream."
 
+      - alert: GnatsdDeadLettersWaiting
+        expr: gnatsd_health_cause{cause="dead_letters_waiting"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Dead letters wait for a stream{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Add a stream for their subject, or make room in it."
+
       - alert: GnatsdReloadFailed
         expr: gnatsd_health_cause{cause="reload_failed"} == 1
         for: 5m

@@ -345,6 +345,11 @@ const consumers = () => ({
       remark: (row) => [row.account, row.stream].filter(Boolean).join("/"),
     }),
     number("Redelivered", field("redelivered"), count, { width: 7, from: "large" }),
+    number("Dead", field("dead_letters"), count, {
+      width: 5,
+      from: "large",
+      hint: "Dead letters that were stored since the start",
+    }),
     number("Unacked", field("unacknowledged"), count, {
       width: 7,
       from: "medium",

@@ -288,6 +288,19 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         ..Kind::NEW
     },
     Kind {
+        name: "dead_letters_waiting",
+        title: "dead letters wait for a stream",
+        remedy: "Add a stream for their subject, or make room in it.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdDeadLettersWaiting", "1m")),
+        find: |facts, found| {
+            let faults = &facts.report.dead_letter_errors;
+            add_streams(facts, faults, "has waiting dead letters", found);
+        },
+        ..Kind::NEW
+    },
+    Kind {
         name: "reload_failed",
         title: "the last reload has failed",
         // The errors may quote the file, so only the log has them.

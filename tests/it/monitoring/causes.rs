@@ -43,7 +43,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 24] = [
+const CASES: [(&str, Case); 25] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -66,6 +66,7 @@ const CASES: [(&str, Case); 24] = [
     ("account_limit", |cause| limit(cause, "", "max_file: LIMIT")),
     ("messages_refused", messages_refused),
     ("origin_failed", origin_failed),
+    ("dead_letters_waiting", dead_letters_waiting),
     ("reload_failed", reload_failed),
     ("certificate_expiring", |cause| certificate(cause, 9)),
     ("slow_consumers", slow_consumers),
@@ -379,6 +380,35 @@ fn origin_failed(cause: &str) {
     watched.expect(cause, Effect::None);
     fill(&mut client, &["one"]);
     watched.expect_end(cause);
+}
+
+fn dead_letters_waiting(cause: &str) {
+    let store = TempDir::new().unwrap();
+    let watched = Watched::start(with_conf(&streams_in(&store, "")));
+    let mut client = login(&watched.server, "");
+    fill(&mut client, &["one"]);
+    let config = json!({
+        "durable_name": "W", "ack_policy": "explicit", "max_deliver": 1, "ack_wait": 1_000_000,
+        "metadata": {"gnatsd.dead_letter": "dead"},
+    });
+    let consumer = json!({"stream_name": "S", "config": config}).to_string();
+    request(&mut client, "$JS.API.CONSUMER.CREATE.S.W", &consumer);
+    let mut worker = login(&watched.server, "");
+    worker.send("SUB jobs 9\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.W jobs 0\r\n\r\n");
+    watched.expect(cause, Effect::None);
+    let counts = || {
+        let all = metrics(&watched.server);
+        [
+            "jetstream_waiting_dead_letters",
+            "jetstream_dead_letters_total",
+        ]
+        .map(|name| all[name])
+    };
+    wait_until(TIMEOUT, "a waiting letter", || counts() == [1.0, 0.0]);
+    let target = json!({"name": "DEAD", "subjects": ["dead"]}).to_string();
+    request(&mut client, "$JS.API.STREAM.CREATE.DEAD", &target);
+    watched.expect_end(cause);
+    wait_until(TIMEOUT, "a stored letter", || counts() == [0.0, 1.0]);
 }
 
 fn reload_failed(cause: &str) {

@@ -149,6 +149,15 @@ fn write_faults(out: &mut Exposition, varz: &Varz<'_>, report: &Report) {
     let help = "Messages and requests that were refused or dropped because too many were waiting.";
     let refused = report.refused_messages + sum(&varz.reports, |r| r.engine.dropped_by_links);
     write("refused_msgs", Type::Counter, help, refused);
+    let help = "Exhausted or terminated messages that were stored as dead letters.";
+    write("dead_letters", Type::Counter, help, report.dead_letters);
+    let help = "Dead letters that wait, because no stream takes them.";
+    write(
+        "waiting_dead_letters",
+        Type::Gauge,
+        help,
+        report.waiting_dead_letters,
+    );
 }
 
 fn write_totals(

@@ -74,6 +74,7 @@ struct ConsumerRow {
     backlog: u64,
     unacknowledged: u64,
     redelivered: u64,
+    dead_letters: u64,
     is_paused: bool,
     /// Time in which it has had open messages but no progress, as far as that is known.
     waiting_ms: Nanos,
@@ -258,6 +259,7 @@ impl ConsumerRow {
             backlog: consumer.pending,
             unacknowledged: consumer.unacknowledged,
             redelivered: consumer.redelivered,
+            dead_letters: consumer.dead_letters,
             is_paused: consumer.is_paused,
             waiting_ms: 0,
             is_stuck: false,

@@ -14,6 +14,9 @@ const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
 /// Key in the metadata for the creation time of the origin of a source or mirror.
 const CREATED_KEY: &str = "_nats.origin.created";
 
+/// Key in the metadata for the subject of the dead letters.
+pub(super) const DEAD_LETTER_KEY: &str = "gnatsd.dead_letter";
+
 /// Most messages that a mirror or source gets before it has confirmed their copies.
 const UNCONFIRMED_COPIES_MAX: i64 = 4096;
 
@@ -104,6 +107,12 @@ impl ConsumerConfig {
     pub fn sample_percent(&self) -> Option<u64> {
         let text = &self.sample_freq;
         text.strip_suffix('%').unwrap_or(text).parse().ok()
+    }
+
+    /// Returns the subject on which exhausted and terminated messages are stored.
+    pub fn dead_letter_subject(&self) -> Option<&str> {
+        let subject = self.metadata.get(DEAD_LETTER_KEY)?;
+        (!subject.is_empty() && self.ack_policy == AckPolicy::Explicit).then_some(subject)
     }
 
     /// Returns the end of the pause, or 0.

@@ -2,12 +2,13 @@
 
 use gnatsd_core::subject::has_wildcard;
 
-use super::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy};
+use super::consumer::{AckPolicy, ConsumerConfig, DEAD_LETTER_KEY, DeliverPolicy, PriorityPolicy};
 use super::error::{ApiError, refuse};
 use super::level;
 use super::names::{
     Comparisons, DESCRIPTION_BYTES_MAX, NAME_BYTES_MAX, are_nested, covers, find_overlap,
-    is_reserved_destination, is_valid_group, is_valid_name, is_valid_pattern, is_visible,
+    is_reserved_destination, is_valid_group, is_valid_literal, is_valid_name, is_valid_pattern,
+    is_visible,
 };
 use super::stream::{Retention, StreamConfig};
 use super::time::{GoDuration, MILLISECOND, SECOND};
@@ -79,6 +80,28 @@ impl ConsumerConfig {
             self.inactive_threshold = EPHEMERAL_THRESHOLD;
         }
         self.adapt_to(stream.retention);
+        Ok(())
+    }
+
+    /// Checks the subject for dead letters. It is no part of [`check`](Self::check), because a
+    /// restore must keep a consumer whose stream has taken over that subject.
+    pub fn check_dead_letters(&self, stream: &StreamConfig) -> Result<(), ApiError> {
+        let Some(to) = self
+            .metadata
+            .get(DEAD_LETTER_KEY)
+            .filter(|it| !it.is_empty())
+        else {
+            return Ok(());
+        };
+        let needs = |what| ApiError::consumer_create(format!("{DEAD_LETTER_KEY} needs {what}"));
+        refuse! {
+            !is_valid_literal(to) => needs("a valid subject without wildcards"),
+            to.starts_with('$') => needs("a subject that does not begin with $"),
+            stream.subjects.iter().any(|own| covers(own, to)) =>
+                needs("a subject of another stream"),
+            self.ack_policy != AckPolicy::Explicit => needs("the ack policy explicit"),
+            self.direct => needs("a consumer that is not direct"),
+        }
         Ok(())
     }
 

@@ -9,13 +9,14 @@
 //! | `stream.rs`, `stream_checks.rs`, `source_checks.rs` | configuration of a stream |
 //! | `consumer.rs`, `consumer_checks.rs` | configuration of a consumer |
 //! | `request.rs`, `bodies.rs`, `publish_headers.rs`, `schedule.rs`, `cron.rs` | what clients send |
-//! | `response.rs`, `advisory.rs` | what the server sends |
+//! | `response.rs`, `advisory.rs`, `dead_letter.rs` | what the server sends |
 
 mod advisory;
 mod bodies;
 mod consumer;
 mod consumer_checks;
 mod cron;
+pub(crate) mod dead_letter;
 mod error;
 mod json;
 mod level;

@@ -111,6 +111,9 @@ objects! {
         num_redelivered: u64,
         num_waiting: u64,
         num_pending: u64,
+        /// Dead letters that were stored since the start. Only monitoring shows them.
+        #[serde(skip)]
+        dead_letters: u64,
         ts: Time,
     } if_set {
         push_bound: bool,

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
 use crate::interface::{LinkId, Mutant};
 use crate::links::{Links, Ping};
-use crate::services::{Account, Answer, Caller};
+use crate::services::{Account, Answer, Caller, Parcel};
 
 use crate::links::protocol;
 
@@ -23,6 +23,8 @@ struct Held {
     answer_bytes: usize,
     /// Output for the links of consumers. `None` closes the link.
     deliveries: Vec<(LinkId, Option<Vec<u8>>)>,
+    /// Dead letters and their outcomes. If the commit fails, they are dropped.
+    parcels: Vec<Parcel>,
 }
 
 impl Held {
@@ -36,6 +38,7 @@ impl Held {
         self.answers.extend(later.answers);
         self.answer_bytes += later.answer_bytes;
         self.deliveries.extend(later.deliveries);
+        self.parcels.extend(later.parcels);
     }
 }
 
@@ -111,7 +114,10 @@ impl Gate {
     /// Returns whether no output waits for a commit.
     #[cfg(any(test, feature = "simulated"))]
     pub(super) fn is_empty(&self) -> bool {
-        self.held_bytes() == 0 && self.next.deliveries.is_empty() && self.in_flight.is_none()
+        self.held_bytes() == 0
+            && self.next.deliveries.is_empty()
+            && self.next.parcels.is_empty()
+            && self.in_flight.is_none()
     }
 
     /// Returns whether output waits for a running commit.
@@ -196,6 +202,11 @@ impl Gate {
         self.next.answers.push((caller, answer));
     }
 
+    /// Passes a parcel on when all changes so far are committed.
+    pub(crate) fn post(&mut self, parcel: Parcel) {
+        self.next.parcels.push(parcel);
+    }
+
     /// Lets the next answers wait until the changed subscriptions of a link are in effect.
     pub(crate) fn confirm_subscriptions(&mut self, link: LinkId) {
         let links = self.account.services().links();
@@ -231,6 +242,9 @@ impl Gate {
         self.links().send(self.account.control(), held.events);
         self.links()
             .send(self.account.control(), held.acknowledgements);
+        if !held.parcels.is_empty() {
+            held.parcels.into_iter().for_each(Parcel::dispatch);
+        }
         for (caller, answer) in held.answers {
             caller.answer(&self.account, answer, self.pings.clone());
         }
@@ -281,6 +295,7 @@ impl Gate {
             write_refusal(&mut held.acknowledgements, reply, &self.stream, error);
         }
         held.events.clear();
+        held.parcels.clear();
         held.answers
             .iter_mut()
             .for_each(|(_, answer)| *answer = Err(error.clone()));

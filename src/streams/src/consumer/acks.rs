@@ -3,23 +3,32 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use crate::format::{Batch, Position, Unacknowledged};
+use super::deaths::Deaths;
+use crate::format::{Batch, Death, Position, Unacknowledged};
 use crate::interface::Nanos;
-use crate::runtime::NEVER;
+use crate::runtime::{NEVER, Runtime};
 
 /// Value of [`Unacknowledged::due`] for a message in the queue of redeliveries.
 const QUEUED: Nanos = 0;
 
+/// Value of [`Unacknowledged::due`] for a dead message.
+const DEAD: Nanos = Nanos::MIN;
+
+fn has_deadline(open: &Unacknowledged) -> bool {
+    !matches!(open.due, QUEUED | DEAD)
+}
+
 /// The durable state of a consumer.
 ///
 /// A message is *open* from its delivery until it is acknowledged, removed or *given up* after
-/// `max_deliver` attempts.
+/// `max_deliver` attempts. A *dead* message stays open until its dead letter is stored.
 #[derive(Default)]
 pub(super) struct AckState {
     position: Position,
     open: BTreeMap<u64, Unacknowledged>,
     /// Messages that are given up, in a stream where a late acknowledgement still removes them.
     given_up: BTreeMap<u64, Unacknowledged>,
+    deaths: Deaths,
     /// Consumer sequence of the floor. It is set only while the floor stays before a message that
     /// was given up.
     held_floor: Option<u64>,
@@ -65,6 +74,44 @@ impl AckState {
             .for_each(|open| open.due = open.due.max(1));
         acks.rebuild_deadlines();
         acks
+    }
+
+    /// Marks the open messages as dead that were so in the stored state.
+    pub(super) fn with_deaths(mut self, deaths: BTreeMap<u64, Death>) -> Self {
+        for (sequence, death) in deaths {
+            if let Some(open) = self.open.get_mut(&sequence) {
+                open.due = DEAD;
+                self.deaths.resume(sequence, death);
+            }
+        }
+        self
+    }
+
+    #[inline]
+    pub(super) fn deaths(&self) -> &Deaths {
+        &self.deaths
+    }
+
+    /// Marks an open or given-up message as dead. Returns `false` if it is neither.
+    pub(super) fn mark_dead(
+        &mut self,
+        sequence: u64,
+        termination: Option<&str>,
+        runtime: &Runtime,
+    ) -> bool {
+        if let Some(mut message) = self.given_up.remove(&sequence) {
+            message.consumer_sequence = self.consumer_floor().max(1);
+            self.redelivered += u64::from(message.deliveries > 1);
+            self.position.floor = self.position.floor.min(sequence - 1);
+            self.open.insert(sequence, message);
+        }
+        let Some(open) = self.open.get_mut(&sequence) else {
+            return false;
+        };
+        open.due = DEAD;
+        self.deaths.add(sequence, termination, runtime);
+        self.note_change(sequence);
+        true
     }
 
     pub(super) fn position(&self) -> Position {
@@ -172,7 +219,7 @@ impl AckState {
             .open
             .clone()
             .into_iter()
-            .filter(|(_, open)| open.due != QUEUED)
+            .filter(|(_, open)| has_deadline(open))
         {
             self.postpone(sequence, open.due.saturating_add(shift).max(1));
         }
@@ -192,7 +239,7 @@ impl AckState {
         self.deadlines.extend(
             self.open
                 .iter()
-                .filter(|(_, open)| open.due != QUEUED)
+                .filter(|(_, open)| has_deadline(open))
                 .map(|(sequence, open)| Reverse((open.due, *sequence))),
         );
         self.latest_deadline = self
@@ -285,6 +332,9 @@ impl AckState {
     fn take_open(&mut self, sequence: u64) -> Option<Unacknowledged> {
         let taken = self.open.remove(&sequence)?;
         self.redelivered -= u64::from(taken.deliveries > 1);
+        if taken.due == DEAD {
+            self.deaths.remove(sequence);
+        }
         if self.open.is_empty() {
             self.latest_deadline = 0;
             self.deadlines.clear();
@@ -362,11 +412,13 @@ impl AckState {
             self.position,
             changed.chain(self.states_from(first_new)),
         );
+        self.deaths.take_changes(name, batch);
     }
 
     /// Adds the whole state to a snapshot.
     pub(super) fn write_all(&self, name: &str, batch: &mut Batch) {
         batch.position(name, self.position, self.states_from(0));
+        batch.deaths(name, self.deaths.by_sequence());
     }
 
     /// Panics unless the counts and the queues agree with the open messages.
@@ -383,6 +435,8 @@ impl AckState {
         );
         let redelivered = self.open.values().filter(|open| open.deliveries > 1);
         assert_eq!(redelivered.count() as u64, self.redelivered);
+        let dead = self.open.iter().filter(|(_, open)| open.due == DEAD);
+        assert!(dead.map(|it| it.0).eq(self.deaths.by_sequence().keys()));
         let deadlines = std::collections::BTreeSet::from_iter(self.deadlines.iter().map(|it| it.0));
         for (sequence, open) in &self.open {
             assert!(
@@ -391,6 +445,7 @@ impl AckState {
             );
             assert!(!self.given_up.contains_key(sequence));
             let will_return = match open.due {
+                DEAD => continue,
                 QUEUED => self.queue.contains(sequence),
                 due => deadlines.contains(&(due, *sequence)),
             };

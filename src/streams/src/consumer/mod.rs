@@ -5,11 +5,14 @@
 //! | `table.rs` | the table of consumers: which one has work, and which ones a message concerns |
 //! | `mod.rs`, `deliver.rs` | one consumer |
 //! | `cursor.rs`, `acks.rs` | its new messages, and its delivered ones |
+//! | `deaths.rs`, `dead_letters.rs` | its dead messages, and sending their copies |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
 
 mod acks;
 mod context;
 mod cursor;
+mod dead_letters;
+mod deaths;
 mod deliver;
 mod interest;
 mod outlet;
@@ -22,16 +25,17 @@ use std::collections::BTreeMap;
 use self::acks::AckState;
 pub(crate) use self::context::Context;
 use self::cursor::Cursor;
+use self::dead_letters::Sender;
 use self::outlet::Outlet;
 use self::pulls::Pulls;
 use self::push::Push;
-pub(crate) use self::table::Consumers;
+pub(crate) use self::table::{Consumers, Need};
 use crate::api::{
     Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, Delivery, PullRequest, Retention,
     SequenceInfo, StreamConfig, Time, status, subjects,
 };
 use crate::files::ConsumerDefinition;
-use crate::format::{Batch, Position, SEQUENCE_MAX, Unacknowledged};
+use crate::format::{Batch, Death, Position, SEQUENCE_MAX, Unacknowledged};
 use crate::interface::Nanos;
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
@@ -41,8 +45,12 @@ use crate::subjects::Filter;
 /// Identifier of a consumer in its stream. It is never used again.
 pub(crate) type ConsumerId = u64;
 
-/// The position of a consumer, and its unacknowledged messages by their sequences.
-pub(crate) type Progress = (Position, BTreeMap<u64, Unacknowledged>);
+/// The position of a consumer, and its unacknowledged and its dead messages by their sequences.
+pub(crate) type Progress = (
+    Position,
+    BTreeMap<u64, Unacknowledged>,
+    BTreeMap<u64, Death>,
+);
 
 /// The receivers of a consumer: its deliver subject, or its waiting pull requests.
 enum Mode {
@@ -59,6 +67,7 @@ pub(crate) struct Consumer {
     acks: AckState,
     mode: Mode,
     outlet: Outlet,
+    sender: Sender,
     /// Whether a message may have been removed ahead of the cursor since the last deliveries.
     may_skip: bool,
     delivered_at: Nanos,
@@ -86,11 +95,12 @@ impl Consumer {
     ) -> Result<Self, Fault> {
         let config = &definition.config;
         let acks = match stored {
-            Some((position, unacknowledged)) => AckState::new(
+            Some((position, unacknowledged, deaths)) => AckState::new(
                 position,
                 unacknowledged,
                 Self::would_be_stored(config, store),
-            ),
+            )
+            .with_deaths(deaths),
             None => AckState::new(
                 cursor::start(config, store, stream.max_msgs_per_subject != 1).await?,
                 BTreeMap::new(),
@@ -107,6 +117,7 @@ impl Consumer {
                 Mode::Pull(Box::default())
             },
             outlet: Outlet::default(),
+            sender: Sender::default(),
             may_skip: true,
             delivered_at: 0,
             replayed: None,
@@ -161,7 +172,11 @@ impl Consumer {
 
     /// Returns the state for a backup.
     pub(crate) fn progress(&self) -> Progress {
-        (self.acks.position(), self.acks.unacknowledged().collect())
+        (
+            self.acks.position(),
+            self.acks.unacknowledged().collect(),
+            self.acks.deaths().by_sequence().clone(),
+        )
     }
 
     pub(crate) fn config(&self) -> &ConsumerConfig {
@@ -401,6 +416,7 @@ impl Consumer {
         self.acknowledged_at = now;
         self.active_at = now;
         match ack {
+            _ if self.acks.deaths().by_sequence().contains_key(&sequence) => {}
             Ack::Done | Ack::Next(_) => {
                 if let Some(open) = self.finish(sequence, context)
                     && !self.config().sample_freq.is_empty()
@@ -415,7 +431,9 @@ impl Consumer {
                 }
             }
             Ack::Term(reason) => {
-                if self.finish(sequence, context).is_some() {
+                if self.mark_dead(sequence, Some(reason), context)
+                    || self.finish(sequence, context).is_some()
+                {
                     context.gate().advise_of(
                         &self.config().name,
                         ConsumerEvent::Terminated(delivery, reason),
@@ -469,8 +487,9 @@ impl Consumer {
         if deliveries < self.config().max_deliver as u64 {
             return self.acks.queue(sequence);
         }
-        self.acks
-            .give_up(sequence, context.stream().retention != Retention::Limits);
+        if !self.mark_dead(sequence, None, context) {
+            self.give_up(sequence, context);
+        }
         context.gate().advise_of(
             &self.config().name,
             ConsumerEvent::MaxDeliveries {
@@ -478,6 +497,11 @@ impl Consumer {
                 deliveries,
             },
         );
+    }
+
+    fn give_up(&mut self, sequence: u64, context: &Context) {
+        self.acks
+            .give_up(sequence, context.stream().retention != Retention::Limits);
     }
 
     /// Retries messages whose acknowledgements are overdue. The timer calls again for the rest.
@@ -573,7 +597,7 @@ impl Consumer {
     /// Returns when the consumer is deleted if no client uses it.
     fn inactive_at(&self) -> Nanos {
         let config = self.config();
-        if config.inactive_threshold == 0 || self.is_in_use() {
+        if config.inactive_threshold == 0 || self.is_in_use() || self.has_dead_messages() {
             return NEVER;
         }
         let last_wait = if config.is_push() {
@@ -648,6 +672,7 @@ impl Consumer {
             num_redelivered: self.acks.redelivered_count(),
             num_waiting,
             num_pending: self.cursor.remaining(),
+            dead_letters: self.sender.stored(),
             ts: Time(now),
             push_bound: config.is_push() && self.is_in_use(),
             paused: pause_remaining > 0,

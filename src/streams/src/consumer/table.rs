@@ -18,6 +18,14 @@ const READS_MAX: usize = 2;
 /// Time in which mirrors and sources create their consumers again.
 const SOURCES_RETURN_WITHIN: Nanos = 10 * SECOND;
 
+/// Work for a consumer that the table cannot do by itself.
+pub(crate) enum Need {
+    /// It has been inactive for too long.
+    Deletion(ConsumerId),
+    /// See [`Consumer::send_dead_letters`].
+    DeadLetters(ConsumerId),
+}
+
 /// A consumer with its places in the lists of the table.
 struct Slot {
     consumer: Consumer,
@@ -550,13 +558,12 @@ impl Consumers {
         Some((id, true))
     }
 
-    /// Serves the consumers that have been woken. Stops at one that has been inactive for too
-    /// long, and returns it.
+    /// Serves the consumers that have been woken. Stops at one that has a need.
     pub(crate) async fn serve(
         &mut self,
         store: &mut Store,
         context: &mut Context<'_>,
-    ) -> Result<Option<ConsumerId>, Fault> {
+    ) -> Result<Option<Need>, Fault> {
         while let Some((id, is_next_to_read)) = self.next_to_serve() {
             let Some(slot) = self.slots.get_mut(&id) else {
                 continue;
@@ -574,7 +581,10 @@ impl Consumers {
                     self.waiting_to_read.push_back(id);
                 }
             }
-            let is_blocked = wait == Wait::Room || consumer.is_asking() || slot.reader.is_busy();
+            let is_blocked = wait == Wait::Room
+                || consumer.is_asking()
+                || slot.reader.is_busy()
+                || consumer.sender.is_busy();
             if is_blocked && !std::mem::replace(&mut slot.is_blocked, true) {
                 self.blocked.push(id);
             }
@@ -589,10 +599,15 @@ impl Consumers {
                 consumer.inactive_at()
             };
             if inactive_at <= context.now() {
-                return Ok(Some(id));
+                return Ok(Some(Need::Deletion(id)));
+            }
+            let letters_at = consumer.dead_letters_at();
+            if letters_at <= context.now() {
+                self.schedule.wake(id, &mut slot.place);
+                return Ok(Some(Need::DeadLetters(id)));
             }
             self.schedule
-                .wake_at(id, &mut slot.place, timer.min(inactive_at));
+                .wake_at(id, &mut slot.place, timer.min(inactive_at).min(letters_at));
             context.runtime().pace(20 + slot.receivers).await;
         }
         Ok(None)

@@ -39,7 +39,7 @@ use crate::files::{self, ConsumerDefinition, Directory};
 use crate::format::{Entry, Flags, Record, Version};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
-use crate::services::{Account, Services, StreamName};
+use crate::services::{Account, Receipts, Services, StreamName};
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
@@ -91,6 +91,7 @@ pub(crate) struct Contents {
     ids: Ids,
     lifetimes: Lifetimes,
     positions: Positions,
+    receipts: Rc<Receipts>,
     /// The last sequences that were found damaged or missing.
     lost: Vec<u64>,
     /// Messages that consumers are done with, and that retention may remove.
@@ -120,6 +121,7 @@ impl Contents {
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),
             positions: Positions::default(),
+            receipts: Rc::default(),
             lost: Vec::new(),
             done: Vec::new(),
             unjournaled: Unjournaled::default(),
@@ -189,6 +191,10 @@ impl Contents {
 
     pub(crate) fn positions(&mut self) -> &mut Positions {
         &mut self.positions
+    }
+
+    pub(crate) fn receipts(&self) -> &Rc<Receipts> {
+        &self.receipts
     }
 
     /// Returns the consumers with all that they need to serve their clients.

@@ -7,7 +7,7 @@ use gnatsd_core::quote::Printable;
 use super::schedules::Schedules;
 use super::write::Unjournaled;
 use super::{Cause, Contents, Ids, Lifetimes, Positions};
-use crate::api::{AckPolicy, PublishHeaders, Retention};
+use crate::api::{AckPolicy, PublishHeaders, Retention, dead_letter};
 use crate::files::{
     self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
 };
@@ -66,6 +66,8 @@ impl Contents {
         self.created = definition.created;
         self.positions = Positions::default();
         self.set_config(definition.config);
+        self.receipts
+            .resume(&mut journal.sources, self.runtime.now());
         self.positions.resume(&journal.sources);
         self.lifetimes.schedules = Schedules::resumed(std::mem::take(&mut journal.notes.next_runs));
         self.lost.clone_from(&journal.lost);
@@ -118,8 +120,8 @@ impl Contents {
                     reopen(returned, &definition, state.position, &mut self.store).await?;
                 state.unacknowledged.extend(reopened);
             }
-            self.add_consumer(definition, Some((state.position, state.unacknowledged)))
-                .await?;
+            let progress = (state.position, state.unacknowledged, state.deaths);
+            self.add_consumer(definition, Some(progress)).await?;
         }
         Ok(())
     }
@@ -390,6 +392,13 @@ impl Contents {
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
                 self.positions.advance(&key, sequence);
+            }
+            if entry.flags.has(Flags::COPIED)
+                && self.config.mirror.is_none()
+                && self.runtime.mutant() != Some(Mutant::ReceiptOnlyInJournal)
+                && let Some((key, number)) = dead_letter::id(&headers)
+            {
+                self.receipts.advance(key, number, self.runtime.now());
             }
             self.displace(entry, record).await?;
         }

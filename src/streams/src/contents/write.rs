@@ -103,6 +103,7 @@ impl Contents {
         self.ids.write_removed(&removed, &mut batch);
         self.lifetimes.schedules.take_changes(&mut batch);
         self.consumers.take_changes(&mut batch);
+        self.receipts.take_changes(&mut batch);
         self.positions.write(&mut batch);
         self.unjournaled.mark = self.store.last();
         self.unjournaled.has_unrepeatable_removals = false;
@@ -135,6 +136,7 @@ impl Contents {
         self.ids.write_removed(&removed, &mut batch);
         self.lifetimes.schedules.write_all(&mut batch);
         self.consumers.write_all(&mut batch);
+        self.receipts.write_all(&mut batch);
         self.positions.write(&mut batch);
         batch
     }

@@ -9,7 +9,7 @@ use super::rewrite::save_index;
 use crate::api::Compression;
 use crate::api::PublishHeaders;
 use crate::format::{
-    Batch, FileKind, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, SegmentIndex,
+    Batch, Death, FileKind, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, SegmentIndex,
     Unacknowledged, Version,
 };
 use crate::interface::{Disk, Nanos};
@@ -101,6 +101,7 @@ impl<'a> Builder<'a> {
         definition: &ConsumerDefinition,
         position: Position,
         unacknowledged: &BTreeMap<u64, Unacknowledged>,
+        deaths: &BTreeMap<u64, Death>,
     ) {
         self.batch.require(consumer_version(&definition.config));
         self.batch.define_consumer(name, &definition.encode());
@@ -111,6 +112,7 @@ impl<'a> Builder<'a> {
                 .iter()
                 .map(|(sequence, open)| (*sequence, Some(*open))),
         );
+        self.batch.deaths(name, deaths);
     }
 
     /// Notes when the repeating schedule with this sequence runs next.

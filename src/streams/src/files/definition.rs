@@ -38,7 +38,9 @@ impl StreamDefinition {
 
 /// Returns the version of the format that the settings of a consumer need.
 pub(crate) fn consumer_version(config: &ConsumerConfig) -> Version {
-    if config.priority_policy == PriorityPolicy::Prioritized {
+    if config.priority_policy == PriorityPolicy::Prioritized
+        || config.dead_letter_subject().is_some()
+    {
         Version::Two
     } else {
         Version::One

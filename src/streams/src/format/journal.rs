@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 use super::notes::{self, Losses, Notes};
 use super::numbers::{Reader, Runs, put, put_bytes};
 use super::record::{
@@ -20,6 +22,7 @@ mod tag {
     pub(super) const POSITION: u64 = 5;
     pub(super) const SOURCE: u64 = 6;
     pub(super) const LOST: u64 = 7;
+    pub(super) const DEATHS: u64 = 8;
 }
 
 /// How far a consumer has come.
@@ -44,6 +47,18 @@ pub(crate) struct Unacknowledged {
     pub(crate) consumer_sequence: u64,
     /// Time of the redelivery.
     pub(crate) due: Nanos,
+}
+
+/// What a consumer knows about a message that waits to be stored as a dead letter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Death {
+    /// Random id of the *series*. A consumer starts one whenever its state is created or loaded, so
+    /// an older state, as from a backup, never gives a used number to another message.
+    pub(crate) series: u64,
+    /// Number of the message. It rises within a series, and among the messages that wait.
+    pub(crate) number: u64,
+    /// The text after `+TERM`, or `None` if the message has used up its deliveries.
+    pub(crate) termination: Option<String>,
 }
 
 /// A *batch*: the changes that reach the journal together or not at all.
@@ -152,6 +167,28 @@ impl Batch {
         self.numbers(&[0]);
     }
 
+    /// Marks unacknowledged messages as dead, by their sequences. Their position must come first.
+    pub(crate) fn deaths<'a>(
+        &mut self,
+        name: &str,
+        deaths: impl IntoIterator<Item = (&'a u64, &'a Death)>,
+    ) {
+        let mut deaths = deaths.into_iter().peekable();
+        if deaths.peek().is_none() {
+            return;
+        }
+        self.require(Version::Two);
+        self.start(tag::DEATHS, name.as_bytes());
+        for (sequence, death) in deaths {
+            let is_terminated = death.termination.is_some();
+            self.numbers(&[*sequence, death.series, death.number, is_terminated.into()]);
+            if let Some(text) = &death.termination {
+                put_bytes(&mut self.body, text.as_bytes());
+            }
+        }
+        self.numbers(&[0]);
+    }
+
     /// Adds the last sequence that has been copied from a source. 0 forgets the source.
     pub(crate) fn source(&mut self, key: &str, sequence: u64) {
         self.start(tag::SOURCE, key.as_bytes());
@@ -212,6 +249,7 @@ pub(crate) struct StoredConsumer {
     pub(crate) definition: Vec<u8>,
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
+    pub(crate) deaths: BTreeMap<u64, Death>,
     /// Whether a batch is missing. A later position would skip the messages that were open in it.
     is_frozen: bool,
 }
@@ -354,6 +392,7 @@ impl Journal {
             let messages = consumer.unacknowledged.iter();
             let changes = messages.map(|(sequence, message)| (*sequence, Some(*message)));
             batch.position(name, consumer.position, changes);
+            batch.deaths(name, &consumer.deaths);
         }
         for (key, sequence) in &self.sources {
             batch.source(key, *sequence);
@@ -391,6 +430,14 @@ impl Journal {
                     .unwrap_or(&mut undefined)
                     .apply(reader)?;
             }
+            tag::DEATHS => {
+                self.version = self.version.max(Version::Two);
+                let mut undefined = StoredConsumer::default();
+                self.consumers
+                    .get_mut(reader.text()?)
+                    .unwrap_or(&mut undefined)
+                    .apply_deaths(reader)?;
+            }
             tag::SOURCE => drop(
                 self.sources
                     .insert(reader.text()?.to_owned(), sequence(reader)?),
@@ -407,6 +454,24 @@ impl Journal {
 }
 
 impl StoredConsumer {
+    fn apply_deaths(&mut self, reader: &mut Reader) -> Option<()> {
+        while let message @ 1.. = sequence(reader)? {
+            let death = Death {
+                series: reader.number()?,
+                number: sequence(reader)?,
+                termination: match reader.number()? {
+                    0 => None,
+                    1 => Some(reader.text()?.to_owned()),
+                    _ => return None,
+                },
+            };
+            if self.unacknowledged.contains_key(&message) {
+                self.deaths.insert(message, death);
+            }
+        }
+        Some(())
+    }
+
     fn apply(&mut self, reader: &mut Reader) -> Option<()> {
         let mut position = Position {
             consumer_sequence: sequence(reader)?,
@@ -429,6 +494,7 @@ impl StoredConsumer {
             let deliveries = sequence(reader)?;
             if deliveries == 0 {
                 self.unacknowledged.remove(&message);
+                self.deaths.remove(&message);
                 continue;
             }
             let open = Unacknowledged {
@@ -436,6 +502,9 @@ impl StoredConsumer {
                 consumer_sequence: sequence(reader)?,
                 due: reader.number()?.cast_signed(),
             };
+            if open.consumer_sequence == 0 {
+                self.deaths.remove(&message);
+            }
             if !self.is_frozen || message <= position.stream_sequence {
                 self.unacknowledged.insert(message, open);
             }

@@ -10,7 +10,7 @@ mod record;
 mod tests;
 
 pub(crate) use index::{Ending, Entry, SegmentIndex};
-pub(crate) use journal::{Batch, Journal, Position, Unacknowledged};
+pub(crate) use journal::{Batch, Death, Journal, Position, Unacknowledged};
 pub(crate) use notes::{Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
 pub(crate) use record::{

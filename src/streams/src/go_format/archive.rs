@@ -22,6 +22,7 @@ use crate::api::{self, StreamConfig, StreamState, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::{Record, put};
 use crate::interface::{Disk, Nanos};
+use crate::services::Receipts;
 
 const MAGIC: [u8; 8] = *b"NATSARC1";
 /// The largest `max_payload`, and room for a subject.
@@ -113,7 +114,12 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
     )?;
     let has_sources = !config.sources.is_empty();
     let mut content = Content {
-        sources: Vec::from_iter(bounds.source_positions.into_iter().filter(|_| has_sources)),
+        sources: Vec::from_iter(
+            bounds
+                .source_positions
+                .into_iter()
+                .filter(|(key, _)| has_sources || Receipts::is_key(key)),
+        ),
         last_sequence,
         last_time: bounds.last_ts.0.min(NUMBER_MAX.cast_signed()),
         ..Content::default()

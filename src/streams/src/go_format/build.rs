@@ -70,6 +70,7 @@ pub(super) fn build(
             &saved.definition,
             saved.position,
             &saved.unacknowledged,
+            &saved.deaths,
         );
     }
     for (key, sequence) in &content.sources {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::input::{Input, ensure, invalid, signed};
 use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, StreamConfig, is_valid_name};
 use crate::files::ConsumerDefinition;
-use crate::format::{Position, Record, Runs, Unacknowledged};
+use crate::format::{Death, Position, Record, Runs, Unacknowledged};
 use crate::interface::Nanos;
 
 /// Limit for sequences, counts and times. nats-server uses the bits above it as flags.
@@ -41,6 +41,7 @@ pub(crate) struct SavedConsumer {
     pub(crate) definition: ConsumerDefinition,
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
+    pub(crate) deaths: BTreeMap<u64, Death>,
 }
 
 /// Checks that a message can be stored, and that its subject is safe in a protocol line.
@@ -74,6 +75,9 @@ pub(super) struct State {
     pending: BTreeMap<u64, Pending>,
     /// Number of deliveries after the first one. It stays when `max_deliver` is reached.
     redelivered: BTreeMap<u64, u64>,
+    /// The pending messages that are dead. nats-server does not have this field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    deaths: BTreeMap<u64, Death>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -141,6 +145,7 @@ impl State {
         let mut state = Self {
             delivered: end(),
             ack_floor: end(),
+            deaths: consumer.deaths.clone(),
             ..Self::default()
         };
         for (&stream, open) in consumer.unacknowledged.iter().rev() {
@@ -227,6 +232,14 @@ impl Content {
             state.delivered.consumer_seq <= NUMBER_MAX,
             "the position is invalid",
         )?;
+        let is_valid = |number: u64| (1..=NUMBER_MAX).contains(&number);
+        ensure(
+            state
+                .deaths
+                .iter()
+                .all(|(sequence, it)| is_valid(*sequence) && is_valid(it.number)),
+            "a dead message has an invalid number",
+        )?;
         let config = &mut definition.config;
         config.name = name.into();
         config.num_replicas = config.num_replicas.min(1);
@@ -261,6 +274,7 @@ impl Content {
                 definition,
                 position,
                 unacknowledged,
+                deaths: state.deaths.clone(),
             },
         );
         Ok(())

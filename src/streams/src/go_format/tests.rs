@@ -97,6 +97,7 @@ fn consumer(disk: &SimulatedDisk, directory: &Directory) -> SavedConsumer {
     let mut found = files::open(disk, directory, Trust::AsTheyAre).unwrap();
     let stored = found.journal.consumers.remove("c").unwrap();
     SavedConsumer {
+        deaths: Default::default(),
         definition: found.consumers.remove(0),
         position: stored.position,
         unacknowledged: stored.unacknowledged,

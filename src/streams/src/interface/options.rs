@@ -53,6 +53,12 @@ pub enum Mutant {
     JobLeavesEarly,
     /// The origin of a mirror or source in another account does not wait for the copies.
     UnconfirmedCopies,
+    /// A dead letter is confirmed before its sync, so it can be lost.
+    UnsyncedDeadLetter,
+    /// A dead letter leaves before the death of its message is synced, so it can be doubled.
+    UnsyncedDeath,
+    /// Recovery ignores the numbers of the dead letters after the mark, so they can be doubled.
+    ReceiptOnlyInJournal,
 }
 
 /// Settings that a reload may change.

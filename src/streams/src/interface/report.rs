@@ -62,6 +62,12 @@ pub struct Report {
     pub failures: StreamFaults,
     /// The streams in those accounts whose mirror or source has an error.
     pub origin_errors: StreamFaults,
+    /// Dead letters that were stored since the start.
+    pub dead_letters: u64,
+    /// Dead letters that wait, because no stream takes them.
+    pub waiting_dead_letters: u64,
+    /// The streams whose consumers have such dead letters.
+    pub dead_letter_errors: StreamFaults,
     /// Name and number of streams of each account that has streams, but no JetStream.
     pub unserved_accounts: Vec<(String, usize)>,
 }
@@ -230,6 +236,8 @@ pub struct ConsumerReport {
     pub unacknowledged: u64,
     /// Number of those that were delivered more than once.
     pub redelivered: u64,
+    /// Dead letters that were stored since the start.
+    pub dead_letters: u64,
     /// Number of waiting pull requests.
     pub waiting_pulls: u64,
     /// Whether deliveries are paused.

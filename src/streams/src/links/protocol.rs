@@ -159,7 +159,7 @@ pub(crate) fn status(out: &mut Vec<u8>, subject: &[u8], status: &str, fields: &[
 }
 
 /// Returns the lines of a header block with their ends, without the empty last one.
-fn lines(mut headers: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn lines(mut headers: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || headers.split_off(..=memchr(b'\n', headers)?))
         .take_while(|line| *line != b"\r\n")
 }

@@ -191,8 +191,13 @@ impl Runtime {
     }
 
     pub(crate) fn random(&self) -> u64 {
+        self.digest(self.next_id())
+    }
+
+    /// Returns a hash of `value` with the secret key of this process.
+    pub(crate) fn digest(&self, value: impl std::hash::Hash) -> u64 {
         let [a, b, c, d] = self.setup.seed;
-        ahash::RandomState::with_seeds(a, b, c, d).hash_one(self.next_id())
+        ahash::RandomState::with_seeds(a, b, c, d).hash_one(value)
     }
 
     /// Returns a random name of letters and digits.

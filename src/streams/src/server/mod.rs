@@ -202,6 +202,12 @@ impl Streams {
                 }
             }
         }
+        while let Some((task, parcel)) = self.services.post().next_event() {
+            match parcel {
+                Some(parcel) => self.tasks.send(task, Command::DeadLetters(parcel)),
+                None => self.tasks.wake(task),
+            }
+        }
     }
 
     /// Opens and closes links so that they match the options.

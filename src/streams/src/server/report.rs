@@ -1,5 +1,6 @@
 //! Collecting the state for monitoring.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
 use serde_json::{Value, json};
@@ -42,7 +43,22 @@ impl Streams {
             account.add_usage(&mut report.usage);
             add_faults(&account, &mut report);
         }
+        self.add_dead_letters(&mut report);
         report
+    }
+
+    fn add_dead_letters(&self, report: &mut Report) {
+        let post = self.services.post();
+        report.dead_letters = post.stored();
+        let mut streams = BTreeSet::new();
+        post.visit_stalls(|fault, waiting| {
+            report.waiting_dead_letters += waiting;
+            let is_new = streams.insert((fault.account.clone(), fault.stream.clone()));
+            if is_new && streams.len() <= NAMED_FAULTS_MAX {
+                report.dead_letter_errors.first.push(fault.clone());
+            }
+        });
+        report.dead_letter_errors.count = streams.len();
     }
 
     /// Lists the selected accounts. The error is the place at which the list is full.
@@ -234,6 +250,7 @@ fn consumer_report(info: ConsumerInfo, with_info: bool) -> ConsumerReport {
         pending: info.num_pending,
         unacknowledged: info.num_ack_pending,
         redelivered: info.num_redelivered,
+        dead_letters: info.dead_letters,
         waiting_pulls: info.num_waiting,
         is_paused: info.paused,
         description: info.config.description,

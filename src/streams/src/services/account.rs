@@ -6,10 +6,11 @@ use std::rc::Rc;
 
 use crate::api::{
     ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest, StreamState, Time,
+    covers,
 };
 use crate::interface::{AccountLimits, LinkId, Nanos, Usage};
 
-use super::{Scopes, Services, Totals};
+use super::{Receipts, Scopes, Services, Totals};
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
 use crate::subjects::Prefixes;
 
@@ -31,6 +32,8 @@ pub(crate) struct Summary {
     /// Why the stream is offline, or refuses changes.
     pub(crate) failure: Option<String>,
     pub(crate) is_offline: bool,
+    /// Unlike the other fields, this one also has uncommitted changes.
+    pub(crate) receipts: Rc<Receipts>,
 }
 
 impl Summary {
@@ -181,6 +184,18 @@ impl Account {
     /// Returns the catalogue. The borrow must end before a task waits.
     pub(crate) fn streams(&self) -> Ref<'_, BTreeMap<String, Listed>> {
         Ref::map(self.catalogue.get(), |it| &it.streams)
+    }
+
+    /// Returns the name of the stream that stores a literal subject.
+    pub(crate) fn owner_of(&self, subject: &str) -> Option<String> {
+        let catalogue = self.catalogue.get();
+        let names = catalogue.prefixes.candidates(&[subject.to_owned()]);
+        let is_owner = |name: &&str| {
+            let subjects = &catalogue.streams[*name].config.subjects;
+            self.runtime().charge(2 * subjects.len());
+            subjects.iter().any(|own| covers(own, subject))
+        };
+        names.into_iter().find(is_owner).map(str::to_owned)
     }
 
     fn totals(&self, storage: Storage) -> Scopes<&Totals> {

@@ -3,6 +3,8 @@
 mod account;
 mod caller;
 mod name;
+mod post;
+mod receipts;
 #[cfg(test)]
 pub(crate) mod test_support;
 
@@ -12,6 +14,8 @@ use std::rc::Rc;
 pub(crate) use self::account::{Account, Listed, Summary};
 pub(crate) use self::caller::{Answer, Caller};
 pub(crate) use self::name::StreamName;
+pub(crate) use self::post::{Letter, Letters, Outcome, Parcel, Post, Stall, Tracking};
+pub(crate) use self::receipts::Receipts;
 use crate::api::{Advisory, Storage};
 use crate::interface::{LinkId, Options, Setup};
 use crate::links::Links;
@@ -43,6 +47,7 @@ impl Scopes<Share> {
 pub(crate) struct Services {
     runtime: Rc<Runtime>,
     links: Links,
+    post: Rc<Post>,
     options: RefCell<Options>,
     /// The link in the system account, which receives and answers the requests of the API.
     api_link: Cell<LinkId>,
@@ -63,6 +68,7 @@ impl Services {
         Self {
             links: Links::new(runtime.clone()),
             runtime,
+            post: Rc::default(),
             options: RefCell::new(options),
             api_link: Cell::new(LinkId(0)),
             totals: Default::default(),
@@ -83,6 +89,10 @@ impl Services {
 
     pub(crate) fn links(&self) -> &Links {
         &self.links
+    }
+
+    pub(crate) fn post(&self) -> &Rc<Post> {
+        &self.post
     }
 
     /// Returns the options. The borrow must end before a task waits.

@@ -193,7 +193,7 @@ impl Backup {
 
 async fn archive_consumers(contents: &Contents, writer: &mut ArchiveWriter) {
     for consumer in contents.consumers().visible() {
-        let (position, mut unacknowledged) = consumer.progress();
+        let (position, mut unacknowledged, deaths) = consumer.progress();
         // A backup has the deadlines as times of day.
         let lead = contents.runtime().clock_lead();
         for open in unacknowledged.values_mut() {
@@ -207,6 +207,7 @@ async fn archive_consumers(contents: &Contents, writer: &mut ArchiveWriter) {
             definition: consumer.definition().clone(),
             position,
             unacknowledged,
+            deaths,
         };
         writer.add_consumer(&consumer.config().name, &saved);
     }
@@ -265,7 +266,9 @@ impl Backups {
         if request.no_consumers {
             state.consumer_count = 0;
         }
-        let mut writer = ArchiveWriter::new(&state, &contents.positions().reached(), now);
+        let mut positions = contents.positions().reached();
+        positions.extend(contents.receipts().numbers());
+        let mut writer = ArchiveWriter::new(&state, &positions, now);
         if !request.no_consumers {
             archive_consumers(contents, &mut writer).await;
         }

@@ -32,7 +32,7 @@ pub(super) async fn check_headers<'a>(
     Ok(None)
 }
 
-/// Returns the headers without the field that an import adds, and with implied fields.
+/// Returns the headers without the fields that only a server adds, and with implied fields.
 fn stored_headers<'a>(
     config: &StreamConfig,
     headers: &'a [u8],
@@ -47,13 +47,14 @@ fn stored_headers<'a>(
     };
     let is_raised = matches!(Ttl::parse(fields.ttl), Ok(Ttl::After(ttl)) if ttl / SECOND < least);
     let needs_rollup = !fields.schedule.is_empty() && fields.rollup.is_empty();
-    if fields.request_info.is_empty() && !is_raised && !needs_rollup {
+    if fields.request_info.is_empty() && fields.letter_id.is_empty() && !is_raised && !needs_rollup
+    {
         return headers;
     }
     Headers::copy(
         buffer,
         headers,
-        &["Nats-Request-Info:", "Nats-TTL:"][..1 + usize::from(is_raised)],
+        &["Nats-Request-Info:", "Nats-Dead-Letter-Id:", "Nats-TTL:"][..2 + usize::from(is_raised)],
     )
     .number("TTL", is_raised.then_some(least as u64))
     .text("Rollup", if needs_rollup { "sub" } else { "" })

@@ -9,7 +9,7 @@ use crate::api::{
     PullRequest, Retention, status,
 };
 use crate::commit::Committer;
-use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
+use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Need};
 use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
@@ -76,6 +76,7 @@ impl ConsumerCalls<'_> {
             &self.account.limits(),
             self.contents.config(),
         )?;
+        config.check_dead_letters(self.contents.config())?;
         if config.sourcing {
             self.check_continuity(&config).await?;
             config.set_origin_created(self.contents.created());
@@ -252,6 +253,11 @@ impl ConsumerCalls<'_> {
     async fn update(&mut self, id: ConsumerId, config: ConsumerConfig) -> Result<(), Failure> {
         self.check_changeable(&config)?;
         let has_new_filter = self.consumer(id).config().filters() != config.filters();
+        // The new filter could end dead messages without their letters.
+        refuse_if(
+            has_new_filter && self.consumer(id).has_dead_messages(),
+            ApiError::consumer_create("filter can not be updated while dead letters wait"),
+        )?;
         self.contents.update_consumer(id, config).await?;
         if self.consumer(id).is_stored() {
             self.committer.demand_journal();
@@ -381,6 +387,8 @@ impl ConsumerCalls<'_> {
         let (is_refused, reason) = match config.deliver_policy {
             // The mirror or source would miss messages.
             _ if config.sourcing => (true, "not allowed"),
+            // Their letters would be lost, or be stored twice.
+            _ if self.consumer(id).has_dead_messages() => (true, "dead letters wait"),
             _ if sequence == 0 => (false, ""),
             DeliverPolicy::All => (false, ""),
             DeliverPolicy::ByStartSequence => (sequence < config.opt_start_seq, "below start seq"),
@@ -544,12 +552,31 @@ impl ConsumerCalls<'_> {
         consumers.wake_waiting(context.now());
         loop {
             let (consumers, store, mut context) = self.parts();
-            let inactive = consumers.serve(store, &mut context).await?;
+            let need = consumers.serve(store, &mut context).await?;
             if self.contents.has_done_messages() {
                 self.contents.remove_done().await?;
             }
-            let Some(id) = inactive else { return Ok(()) };
-            Box::pin(self.delete(id)).await?;
+            match need {
+                None => return Ok(()),
+                Some(Need::Deletion(id)) => Box::pin(self.delete(id)).await?,
+                Some(Need::DeadLetters(id)) => Box::pin(self.send_dead_letters(id)).await?,
+            }
         }
+    }
+
+    /// See [`Consumer::send_dead_letters`].
+    async fn send_dead_letters(&mut self, id: ConsumerId) -> Result<(), Fault> {
+        let runtime = self.account.runtime();
+        let health = self.committer.health().check_accepting(runtime.now());
+        let (consumers, store, mut context) = self.parts();
+        if let Some(consumer) = consumers.wake(id)
+            && consumer
+                .send_dead_letters(health, store, &mut context)
+                .await?
+        {
+            self.committer.demand_sync();
+        }
+        runtime.pace(100).await;
+        Ok(())
     }
 }

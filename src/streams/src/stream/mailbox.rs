@@ -6,7 +6,7 @@ use crate::api::Request;
 use crate::links::Address;
 use crate::links::protocol::Message;
 use crate::runtime::TaskId;
-use crate::services::Caller;
+use crate::services::{Caller, Parcel};
 
 /// Input of a stream that is not a message of one of its subscriptions.
 #[expect(clippy::large_enum_variant, reason = "a mailbox boxes the command")]
@@ -16,6 +16,8 @@ pub(crate) enum Command {
     Attach,
     /// Subscriptions of the server have changed.
     CheckInterest,
+    /// A consumer of another stream sends dead letters.
+    DeadLetters(Parcel),
     Drain,
     /// The system's clock has been set.
     FollowClock,

@@ -10,6 +10,7 @@
 //! | `mailbox.rs`, `subscriptions.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources.rs` | messages of publishers and of other streams |
 //! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
+//! | `dead_letters.rs` | dead letters of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
 //! | `backup.rs`, `restore.rs`, `reservation.rs` | backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
@@ -20,6 +21,7 @@ mod calls;
 mod checks;
 mod consumer_calls;
 mod counters;
+mod dead_letters;
 mod failure;
 mod get;
 mod mailbox;
@@ -532,6 +534,11 @@ impl Stream {
         match command {
             Command::Api(caller, request) => return self.call(caller, request).await,
             Command::CheckInterest => self.consumers().check_interest(),
+            Command::DeadLetters(parcel) => {
+                let is_ready = self.stage != Stage::Detached;
+                let intake = is_ready.then_some(&self.intake);
+                dead_letters::take(parcel, intake, &mut self.contents, &mut self.committer).await?;
+            }
             Command::Attach => {
                 self.abort_transfers().await;
                 if !self.has_ended() {
@@ -583,6 +590,7 @@ impl Stream {
         self.sources.configure(config);
         self.mailbox.set_silent(config.no_ack);
         let summary = self.committer.summary().clone();
+        summary.borrow_mut().receipts = self.contents.receipts().clone();
         self.account.list(self.task(), config.clone(), summary);
         if self.stage != Stage::Detached {
             self.update_subscriptions();

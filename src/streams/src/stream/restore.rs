@@ -231,6 +231,9 @@ impl Restore {
                 let known = sources.entry(key).or_default();
                 *known = sequence.max(*known);
             }
+            contents
+                .receipts()
+                .resume(&mut sources, contents.runtime().now());
         }
         for (key, sequence) in sources {
             contents.positions().advance(&key, sequence);
@@ -238,7 +241,7 @@ impl Restore {
         contents.skip_to(content.last_sequence, content.last_time);
         contents.trim().await?;
         for saved in content.consumers.into_values() {
-            let progress = (saved.position, saved.unacknowledged);
+            let progress = (saved.position, saved.unacknowledged, saved.deaths);
             contents
                 .add_consumer(saved.definition, Some(progress))
                 .await?;

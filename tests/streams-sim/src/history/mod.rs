@@ -3,6 +3,7 @@
 mod answers;
 mod audit;
 mod batches;
+mod dead_letters;
 mod faults;
 mod relay;
 mod requests;
@@ -17,7 +18,7 @@ pub use self::world::Tally;
 use self::world::World;
 
 /// All faults that can be planted in the streams.
-pub const MUTANTS: [Mutant; 15] = [
+pub const MUTANTS: [Mutant; 18] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
@@ -33,6 +34,9 @@ pub const MUTANTS: [Mutant; 15] = [
     Mutant::MirrorGoesBack,
     Mutant::JobLeavesEarly,
     Mutant::UnconfirmedCopies,
+    Mutant::UnsyncedDeadLetter,
+    Mutant::UnsyncedDeath,
+    Mutant::ReceiptOnlyInJournal,
 ];
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
@@ -44,6 +48,7 @@ pub fn run(
 ) -> Result<(), String> {
     let history = AssertUnwindSafe(|| {
         batches::run(seed, mutant, is_traced, tally);
+        dead_letters::run(seed, mutant, is_traced, tally);
         relay::run(seed, mutant, is_traced, tally);
         let mut world = World::new(seed, mutant, is_traced, tally);
         for _ in 0..6 + world.random.below(14) {

@@ -5,14 +5,14 @@ use gnatsd_streams::simulated::Fault;
 use super::*;
 
 /// Requests a backup of `S` in small chunks, and returns the request that restores it.
-fn begin(server: &mut Server) -> Value {
+pub(super) fn begin(server: &mut Server) -> Value {
     let request = json!({"deliver_subject": "to", "chunk_size": 1024, "window_size": 1024});
     let answer = server.api("STREAM.SNAPSHOT.S", request);
     json!({"config": answer["config"]})
 }
 
 /// Receives the archive, and then deletes the stream.
-fn download(server: &mut Server) -> Vec<u8> {
+pub(super) fn download(server: &mut Server) -> Vec<u8> {
     let (inbox, mut archive) = (server.subscribe("to"), Vec::new());
     for _ in 0..1000 {
         for chunk in server.received(inbox) {
@@ -38,7 +38,7 @@ fn upload(server: &mut Server, request: &Value, archive: &[u8]) -> Message {
     Message::new(subject, "")
 }
 
-fn restore(server: &mut Server, request: &Value, archive: &[u8]) -> u64 {
+pub(super) fn restore(server: &mut Server, request: &Value, archive: &[u8]) -> u64 {
     let end = upload(server, request, archive);
     server.code(end)
 }

@@ -10,6 +10,7 @@ mod clock;
 mod copies;
 mod counters;
 mod crashes;
+mod dead_letters;
 mod direct_gets;
 mod disk;
 mod fairness;

@@ -1,0 +1,270 @@
+//! Sending the dead messages of a consumer to the stream that stores their copies, the *target*.
+//!
+//! Three syncs follow each other: the numbered death, the copy with its number, and the
+//! acknowledgement. After a crash the consumer sends the same numbers again, and the target skips
+//! those that it has.
+
+use gnatsd_core::quote::Printable;
+
+use super::{Consumer, Context};
+use crate::api::dead_letter::{self, Circumstances};
+use crate::api::{ApiError, MILLISECOND, SECOND};
+use crate::format::Death;
+use crate::interface::{Mutant, Nanos, StreamFault};
+use crate::runtime::NEVER;
+use crate::services::{Letter, Letters, Receipts, Stall, StreamName, Tracking};
+use crate::store::{Fault, Store};
+
+/// Bytes from which a parcel takes no further letter.
+const PARCEL_BYTES: usize = 256 << 10;
+
+/// Time between two attempts while no stream takes the letters.
+const RETRY_DELAY: Nanos = SECOND;
+
+/// Time between two attempts while the parcels of other consumers take all room.
+const ROOM_DELAY: Nanos = 50 * MILLISECOND;
+
+/// Series and number of a letter.
+type LetterId = (u64, u64);
+
+/// The attempts of a consumer to have its dead letters stored. One parcel travels at a time.
+#[derive(Default)]
+pub(super) struct Sender {
+    /// The travelling parcel, and its last letter.
+    parcel: Option<(Tracking, LetterId)>,
+    /// The last letter that has reached a target, and whose death is therefore synced.
+    synced: LetterId,
+    retry_at: Nanos,
+    stall: Option<Stall>,
+    stored: u64,
+}
+
+impl Sender {
+    /// Returns whether a parcel travels.
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.parcel.is_some()
+    }
+
+    /// Returns the number of letters that were stored since the start.
+    pub(super) fn stored(&self) -> u64 {
+        self.stored
+    }
+}
+
+impl Consumer {
+    #[inline]
+    pub(crate) fn has_dead_messages(&self) -> bool {
+        !self.acks.deaths().by_sequence().is_empty()
+    }
+
+    /// Marks a message as dead. Returns `false` if it is done, or the consumer has no dead letters.
+    pub(super) fn mark_dead(
+        &mut self,
+        sequence: u64,
+        termination: Option<&str>,
+        context: &Context,
+    ) -> bool {
+        self.config().dead_letter_subject().is_some()
+            && self
+                .acks
+                .mark_dead(sequence, termination, context.runtime())
+    }
+
+    /// Returns when [`send_dead_letters`](Self::send_dead_letters) has work.
+    #[inline]
+    pub(super) fn dead_letters_at(&self) -> Nanos {
+        match &self.sender.parcel {
+            Some((tracking, _)) if tracking.has_ended() => 0,
+            None if self.has_dead_messages() => self
+                .config()
+                .dead_letter_subject()
+                .map_or(0, |_| self.sender.retry_at),
+            None if self.sender.stall.is_some() => 0,
+            _ => NEVER,
+        }
+    }
+
+    /// Handles the end of a parcel, or sends the next one. `health` tells whether the own stream
+    /// can write. Returns whether the caller must demand a sync.
+    pub(crate) async fn send_dead_letters(
+        &mut self,
+        health: Result<(), ApiError>,
+        store: &mut Store,
+        context: &mut Context<'_>,
+    ) -> Result<bool, Fault> {
+        if let Some((tracking, last)) = self.sender.parcel.take() {
+            return Ok(self.end_parcel(tracking, last, context) && health.is_ok());
+        }
+        let Some((sequence, first)) = self.acks.deaths().next(0) else {
+            self.sender.stall = None;
+            return Ok(false);
+        };
+        let Some(subject) = self.config().dead_letter_subject() else {
+            self.end_without_letter(sequence, &first, context);
+            return Ok(false);
+        };
+        let post = context.account().services().post();
+        if !post.has_room() {
+            self.sender.retry_at = context.now() + ROOM_DELAY;
+            return Ok(false);
+        }
+        let checked = health.and(self.config().check_dead_letters(context.stream()));
+        let checked = checked.map_err(|error| error.description.to_string());
+        let (mut letters, number_max) =
+            match checked.and_then(|()| address(subject, &first, context)) {
+                Ok(found) => found,
+                Err(cause) => {
+                    self.stall(&cause, context);
+                    return Ok(false);
+                }
+            };
+        self.fill(&mut letters, (first.series, number_max), store, context)
+            .await?;
+        let Some(last) = letters.list.last().map(|it| it.number) else {
+            return Ok(false);
+        };
+        let (parcel, tracking) = post.pack(context.runtime().task(), letters);
+        context.gate().post(parcel);
+        self.sender.parcel = Some((tracking, (first.series, last)));
+        let (series, number) = self.sender.synced;
+        let is_synced = series == first.series && last <= number;
+        Ok(!is_synced && context.runtime().mutant() != Some(Mutant::UnsyncedDeath))
+    }
+
+    /// Adds the letters of the oldest dead messages, at most up to the given one.
+    async fn fill(
+        &mut self,
+        letters: &mut Letters,
+        (series, number_max): LetterId,
+        store: &mut Store,
+        context: &mut Context<'_>,
+    ) -> Result<(), Fault> {
+        // One letter is enough to find out whether the target still refuses.
+        let mut room = if self.sender.stall.is_some() {
+            1
+        } else {
+            PARCEL_BYTES
+        };
+        let mut number = 0;
+        while room > 0
+            && let Some((sequence, death)) = self.acks.deaths().next(number)
+            && death.series == series
+            && death.number <= number_max
+        {
+            number = death.number;
+            let entry = store
+                .entry(sequence)
+                .await?
+                .expect("an open message exists");
+            let record = store.read(&entry).await?;
+            let circumstances = Circumstances {
+                stream: &context.stream().name,
+                consumer: &self.config().name,
+                deliveries: self.acks.get(sequence).map_or(1, |open| open.deliveries),
+                termination: death.termination.as_deref(),
+                key: &letters.key,
+                number,
+            };
+            match dead_letter::headers(&record, &circumstances, context.runtime()) {
+                Some(headers) => {
+                    room = room.saturating_sub(headers.len() + record.payload.len());
+                    letters.list.push(Letter {
+                        number,
+                        headers,
+                        payload: record.payload.to_vec(),
+                    });
+                }
+                None => self.end_without_letter(sequence, &death, context),
+            }
+            context
+                .runtime()
+                .pace(200 + entry.length as usize / 16)
+                .await;
+        }
+        Ok(())
+    }
+
+    /// Acknowledges the messages whose letters the target has. Returns whether there are any.
+    fn end_parcel(&mut self, tracking: Tracking, last: LetterId, context: &mut Context) -> bool {
+        let Some(outcome) = tracking.outcome() else {
+            self.stall("a write has failed, or their stream is gone", context);
+            return false;
+        };
+        self.sender.synced = last;
+        self.sender.stored += outcome.stored;
+        while let Some((sequence, death)) = self.acks.deaths().next(0)
+            && death.series == last.0
+            && death.number <= outcome.last
+        {
+            self.finish(sequence, context);
+        }
+        match &outcome.refusal {
+            Some(cause) => self.stall(cause, context),
+            None => self.sender.stall = None,
+        }
+        outcome.last > 0
+    }
+
+    /// Treats a dead message as a consumer without dead letters would have done.
+    fn end_without_letter(&mut self, sequence: u64, death: &Death, context: &mut Context) {
+        if death.termination.is_some() {
+            self.finish(sequence, context);
+        } else {
+            self.give_up(sequence, context);
+        }
+    }
+
+    /// Lets the letters wait for the next attempt, and reports why.
+    fn stall(&mut self, cause: &str, context: &Context) {
+        self.sender.retry_at = context.now() + RETRY_DELAY;
+        let account = context.account();
+        let stream = &context.stream().name;
+        let subject = self.config().dead_letter_subject().unwrap_or_default();
+        let reason = format!(
+            "{} cannot store them on {subject}, because {cause}",
+            self.config().name
+        );
+        let fault = StreamFault {
+            account: account.name().to_owned(),
+            stream: stream.clone(),
+            reason: reason.clone(),
+        };
+        let new = || account.services().post().stall(context.runtime().next_id());
+        let waiting = self.acks.deaths().by_sequence().len() as u64;
+        if self
+            .sender
+            .stall
+            .get_or_insert_with(new)
+            .set(fault, waiting)
+        {
+            let name = StreamName::new(account.name(), stream);
+            let reason = Printable(reason.as_bytes());
+            log::warn!("{name} has waiting dead letters: its consumer {reason}");
+        }
+    }
+}
+
+/// Returns an empty list for the target of the letter `first`, and the highest number for it.
+///
+/// A stream that has the letter already comes before the owner of the subject, which may have
+/// changed since an attempt whose end is unknown.
+fn address(subject: &str, first: &Death, context: &Context) -> Result<(Letters, u64), String> {
+    let streams = context.account().streams();
+    let key = |target: &str| Receipts::key(&context.stream().name, first.series, target);
+    context.runtime().charge(2 * streams.len());
+    let holder = streams.iter().find_map(|(name, listed)| {
+        let receipts = &listed.summary.borrow().receipts;
+        let last = (!receipts.is_empty()).then(|| receipts.last(&key(name)))?;
+        (last >= first.number).then(|| (name.clone(), last))
+    });
+    let owner = || Some((context.account().owner_of(subject)?, u64::MAX));
+    let (name, number_max) = holder.or_else(owner).ok_or("no stream has this subject")?;
+    let letters = Letters {
+        target: streams[&name].task,
+        subject: subject.to_owned(),
+        key: key(&name),
+        list: Vec::new(),
+    };
+    Ok((letters, number_max))
+}

@@ -1,0 +1,180 @@
+//! The way of dead letters from one stream to another. It passes no link, so no client takes part.
+//!
+//! A [`Parcel`] waits in the gate of its sender until the deaths are synced, and in that of its
+//! target until the copies are. If it is dropped on the way, the sender is woken and tries again.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::interface::StreamFault;
+use crate::runtime::{Share, TaskId};
+
+/// Bytes in all parcels from which no further one is packed.
+const TRAVELLING_BYTES_MAX: u64 = 16 << 20;
+
+/// A dead letter on its way.
+pub(crate) struct Letter {
+    pub(crate) number: u64,
+    pub(crate) headers: Vec<u8>,
+    pub(crate) payload: Vec<u8>,
+}
+
+/// Dead letters of one series, in the order of their numbers.
+pub(crate) struct Letters {
+    pub(crate) target: TaskId,
+    pub(crate) subject: String,
+    /// See [`Receipts::key`](super::Receipts::key).
+    pub(crate) key: String,
+    pub(crate) list: Vec<Letter>,
+}
+
+/// What a target has done with a parcel.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    /// Number of the last letter that it has, or 0.
+    pub(crate) last: u64,
+    /// Number of letters that were new to it.
+    pub(crate) stored: u64,
+    /// Why it has not taken the next letter.
+    pub(crate) refusal: Option<String>,
+}
+
+/// The sender's view of a parcel.
+pub(crate) struct Tracking(Rc<Cell<Option<Outcome>>>);
+
+impl Tracking {
+    pub(crate) fn has_ended(&self) -> bool {
+        Rc::strong_count(&self.0) == 1
+    }
+
+    /// Returns the outcome of a parcel that has ended, unless it was dropped on the way.
+    pub(crate) fn outcome(self) -> Option<Outcome> {
+        self.0.take()
+    }
+}
+
+/// Letters on their way to the target, or their outcome on its way back.
+pub(crate) struct Parcel {
+    post: Rc<Post>,
+    sender: TaskId,
+    letters: Letters,
+    outcome: Option<Outcome>,
+    tracking: Tracking,
+    _bytes: Share,
+}
+
+impl Parcel {
+    pub(crate) fn letters(&self) -> &Letters {
+        &self.letters
+    }
+
+    /// Turns the parcel round.
+    pub(crate) fn answer(&mut self, outcome: Outcome) {
+        self.letters.list = Vec::new();
+        self.outcome = Some(outcome);
+    }
+
+    /// Passes the parcel to its target, or after an [`answer`](Self::answer) to its sender.
+    pub(crate) fn dispatch(mut self) {
+        let post = self.post.clone();
+        match self.outcome.take() {
+            None => post
+                .events
+                .borrow_mut()
+                .push((self.letters.target, Some(self))),
+            Some(outcome) => {
+                post.stored.update(|count| count + outcome.stored);
+                self.tracking.0.set(Some(outcome));
+            }
+        }
+    }
+}
+
+impl Drop for Parcel {
+    fn drop(&mut self) {
+        self.post.events.borrow_mut().push((self.sender, None));
+    }
+}
+
+/// Entry of a consumer whose dead letters no stream takes. It ends when it is dropped.
+pub(crate) struct Stall {
+    post: Rc<Post>,
+    id: u64,
+}
+
+impl Stall {
+    /// Sets the cause and the number of waiting letters. Returns whether the cause is new.
+    pub(crate) fn set(&self, fault: StreamFault, waiting: u64) -> bool {
+        let mut stalls = self.post.stalls.borrow_mut();
+        let old = stalls.insert(self.id, (fault, waiting));
+        old.is_none_or(|(old, _)| old.reason != stalls[&self.id].0.reason)
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        self.post.stalls.borrow_mut().remove(&self.id);
+    }
+}
+
+/// The dead letters of a server that are on their way, and the figures about them.
+#[derive(Default)]
+pub(crate) struct Post {
+    /// Tasks that get a parcel, or whose own parcel has ended.
+    events: RefCell<Vec<(TaskId, Option<Parcel>)>>,
+    bytes: Rc<Cell<u64>>,
+    stored: Cell<u64>,
+    stalls: RefCell<BTreeMap<u64, (StreamFault, u64)>>,
+}
+
+impl Post {
+    pub(crate) fn has_room(&self) -> bool {
+        self.bytes.get() < TRAVELLING_BYTES_MAX
+    }
+
+    pub(crate) fn pack(self: &Rc<Self>, sender: TaskId, letters: Letters) -> (Parcel, Tracking) {
+        let mut bytes = Share::new(&self.bytes);
+        let sizes = letters
+            .list
+            .iter()
+            .map(|it| it.headers.len() + it.payload.len());
+        bytes.set(sizes.sum::<usize>() as u64);
+        let tracking = Tracking(Rc::default());
+        let parcel = Parcel {
+            post: self.clone(),
+            sender,
+            letters,
+            outcome: None,
+            tracking: Tracking(tracking.0.clone()),
+            _bytes: bytes,
+        };
+        (parcel, tracking)
+    }
+
+    /// Returns a task that must get a parcel, or without one must be woken.
+    #[inline]
+    pub(crate) fn next_event(&self) -> Option<(TaskId, Option<Parcel>)> {
+        self.events.borrow_mut().pop()
+    }
+
+    /// Returns the number of dead letters that were stored since the start.
+    pub(crate) fn stored(&self) -> u64 {
+        self.stored.get()
+    }
+
+    /// Returns an entry with an id that no other has.
+    pub(crate) fn stall(self: &Rc<Self>, id: u64) -> Stall {
+        Stall {
+            post: self.clone(),
+            id,
+        }
+    }
+
+    /// Calls `visit` with the cause and the number of waiting letters of each [`Stall`].
+    pub(crate) fn visit_stalls(&self, mut visit: impl FnMut(&StreamFault, u64)) {
+        for (fault, waiting) in self.stalls.borrow().values() {
+            visit(fault, *waiting);
+        }
+    }
+}
