@@ -11,7 +11,7 @@ use crate::api::dead_letter::{self, Circumstances};
 use crate::api::{ApiError, MILLISECOND, SECOND};
 use crate::format::Death;
 use crate::interface::{Mutant, Nanos, StreamFault};
-use crate::runtime::NEVER;
+use crate::runtime::{NEVER, TaskId};
 use crate::services::{Letter, Letters, Receipts, Stall, StreamName, Tracking};
 use crate::store::{Fault, Store};
 
@@ -34,6 +34,10 @@ pub(super) struct Sender {
     parcel: Option<(Tracking, LetterId)>,
     /// The last letter that has reached a target, and whose death is therefore synced.
     synced: LetterId,
+    /// The target of the last parcel.
+    target: TaskId,
+    /// Whether that target may have written letters that it has not confirmed.
+    is_in_doubt: bool,
     retry_at: Nanos,
     stall: Option<Stall>,
     stored: u64,
@@ -44,6 +48,19 @@ impl Sender {
     #[inline]
     pub(super) fn is_busy(&self) -> bool {
         self.parcel.is_some()
+    }
+
+    /// Checks that no failed stream may have the next letter. It could find that letter in its
+    /// files later, so no other stream may get it.
+    fn check_doubt(&self, context: &Context) -> Result<(), String> {
+        let streams = context.account().streams();
+        if self.is_in_doubt
+            && let Some((name, listed)) = streams.iter().find(|(_, it)| it.task == self.target)
+            && listed.summary.borrow().failure.is_some()
+        {
+            return Err(format!("{name} has failed while it stored them"));
+        }
+        Ok(())
     }
 
     /// Returns the number of letters that were stored since the start.
@@ -111,6 +128,7 @@ impl Consumer {
         }
         let checked = health.and(self.config().check_dead_letters(context.stream()));
         let checked = checked.map_err(|error| error.description.to_string());
+        let checked = checked.and_then(|()| self.sender.check_doubt(context));
         let (mut letters, number_max) =
             match checked.and_then(|()| address(subject, &first, context)) {
                 Ok(found) => found,
@@ -124,6 +142,7 @@ impl Consumer {
         let Some(last) = letters.list.last().map(|it| it.number) else {
             return Ok(false);
         };
+        self.sender.target = letters.target;
         let (parcel, tracking) = post.pack(context.runtime().task(), letters);
         context.gate().post(parcel);
         self.sender.parcel = Some((tracking, (first.series, last)));
@@ -188,10 +207,12 @@ impl Consumer {
     /// Acknowledges the messages whose letters the target has. Returns whether there are any.
     fn end_parcel(&mut self, tracking: Tracking, last: LetterId, context: &mut Context) -> bool {
         let Some(outcome) = tracking.outcome() else {
+            self.sender.is_in_doubt = true;
             self.stall("a write has failed, or their stream is gone", context);
             return false;
         };
         self.sender.synced = last;
+        self.sender.is_in_doubt &= outcome.last == 0;
         self.sender.stored += outcome.stored;
         while let Some((sequence, death)) = self.acks.deaths().next(0)
             && death.series == last.0

@@ -1,5 +1,7 @@
 //! Dead letters of the work queue `S`, most of which go to the stream `D`.
 
+use gnatsd_streams::simulated::Fault;
+
 use super::backups::{begin, download, restore};
 use super::*;
 
@@ -241,5 +243,30 @@ fn loop_ends_after_eight_hops() {
         }
         assert_eq!(server.report().dead_letters, 8);
         assert_eq!(server.read_all("S")[0].number("Dead-Letter-Hops"), Some(8));
+    }
+}
+
+#[test]
+fn new_subject_after_a_failed_sync_doubles_no_letter() {
+    for syncs in 0..12 {
+        let mut server = with_queue("file");
+        server.add_stream("D", json!({}));
+        server.add_stream("E", json!({}));
+        server.fill([1]);
+        let job = server.fetch("S.C", 1).remove(0);
+        server.disk().plan(Fault::Sync, syncs);
+        server.send(&Message::new(&job.reply, "+TERM"));
+        server.settle();
+        server.consumer_code("C", worker("e.x"));
+        server.advance(3 * SECOND);
+        server.kill();
+        server.start();
+        answer(&mut server, "S.C", "+TERM");
+        server.advance(3 * SECOND);
+        assert_eq!(
+            ["D", "E"].map(|it| server.payloads(it)).concat(),
+            ["1"],
+            "{syncs}"
+        );
     }
 }
