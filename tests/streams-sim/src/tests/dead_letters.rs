@@ -270,3 +270,14 @@ fn new_subject_after_a_failed_sync_doubles_no_letter() {
         );
     }
 }
+
+#[test]
+fn counter_stream_takes_no_letter() {
+    let mut server = with_queue("file");
+    server.add_stream("D", json!({"allow_msg_counter": true}));
+    server.fill([1]);
+    answer(&mut server, "S.C", "+TERM");
+    let errors = server.report().dead_letter_errors;
+    assert!(errors.first[0].reason.contains("counters"), "{errors:?}");
+    assert_eq!(server.payloads("S"), ["1"]);
+}
