@@ -360,7 +360,7 @@ def streams_show_their_size_and_consumers_their_backlog(browser: Browser, progra
         add_stream(server, "<b&lt;", ["four"] * 7)
         expect(titles(page, "streams")).to_have_text(["<b&lt;"])
         expect(rows(page, "streams")).to_contain_text("280 B")
-        expect(rows(page, "consumers").locator("td").nth(3)).to_have_text("7")
+        expect(rows(page, "consumers").locator("td").nth(4)).to_have_text("7")
         assert_accessible(page)
         assert_fits(page)
 
