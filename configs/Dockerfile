@@ -26,6 +26,8 @@ ENV STATE_DIRECTORY=/var/lib/gnatsd
 VOLUME /var/lib/gnatsd
 # If the server starts as root, it gives its store to this user, and then becomes that user.
 ENV GNATSD_USER=65534
+# Root without capabilities can become that user only through a program that belongs to it. Nobody else may start this one.
+RUN install -d -m 700 /usr/local/lib/gnatsd && install -o 65534 -g 65534 -m 6555 /usr/bin/setpriv /usr/local/lib/gnatsd
 EXPOSE 4222 6222 8222
 # A working server greets each client with INFO. It loads its streams first, so failures count only after the first
 # success, or after the start period.

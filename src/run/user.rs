@@ -14,7 +14,9 @@ use rustix::fs::{Access, Mode, OFlags, access};
 use rustix::process::{
     DumpableBehavior, Gid, Uid, getegid, geteuid, getgroups, set_dumpable_behavior,
 };
-use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+use rustix::thread::{
+    CapabilitySet, capabilities, set_thread_groups, set_thread_res_gid, set_thread_res_uid,
+};
 
 use crate::config::{ConfigSource, Options, Prepared};
 use crate::text::error_text;
@@ -46,8 +48,11 @@ pub(super) fn leave_root(prepared: &Prepared, source: &ConfigSource) -> Result<(
     {
         return Err(user.lacks(errors.join("; ")));
     }
-    let store = user.take_files(options)?;
-    user.attempt(|| check_files(options, store.as_ref()))?
+    // Without this capability, root would lock itself out of the files that it gives away.
+    if capabilities(None).is_ok_and(|it| it.effective.contains(CapabilitySet::DAC_OVERRIDE)) {
+        user.take_files(options)?;
+    }
+    user.attempt(|| check_files(options))?
         .map_err(|reason| user.lacks(reason))?;
     user.enter(Uid::from_raw(user.0))?;
     // The change has closed /proc/self, which hides the secrets on the command line.
@@ -93,8 +98,8 @@ fn check_writing(file: &Path) -> Result<(), String> {
     )
 }
 
-/// Checks that this user can use all files that the server writes.
-fn check_files(options: &Options, store: Option<&jetstream::Place>) -> Result<(), String> {
+/// Checks that this user can use all files that the server writes. Creates a missing store.
+fn check_files(options: &Options) -> Result<(), String> {
     for file in options.log_file.iter().chain(&options.pid_file) {
         check_writing(file)?;
     }
@@ -109,11 +114,13 @@ fn check_files(options: &Options, store: Option<&jetstream::Place>) -> Result<()
     {
         check(folder, Access::WRITE_OK)?;
     }
-    let Some(store) = store else {
+    let Some(root) = options.jetstream.as_ref().map(|it| it.directory()) else {
         return Ok(());
     };
-    check(&store.own(), Access::WRITE_OK)?;
+    let describe = |error| format!("{root:?}: {}", error_text(&error));
+    let store = jetstream::Place::find(&root).map_err(describe)?;
     walk(&store.shared(), &mut |path| check(path, Access::READ_OK))?;
+    store.create().map_err(describe)?;
     walk(&store.own(), &mut |path| {
         check(path, Access::READ_OK | Access::WRITE_OK)
     })
@@ -177,22 +184,28 @@ impl User {
     }
 
     /// Makes this user the owner of the store, the log file and the PID file, where root owns them.
-    /// Errors are left to the check that follows, and to the start. Returns the place of the store.
-    fn take_files(self, options: &Options) -> Result<Option<jetstream::Place>, String> {
+    /// Errors are left to the check that follows, and to the start.
+    fn take_files(self, options: &Options) -> Result<(), String> {
         for (file, mode) in [(&options.log_file, 0o640), (&options.pid_file, 0o644)] {
             if let Some(file) = file
                 && self.attempt(|| check_writing(file))?.is_err()
+                && !self.has_link_in(file)
                 && !fs::symlink_metadata(file).is_ok_and(|it| !it.is_file())
             {
                 let _ = files::append(file, mode).and_then(|file| self.take_open(&file));
             }
         }
         let Some(root) = options.jetstream.as_ref().map(|it| it.directory()) else {
-            return Ok(None);
+            return Ok(());
+        };
+        let place = jetstream::Place::find(&root).ok();
+        let is_direct =
+            |it: &jetstream::Place| !self.has_link_in(&it.own()) && !self.has_link_in(&it.shared());
+        let Some(place) = place.filter(is_direct) else {
+            return Ok(());
         };
         let _ = fs::create_dir_all(&root);
-        let place = jetstream::Place::find(&root).and_then(|place| place.create().map(|()| place));
-        let place = place.map_err(|error| format!("{root:?}: {}", error_text(&error)))?;
+        let _ = place.create();
         // The store directory may be one that others use, too.
         if self.attempt(|| check(&root, Access::EXEC_OK))?.is_err() {
             let _ = self.take(&root);
@@ -203,7 +216,13 @@ impl User {
                 Ok(())
             })?;
         }
-        Ok(Some(place))
+        Ok(())
+    }
+
+    /// Returns whether a path passes a link of this user, who could point it at any files of root.
+    fn has_link_in(self, path: &Path) -> bool {
+        let mut parts = path.ancestors().flat_map(fs::symlink_metadata);
+        parts.any(|it| it.is_symlink() && it.uid() == self.0)
     }
 
     fn take(self, path: &Path) -> io::Result<()> {
