@@ -52,6 +52,11 @@ impl JobTimes {
         self.starts[thread].store(IDLE, Relaxed);
     }
 
+    /// Lets the jobs that have ended no longer make the disk slow.
+    pub(super) fn forget_ended(&self) {
+        self.slow_until.store(0, Relaxed);
+    }
+
     pub(super) fn oldest_age(&self) -> Duration {
         let first = self.starts.iter().map(|start| start.load(Relaxed)).min();
         Duration::from_millis(self.now().saturating_sub(first.unwrap_or(IDLE)))

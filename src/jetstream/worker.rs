@@ -96,6 +96,10 @@ impl Worker {
                 self.send(LinkControl::Commands(mem::take(&mut output.links)));
             }
             self.pool.run(&mut output.jobs);
+            if phase == Phase::Loading {
+                // An import is one job, which takes long on any disk.
+                self.pool.times().forget_ended();
+            }
             if mem::replace(&mut phase, streams.phase()) != phase {
                 let _ = self.phases.send(phase);
             }
