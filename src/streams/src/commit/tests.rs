@@ -83,7 +83,7 @@ fn acknowledgement_waits_for_its_own_commit() {
 fn answer_without_changes_waits_for_the_running_commit() {
     let mut committer = committer();
     let commit = begin(&mut committer, 1, None);
-    committer.gate().acknowledge(b"duplicate", 1, true);
+    committer.gate().acknowledge(b"duplicate", 1, b"");
     committer.flush(0);
     assert_eq!(sent(&committer), "");
     assert_eq!(committer.end(&commit, &Ok(())), Ok(()));
