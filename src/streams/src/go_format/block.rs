@@ -66,18 +66,22 @@ impl Block {
 
     /// Decompresses the block if needed. After damage, the part before it remains.
     pub(super) fn expand(&mut self) {
-        if let Some((mut packed, end)) = self
-            .bytes
-            .strip_prefix(&COMPRESSED)
-            .and_then(<[u8]>::split_last_chunk::<8>)
+        if let Some(mut packed) = self.bytes.strip_prefix(&COMPRESSED)
             // This is the plain length, or the compressed one if nats-server 2.11 has written it.
-            && packed.unsigned().is_ok()
-            && packed.starts_with(b"\xff\x06\0\0")
+            && let Ok(length) = packed.unsigned()
+            && let Some((chunks, mut hash)) = packed.split_last_chunk::<8>()
+            && chunks.starts_with(b"\xff\x06\0\0")
         {
             let mut plain = Vec::new();
-            let result = Decoder::new(packed, BLOCK_BYTES_MAX).read_to_end(&mut plain);
+            let result = Decoder::new(chunks, BLOCK_BYTES_MAX).read_to_end(&mut plain);
             self.is_cut = result.is_err();
-            plain.extend(end);
+            // nats-server 2.10 erases a message at its plain offset, which can lie behind the end
+            // of the file. The last hash then still follows the last chunk.
+            if plain.len() as u64 + 8 == length && self.is_cut {
+                let _ = Decoder::new(&mut packed, length).read_exact(&mut plain);
+                hash = packed.first_chunk().unwrap_or(hash);
+            }
+            plain.extend(hash);
             self.bytes = plain;
         }
     }

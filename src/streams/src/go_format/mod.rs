@@ -9,6 +9,7 @@
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
 //! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their fate, and consumers |
+//! | `starts.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
 mod archive;
@@ -25,6 +26,7 @@ mod loss;
 mod receipt;
 mod restore;
 mod s2;
+mod starts;
 mod survey;
 #[cfg(test)]
 mod tests;

@@ -19,6 +19,7 @@ use super::content::{
 use super::index::{Bitmap, Index, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::loss::{Suspects, unexplained};
+use super::starts::Starts;
 use super::tree::Visitor;
 use crate::api::{StreamConfig, Time};
 use crate::files::ConsumerDefinition;
@@ -248,6 +249,9 @@ impl Survey {
             ..Content::default()
         };
         self.add_consumers(config, &mut content)?;
+        let consumers = content.consumers.iter_mut();
+        let without_state = consumers.filter(|(name, _)| self.consumers[*name].state.is_empty());
+        let mut starts = Starts::new(without_state.map(|(_, consumer)| consumer));
         let mut previous = 0;
         let mut refused = Vec::new();
         walk(&mut |path, file, length| {
@@ -255,6 +259,7 @@ impl Survey {
                 return Ok(());
             };
             let result = self.block(number, file, length)?.scan(true, |record, _| {
+                starts.pass(&record);
                 let sequence = record.sequence;
                 let is_removed = sequence == 0
                     || sequence & (ERASED | TOMBSTONE) != 0
@@ -275,6 +280,7 @@ impl Survey {
             });
             result.map(drop)
         })?;
+        starts.finish();
         self.add_losses(&mut content, refused);
         Ok(content)
     }

@@ -163,6 +163,47 @@ fn compressed_block_is_imported_whatever_its_head_says() {
     }
 }
 
+#[test]
+fn erasure_behind_a_compressed_block_costs_no_other_message() {
+    let mut files = sample();
+    files.insert("msgs/3.blk".into(), block(&[9, 10]));
+    files.insert("msgs/4.blk".into(), block(&[9 | TOMBSTONE, 11]));
+    files = seal(files);
+    let file = files.get_mut("msgs/3.blk").unwrap();
+    *file = [
+        b"cmp\x01\x40",
+        &compress(&file[..56])[..],
+        &file[56..],
+        &[0; 9],
+        &block(&[9 | ERASED]),
+    ]
+    .concat();
+    assert_eq!(imported(&files), [2, 6, 7, 10, 11]);
+    assert_eq!(lost(&files), [0; 0]);
+}
+
+#[test]
+fn consumer_without_a_state_starts_at_the_last_message_of_its_creation() {
+    // The messages of the sample are from 1972, and the later ones from 1974.
+    let mut later = block(&[9, 10]);
+    later.chunks_mut(32).for_each(|it| it[12..20].fill(2));
+    for (policy, year, position) in [
+        ("last", 1971, 0),
+        ("last", 1973, 6),
+        ("last", 1975, 9),
+        ("all", 1975, 0),
+    ] {
+        let json = format!(r#"{{"Created":"{year}-01-01T00:00:00Z","deliver_policy":"{policy}"}}"#);
+        let mut files = sample();
+        files.retain(|path, _| !path.starts_with("obs/"));
+        files.insert("obs/c/meta.inf".into(), json.into());
+        files.insert("msgs/3.blk".into(), later.clone());
+        let disk = store(&seal(files), 0);
+        let saved = consumer(&disk, &start(&disk).unwrap().0[0]);
+        assert_eq!(saved.position.stream_sequence, position, "{policy} {year}");
+    }
+}
+
 /// Returns the messages that recovery will report as lost after an import.
 fn lost(files: &Files) -> Vec<u64> {
     let disk = store(files, 0);
