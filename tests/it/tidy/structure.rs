@@ -92,7 +92,11 @@ const HOMES: &[(&str, &[&str])] = &[
     ("env_logger", &["src/logging/"]),
     (
         "flate2",
-        &["src/websocket/deflate.rs", "perf/src/wire/websocket.rs"],
+        &[
+            "src/streams/src/format/deflate.rs",
+            "src/websocket/deflate.rs",
+            "perf/src/wire/websocket.rs",
+        ],
     ),
     ("getrandom", &["src/auth/random.rs"]),
     ("glommio", &["shards/src/driver/executor.rs"]),

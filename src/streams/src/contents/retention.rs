@@ -257,6 +257,15 @@ impl Contents {
         Ok(before - self.store.messages())
     }
 
+    /// Returns whether a message can be erased only after the next commit and the work behind it.
+    pub(crate) async fn prepare_erasure(&mut self, sequence: u64) -> Result<bool, Fault> {
+        let must_unpack = !self.config.deny_delete && self.store.is_in_dictionary(sequence).await?;
+        if must_unpack {
+            self.store.request_unpacking(sequence);
+        }
+        Ok(must_unpack)
+    }
+
     /// Removes the message that the last search has returned, because a client asks for that.
     ///
     /// With `is_erased`, its record is overwritten. No background work may run then, because a

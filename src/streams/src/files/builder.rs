@@ -9,10 +9,50 @@ use super::rewrite::save_index;
 use crate::api::Compression;
 use crate::api::PublishHeaders;
 use crate::format::{
-    Batch, Death, FileKind, Position, Record, Runs, SEGMENT_BYTES, SEQUENCE_MAX, SegmentIndex,
-    Unacknowledged, Version,
+    Batch, Death, FileKind, GAIN_BYTES_MIN, Packer, Packing, Position, Record, Runs, SEGMENT_BYTES,
+    SEQUENCE_MAX, Salt, SegmentIndex, Unacknowledged, Version,
 };
 use crate::interface::{Disk, Nanos};
+
+/// Room for a message in an index, in bytes.
+const INDEX_ENTRY_BYTES: u64 = 10;
+
+/// Estimate of the bytes that a [`Builder`] writes for messages.
+pub(crate) struct SizeEstimate {
+    compression: Compression,
+    /// The messages that `bytes` does not count yet.
+    segment: Vec<u8>,
+    bytes: u64,
+}
+
+impl SizeEstimate {
+    pub(crate) fn new(compression: Compression) -> Self {
+        Self {
+            compression,
+            segment: FileKind::Segment.head(Version::One),
+            bytes: 0,
+        }
+    }
+
+    pub(crate) fn add_message(&mut self, record: Record) -> io::Result<()> {
+        self.bytes += INDEX_ENTRY_BYTES;
+        if self.compression == Compression::None {
+            self.bytes += record.length() as u64;
+            return Ok(());
+        }
+        record.encode(Salt::default(), &mut self.segment);
+        if self.segment.len() >= SEGMENT_BYTES {
+            self.bytes = self.total()?;
+            self.segment = FileKind::Segment.head(Version::One);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn total(&self) -> io::Result<u64> {
+        let packed = Packer::new(&self.segment, Salt::default())?.estimate(GAIN_BYTES_MIN);
+        Ok(self.bytes + packed.unwrap_or(self.segment.len()) as u64)
+    }
+}
 
 /// Writer of a new stream. If it is dropped before [`finish`](Self::finish), nothing remains.
 pub(crate) struct Builder<'a> {
@@ -23,7 +63,6 @@ pub(crate) struct Builder<'a> {
     batch: Batch,
     segment: Vec<u8>,
     segment_name: SegmentName,
-    compressed: Vec<u8>,
     stored: Runs,
     sources: BTreeMap<String, u64>,
     last_sequence: u64,
@@ -52,7 +91,6 @@ impl<'a> Builder<'a> {
                 first: 0,
                 number: 0,
             },
-            compressed: Vec::new(),
             stored: Runs::default(),
             sources: BTreeMap::new(),
             last_sequence: 0,
@@ -83,12 +121,7 @@ impl<'a> Builder<'a> {
         record.flags = fields.flags(config);
         self.sources
             .extend(fields.origin().filter(|_| !config.sources.is_empty()));
-        let stored = if config.compression == Compression::None {
-            record
-        } else {
-            record.compressed(&mut self.compressed)
-        };
-        stored.encode(self.directory.salt(), &mut self.segment);
+        record.encode(self.directory.salt(), &mut self.segment);
         self.stored.push(record.sequence..record.sequence + 1);
         self.last_sequence = record.sequence;
         self.last_time = record.time;
@@ -133,8 +166,24 @@ impl<'a> Builder<'a> {
     }
 
     fn write_segment(&mut self) -> io::Result<()> {
-        self.write_file(&self.temporary.segment(self.segment_name), &self.segment)?;
-        let listing = SegmentIndex::scan(&self.segment, self.directory.salt())?;
+        let salt = self.directory.salt();
+        let mut packing = Packing::Untried;
+        let mut packed = None;
+        if self.definition.config.compression != Compression::None {
+            let mut packer = Packer::new(&self.segment, salt)?;
+            packed = packer
+                .estimate(GAIN_BYTES_MIN)
+                .and_then(|_| packer.pack(|| false));
+            packing = Packing::Useless;
+        }
+        if packed.is_some() {
+            self.batch.require(Version::Two);
+            packing = Packing::Packed;
+        }
+        let file = packed.as_ref().unwrap_or(&self.segment);
+        self.write_file(&self.temporary.segment(self.segment_name), file)?;
+        let mut listing = SegmentIndex::scan(file, salt)?;
+        listing.packing = packing;
         save_index(self.disk, &self.temporary, self.segment_name, &listing);
         self.segment.clear();
         Ok(())

@@ -100,10 +100,10 @@ pub(crate) fn erase(
             result => result.map_err(CommitError::Write)?,
         }
         disk.sync(&path).map_err(CommitError::Sync)?;
-        if disk.remove(&directory.index(records[0].0)).is_ok() {
-            disk.sync_directory(directory.path())
-                .map_err(CommitError::Sync)?;
-        }
+        let _ = disk.remove(&directory.index(records[0].0));
+        // This also keeps a segment from coming back that a rewrite has replaced by this one.
+        disk.sync_directory(directory.path())
+            .map_err(CommitError::Sync)?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ mod survey;
 
 pub(crate) use aside::{set_directory_aside, set_segment_aside, take_duplicates};
 pub(crate) use blocks::read_around;
-pub(crate) use builder::Builder;
+pub(crate) use builder::{Builder, SizeEstimate};
 pub use check::{Check, check};
 pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase};
 pub(crate) use definition::{
@@ -27,5 +27,5 @@ pub(crate) use directory::{Directory, ROOT, SegmentName};
 pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};
 pub use rename::rename_account;
 pub(crate) use reserve::{RESERVE_BYTES, restore_reserve};
-pub(crate) use rewrite::{Rewrite, write_index};
+pub(crate) use rewrite::{Goal, Rewrite, Rewritten, write_index};
 pub(crate) use survey::{Survey, Verdicts};

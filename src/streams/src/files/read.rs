@@ -7,7 +7,9 @@ use std::io::{self, ErrorKind};
 use super::blocks::{read_around, read_file};
 use super::definition::{ConsumerDefinition, StreamDefinition};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
-use crate::format::{Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, SegmentIndex};
+use crate::format::{
+    Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, SegmentIndex,
+};
 use crate::interface::Disk;
 
 /// Whether the content of files is known to be on the disk.
@@ -36,7 +38,7 @@ pub(crate) struct FoundSegment {
     pub(crate) is_indexed: bool,
     /// Whether any index file exists. Nothing may be appended to the segment then.
     pub(crate) is_sealed: bool,
-    /// Whether a scan has met an unreadable page or a damaged head.
+    /// Whether a scan has met an unreadable page, or a damaged head or dictionary.
     pub(crate) has_flaws: bool,
 }
 
@@ -165,7 +167,8 @@ fn remove_doubtful_indexes(
     disk.sync_directory(directory.path())
 }
 
-/// Lists the valid records of a segment. Also returns whether its head and all pages are intact.
+/// Lists the valid records of a segment. Also returns whether its head, its dictionaries and all
+/// pages are intact.
 pub(super) fn scan_segment(
     disk: &dyn Disk,
     directory: &Directory,
@@ -186,8 +189,34 @@ pub(super) fn scan_segment(
     } else if !unreadable.is_empty() && listing.ending == Ending::Clean {
         listing.ending = Ending::Closed;
     }
-    let is_sound = unreadable.is_empty() && FileKind::Segment.check(&file)?.is_some();
+    let lacks_copy = listing.packing == Packing::Packed && listing.dictionaries.len() < 2;
+    let is_sound =
+        unreadable.is_empty() && !lacks_copy && FileKind::Segment.check(&file)?.is_some();
     Ok((listing, is_sound))
+}
+
+/// Checks the version of a segment that has an index, and adds its dictionary to the listing.
+/// Returns `false` if a scan must find the other copy.
+fn read_start(
+    disk: &dyn Disk,
+    directory: &Directory,
+    path: &str,
+    listing: &mut SegmentIndex,
+) -> io::Result<bool> {
+    let is_packed = listing.packing == Packing::Packed;
+    let mut start = vec![
+        0;
+        if is_packed {
+            Dictionary::SPAN_BYTES
+        } else {
+            FILE_HEAD_BYTES
+        }
+    ];
+    read_around(disk, directory, path, 0, &mut start)?;
+    FileKind::Segment.check(&start)?;
+    let dictionary = Dictionary::decode(&start[FILE_HEAD_BYTES..], directory.salt());
+    listing.dictionaries.extend(dictionary);
+    Ok(!is_packed || !listing.dictionaries.is_empty())
 }
 
 /// Lists a segment from its index file, or by a scan if that is missing, damaged or outdated.
@@ -204,14 +233,12 @@ pub(crate) fn list_segment(
         }
         let index = read_file(disk, directory, &directory.index(name));
         let is_sealed = !matches!(&index, Err(error) if error.kind() == ErrorKind::NotFound);
-        if let Some(listing) = index
+        if let Some(mut listing) = index
             .ok()
             .and_then(|(file, _)| SegmentIndex::decode(&file, directory.salt()))
             && u64::from(listing.file_length) == disk.length(&path)?
+            && read_start(disk, directory, &path, &mut listing)?
         {
-            let mut head = [0; FILE_HEAD_BYTES];
-            read_around(disk, directory, &path, 0, &mut head)?;
-            FileKind::Segment.check(&head)?;
             return Ok(FoundSegment {
                 listing,
                 is_indexed: true,

@@ -1,13 +1,14 @@
-//! Background work on full segments: index files, and copies without the removed messages.
+//! Background work on full segments: index files, and copies that are smaller.
 
 use std::io;
 
 use super::blocks::read_file;
 use super::commit::CommitError;
 use super::directory::{Directory, SegmentName, TEMPORARY};
-use super::read::scan_segment;
-use crate::format::{FileKind, Records, Runs, SegmentIndex, Version};
+use super::read::{Trust, list_segment, scan_segment};
+use crate::format::{FileKind, Packer, Packing, Records, Runs, SegmentIndex, Unpacked, Version};
 use crate::interface::Disk;
+use crate::runtime::Interruption;
 
 /// Writes an index file. It needs no sync and may fail, because a scan can replace it.
 pub(super) fn save_index(
@@ -39,27 +40,85 @@ pub(crate) fn write_index(
     }
 }
 
+/// Purpose of a [`Rewrite`].
+pub(crate) enum Goal {
+    /// A plain segment without the removed messages. It is packed later, because that is too slow
+    /// to keep up with the removals of a busy stream.
+    Compact,
+    /// A plain segment in place of a packed one, even if lost messages belong to it.
+    Unpack,
+    /// A packed segment in place of a plain one, if that saves `gain_min` bytes.
+    Pack {
+        gain_min: usize,
+        interruption: Interruption,
+    },
+}
+
+/// Result of a [`Rewrite`].
+pub(crate) enum Rewritten {
+    Segment(SegmentName, Box<SegmentIndex>),
+    /// Packing would gain too little, or the segment is damaged.
+    Useless,
+    /// All segments are as they were.
+    Nothing,
+}
+
 /// Copy of the remaining messages of neighbouring segments into a new one.
 pub(crate) struct Rewrite {
     /// The old segments, with the sequences to keep.
     pub(crate) sources: Vec<(SegmentName, Runs)>,
     pub(crate) target: SegmentName,
+    pub(crate) goal: Goal,
 }
 
 impl Rewrite {
-    /// Writes the new segment durably and returns its listing. The old ones stay.
+    /// Writes the new segment durably. The old ones stay.
     pub(crate) fn run(
         &self,
         disk: &dyn Disk,
         directory: &Directory,
-    ) -> Result<SegmentIndex, CommitError> {
+    ) -> Result<Rewritten, CommitError> {
+        let copy = || self.copy(disk, directory).map_err(CommitError::Write);
+        let Goal::Pack {
+            gain_min,
+            interruption,
+        } = &self.goal
+        else {
+            return self.write(disk, directory, &copy()?);
+        };
+        if interruption.is_requested() {
+            return Ok(Rewritten::Nothing);
+        }
+        let plain = copy()?;
+        let mut packer = Packer::new(&plain, directory.salt()).map_err(CommitError::Write)?;
+        let (name, kept) = &self.sources[0];
+        // A damaged file stays, so that the operator can restore it.
+        if packer.count() < kept.count() || packer.estimate(*gain_min).is_none() {
+            // The index spares later starts this attempt.
+            if let Ok(mut found) = list_segment(disk, directory, *name, Trust::AsTheyAre) {
+                found.listing.packing = Packing::Useless;
+                save_index(disk, directory, *name, &found.listing);
+            }
+            return Ok(Rewritten::Useless);
+        }
+        match packer.pack(|| interruption.is_requested()) {
+            Some(packed) => self.write(disk, directory, &packed),
+            None => Ok(Rewritten::Nothing),
+        }
+    }
+
+    fn write(
+        &self,
+        disk: &dyn Disk,
+        directory: &Directory,
+        file: &[u8],
+    ) -> Result<Rewritten, CommitError> {
         let path = directory.segment(self.target);
         let temporary = format!("{path}{TEMPORARY}");
         let write = || {
-            let file = self.copy(disk, directory)?;
-            let listing = SegmentIndex::scan(&file, directory.salt())?;
+            let listing = SegmentIndex::scan(file, directory.salt())?;
             disk.create(&temporary)?;
-            disk.write(&temporary, 0, &file)?;
+            disk.write(&temporary, 0, file)?;
             disk.sync(&temporary)?;
             disk.rename(&temporary, &path).map(|()| listing)
         };
@@ -69,7 +128,7 @@ impl Rewrite {
         disk.sync_directory(directory.path())
             .map_err(CommitError::Sync)?;
         save_index(disk, directory, self.target, &listing);
-        Ok(listing)
+        Ok(Rewritten::Segment(self.target, listing.into()))
     }
 
     fn copy(&self, disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
@@ -78,6 +137,11 @@ impl Rewrite {
         for (name, kept) in &self.sources {
             let path = directory.segment(*name);
             let (old, unreadable) = read_file(disk, directory, &path)?;
+            if matches!(self.goal, Goal::Unpack) && !unreadable.is_empty() {
+                // Its lost messages may still return.
+                return Err(io::Error::other(format!("{path} has unreadable pages")));
+            }
+            let old = Unpacked::new(&old, directory.salt())?.map_or(old, |it| it.plain);
             let mut is_kept = kept.tester();
             let mut count = 0;
             for found in Records::new(&old, directory.salt()) {

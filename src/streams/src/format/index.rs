@@ -5,10 +5,13 @@ use std::io;
 use ahash::AHashMap;
 
 use super::chains::Chains;
+use super::deflate::{Deflater, Inflater};
+use super::dictionary::Dictionary;
 use super::numbers::{Reader, Runs, put, put_bytes};
+use super::packed::Unpacked;
 use super::record::{
-    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version,
-    checked_head, stored_length,
+    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, MESSAGE_BYTES_MAX, Record, Records, SEQUENCE_MAX,
+    Salt, Version, checked_head, stored_length,
 };
 use crate::interface::Nanos;
 
@@ -45,6 +48,16 @@ pub(crate) enum Ending {
     Damaged,
 }
 
+/// Whether a segment is compressed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Packing {
+    #[default]
+    Untried = 0,
+    /// The segment stays plain, because it would gain too little.
+    Useless = 1,
+    Packed = 2,
+}
+
 /// The messages of a segment in their order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SegmentIndex {
@@ -56,6 +69,9 @@ pub(crate) struct SegmentIndex {
     pub(crate) ending: Ending,
     /// The valid records in [chains](super::chains) that a scan has found broken.
     pub(crate) unchained: Runs,
+    pub(crate) packing: Packing,
+    /// The copies of the dictionary that have been read. An index file has none.
+    pub(crate) dictionaries: Vec<Dictionary>,
     /// The sequences of the heads behind `end` that pass their check.
     broken: Vec<u64>,
     /// Number of bytes behind `end` that cannot be read.
@@ -128,6 +144,27 @@ impl SegmentIndex {
 
     /// Lists the valid records of a segment.
     pub(crate) fn scan(file: &[u8], salt: Salt) -> io::Result<Self> {
+        let Some(unpacked) = Unpacked::new(file, salt)? else {
+            return Self::scan_plain(file, salt);
+        };
+        let mut listing = Self::scan_plain(&unpacked.plain, salt)?;
+        let mut offsets = unpacked.offsets.into_iter();
+        for entry in &mut listing.entries {
+            let found = offsets.find(|(plain, _)| *plain == entry.offset);
+            entry.offset = found.ok_or(io::ErrorKind::InvalidData)?.1;
+        }
+        Ok(Self {
+            file_length: file.len() as u32,
+            end: file.len() as u32,
+            // The journal knows all messages of a packed segment, so its end tells nothing.
+            ending: Ending::Closed,
+            packing: Packing::Packed,
+            dictionaries: unpacked.dictionaries,
+            ..listing
+        })
+    }
+
+    fn scan_plain(file: &[u8], salt: Salt) -> io::Result<Self> {
         let has_head = FileKind::Segment.check(file)?.is_some();
         let mut listing = Self::default();
         let mut numbers = AHashMap::new();
@@ -188,7 +225,16 @@ impl SegmentIndex {
             put(&mut body, entry.flags.0.into());
             before = entry;
         }
+        if self.packing != Packing::Untried {
+            put(&mut body, self.packing as u64);
+        }
         let mut file = FileKind::Index.head(Version::One);
+        if self.packing == Packing::Packed
+            && let Some(deflated) = Deflater::new().run(&[], &body)
+        {
+            file = FileKind::Index.head(Version::Two);
+            body = deflated.to_vec();
+        }
         Record {
             payload: &body,
             ..Record::default()
@@ -199,12 +245,15 @@ impl SegmentIndex {
 
     /// Reads an index file. Returns `None` if it is damaged or has another version.
     pub(crate) fn decode(file: &[u8], salt: Salt) -> Option<Self> {
-        let record = Record::decode(
-            file.strip_prefix(FileKind::Index.head(Version::One).as_slice())?,
-            salt,
-        )?;
+        let version = FileKind::Index.check(file).ok()??;
+        let mut body = Record::decode(&file[FILE_HEAD_BYTES..], salt)?.payload;
+        let mut inflated = Vec::new();
+        if version == Version::Two {
+            Inflater::default().run(&[], body, MESSAGE_BYTES_MAX, &mut inflated)?;
+            body = &inflated;
+        }
         let small = |reader: &mut Reader| u32::try_from(reader.number()?).ok();
-        let reader = &mut Reader(record.payload);
+        let reader = &mut Reader(body);
         let mut listing = Self {
             file_length: small(reader)?,
             end: small(reader)?,
@@ -231,6 +280,12 @@ impl SegmentIndex {
             entry.flags = Flags(u8::try_from(reader.number()?).ok()?);
             listing.entries.push(entry);
         }
+        listing.packing = match reader.number() {
+            None => Packing::Untried,
+            Some(1) => Packing::Useless,
+            Some(2) => Packing::Packed,
+            Some(_) => return None,
+        };
         (listing.end <= listing.file_length).then_some(listing)
     }
 }

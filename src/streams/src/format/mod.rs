@@ -1,18 +1,23 @@
 //! Layout of the stored files. FORMAT.md in this crate describes it.
 
 mod chains;
+mod deflate;
+mod dictionary;
 mod index;
 mod journal;
 mod notes;
 mod numbers;
+mod packed;
 mod record;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use index::{Ending, Entry, SegmentIndex};
+pub(crate) use dictionary::Dictionary;
+pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
 pub(crate) use journal::{Batch, Death, Journal, Position, Unacknowledged};
 pub(crate) use notes::{Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
+pub(crate) use packed::{GAIN_BYTES_MIN, Packer, Unpacked, Unpacker};
 pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, PAGE_BYTES, Record, Records, SEGMENT_BYTES,
     SEQUENCE_MAX, Salt, Version, stored_length,

@@ -100,7 +100,7 @@ pub(crate) struct Flags(pub(super) u8);
 impl Flags {
     /// The message has headers. Encoding sets this flag.
     pub(crate) const HEADERS: Self = Self(1);
-    /// The payload is compressed.
+    /// The payload is in Snappy. Only older servers write such records.
     pub(crate) const COMPRESSED: Self = Self(2);
     /// The message has an id for deduplication.
     pub(crate) const ID: Self = Self(4);
@@ -117,9 +117,6 @@ impl Flags {
     pub(crate) const NEEDS_PREVIOUS: Self = Self(128);
     /// Invalid bytes precede the record. Only an index has this flag.
     pub(crate) const AFTER_GAP: Self = Self(128);
-
-    /// The bits that a record may have.
-    const KNOWN: u16 = 255;
 
     /// Returns whether any of `flags` is set.
     pub(crate) fn has(self, flags: Self) -> bool {
@@ -143,6 +140,48 @@ impl BitOr for Flags {
     fn bitor(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
+}
+
+/// Meaning of the second byte of the flags. Only a packed segment has records that are not plain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Plain = 0,
+    Dictionary = 1,
+    /// The payload is the compressed [`content`] of a plain record.
+    Deflated = 2,
+}
+
+impl Form {
+    /// Returns the form of a valid record, if this version knows it.
+    pub(super) fn of(record: &[u8]) -> Option<Self> {
+        let forms = [Self::Plain, Self::Dictionary, Self::Deflated];
+        forms.get(usize::from(record[27])).copied()
+    }
+}
+
+/// Offset in a record at which its [`content`] must start, so that the subject is in its place.
+pub(super) const CONTENT_OFFSET: usize = 26;
+
+/// Returns the parts of a record that are compressed: the length of the subject with the flags, and
+/// all that follows the head.
+pub(super) fn content(record: &[u8]) -> [&[u8]; 2] {
+    [&record[24..28], &record[HEAD_BYTES..]]
+}
+
+/// Completes the head of a record whose [`content`] is at [`CONTENT_OFFSET`], but not its checks.
+pub(super) fn restore_head(record: &mut [u8]) {
+    let length = record.len() as u32;
+    record[4..8].copy_from_slice(&length.to_le_bytes());
+    record.copy_within(CONTENT_OFFSET..HEAD_BYTES, 24);
+}
+
+/// Sets both checks of a record that has been changed.
+pub(super) fn seal(record: &mut [u8], salt: Salt) {
+    let head = record.first_chunk().expect("a record has a head");
+    let check = salt.head_check(record.len() as u32, u64::from_le_bytes(field(head, 8)));
+    record[28..HEAD_BYTES].copy_from_slice(&check.to_le_bytes());
+    let checksum = salt.checksum(&record[4..]);
+    record[..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// A message, or the content of an index or of a write to the journal.
@@ -230,17 +269,12 @@ impl<'a> Record<'a> {
         out[start..start + 4].copy_from_slice(&checksum.to_le_bytes());
     }
 
-    /// Returns the record with its payload compressed into `buffer`, if that makes it shorter.
-    pub(crate) fn compressed(self, buffer: &'a mut Vec<u8>) -> Self {
-        buffer.resize(snap::raw::max_compress_len(self.payload.len()), 0);
-        match snap::raw::Encoder::new().compress(self.payload, buffer) {
-            Ok(length) if length < self.payload.len() => Self {
-                flags: self.flags | Flags::COMPRESSED,
-                payload: &buffer[..length],
-                ..self
-            },
-            _ => self,
-        }
+    /// Appends the encoded record with another form than the plain one.
+    pub(super) fn encode_as(&self, form: Form, salt: Salt, out: &mut Vec<u8>) {
+        let start = out.len();
+        self.encode(salt, out);
+        out[start + 27] = form as u8;
+        seal(&mut out[start..], salt);
     }
 
     /// Writes the plain payload of a compressed record to `buffer`. Returns whether it is valid.
@@ -291,6 +325,7 @@ pub(crate) struct Records<'a> {
     file: &'a [u8],
     salt: Salt,
     offset: usize,
+    allows_any_form: bool,
 }
 
 impl<'a> Records<'a> {
@@ -299,6 +334,15 @@ impl<'a> Records<'a> {
             file,
             salt,
             offset: FILE_HEAD_BYTES,
+            allows_any_form: false,
+        }
+    }
+
+    /// Works like [`new`](Self::new), but also accepts the records of a packed segment.
+    pub(super) fn of_any_form(file: &'a [u8], salt: Salt) -> Self {
+        Self {
+            allows_any_form: true,
+            ..Self::new(file, salt)
         }
     }
 }
@@ -312,7 +356,9 @@ impl<'a> Iterator for Records<'a> {
             let rest = &self.file[self.offset..];
             if let Some(record) = Record::decode(rest, self.salt) {
                 self.offset += record.length();
-                if u16::from_le_bytes([rest[26], rest[27]]) & !Flags::KNOWN != 0 {
+                let is_known =
+                    Form::of(rest).is_some_and(|it| it == Form::Plain || self.allows_any_form);
+                if !is_known {
                     return Some(Err(unknown("flag of a record")));
                 }
                 return Some(Ok((start..self.offset, record)));

@@ -21,7 +21,14 @@ fn segment() -> Vec<u8> {
             ..Record::default()
         };
         match sequence {
-            3 => record.compressed(&mut Vec::new()).encode(SALT, &mut file),
+            3 => Record {
+                flags: Flags::COMPRESSED,
+                payload: &snap::raw::Encoder::new()
+                    .compress_vec(record.payload)
+                    .unwrap(),
+                ..record
+            }
+            .encode(SALT, &mut file),
             _ => record.encode(SALT, &mut file),
         }
     }

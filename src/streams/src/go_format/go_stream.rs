@@ -9,8 +9,8 @@ use super::input::{Input, invalid};
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
-use crate::api::{Compression, Storage, StreamConfig, is_valid_name};
-use crate::files::{Directory, StreamDefinition};
+use crate::api::{Storage, StreamConfig, is_valid_name};
+use crate::files::{Directory, SizeEstimate, StreamDefinition};
 use crate::interface::Disk;
 
 /// Directory of nats-server, below the store directory.
@@ -21,9 +21,6 @@ const PROGRESS_BYTES: u64 = 1 << 30;
 
 /// Room for the directory, the journal and the receipt of a stream, in bytes.
 const STREAM_BYTES: u64 = 32 << 10;
-
-/// Room for a message in an index, in bytes.
-const INDEX_ENTRY_BYTES: u64 = 10;
 
 /// A stream in the store of nats-server.
 #[derive(Clone, Debug)]
@@ -181,18 +178,9 @@ impl GoStream {
     /// Reads all messages, and returns about the size of the copy in bytes.
     pub(super) fn measure(&self, disk: &dyn Disk) -> io::Result<u64> {
         let reader = self.open(disk)?;
-        let is_plain = reader.definition.config.compression == Compression::None;
-        let mut bytes = STREAM_BYTES;
-        let mut buffer = Vec::new();
-        reader.read(&mut |record| {
-            let length = match is_plain {
-                true => record.length(),
-                false => record.compressed(&mut buffer).length(),
-            };
-            bytes += length as u64 + INDEX_ENTRY_BYTES;
-            Ok(())
-        })?;
-        Ok(bytes)
+        let mut estimate = SizeEstimate::new(reader.definition.config.compression);
+        reader.read(&mut |record| estimate.add_message(record))?;
+        Ok(STREAM_BYTES + estimate.total()?)
     }
 
     /// Copies the stream, and prepares its receipt. `others` are the streams that its account had

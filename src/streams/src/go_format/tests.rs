@@ -402,6 +402,35 @@ fn import_on_a_full_disk_leaves_nothing_and_is_repeated() {
 }
 
 #[test]
+fn import_of_a_compressed_stream_needs_only_the_compressed_size() {
+    let record = |sequence: u64| {
+        let payload = format!("line {sequence:05}").repeat(1000);
+        let length = 31 + payload.len() as u32;
+        [
+            &length.to_le_bytes()[..],
+            &sequence.to_le_bytes(),
+            &[1; 8],
+            b"\x01\0S",
+            payload.as_bytes(),
+            &[0; 8],
+        ]
+        .concat()
+    };
+    let files = [
+        ("meta.inf", br#"{"name":"S","compression":"s2"}"#.to_vec()),
+        ("msgs/1.blk", Vec::from_iter((1..=400).flat_map(record))),
+    ];
+    let disk = store(
+        &seal(files.map(|(path, file)| (path.into(), file)).into()),
+        0,
+    );
+    disk.set_capacity(Some(disk.used_bytes() + (3 << 20)));
+    let (directories, reasons) = start(&disk).unwrap();
+    assert_eq!(reasons, "");
+    assert_eq!(sequences(&disk, &directories[0]), Vec::from_iter(1..=400));
+}
+
+#[test]
 fn refused_stream_is_named_with_its_reason() {
     for (path, file, reason) in [
         ("meta.key", "", "encrypted"),

@@ -3,6 +3,7 @@
 //! A *task* is the work of one stream. It is a future that [`Streams`](crate::Streams) polls, so
 //! that it can wait for the disk in the middle of an operation while other streams go on.
 
+mod long_jobs;
 mod panics;
 mod schedule;
 mod share;
@@ -15,6 +16,8 @@ use std::panic::resume_unwind;
 use std::rc::Rc;
 use std::task::Poll;
 
+pub(crate) use self::long_jobs::Interruption;
+use self::long_jobs::LongJobs;
 pub(crate) use self::panics::{Guarded, Panic, catch_panic};
 pub(crate) use self::schedule::{Place, Schedule};
 pub(crate) use self::share::Share;
@@ -58,6 +61,7 @@ type Outcome = Rc<Cell<Option<JobValue>>>;
 struct Jobs {
     /// Jobs that the caller of the streams has not got yet.
     new: Vec<DiskJob>,
+    long: LongJobs,
     /// All jobs by their ids, with the tasks that have started them.
     running: BTreeMap<u64, (TaskId, Outcome)>,
 }
@@ -248,14 +252,32 @@ impl Runtime {
         }
     }
 
+    /// Works like [`spawn`](Self::spawn) for work that computes for long, and waits for its turn.
+    pub(crate) fn spawn_long<T: Send + 'static>(
+        &self,
+        interruption: Interruption,
+        work: impl FnOnce(&dyn Disk) -> T + Send + 'static,
+    ) -> Job<T> {
+        let job = self.spawn(work);
+        self.jobs.change(|jobs| {
+            let new = jobs.new.pop().expect("the job has just been added");
+            jobs.long.push(new, interruption);
+        });
+        job
+    }
+
     /// Moves the jobs that have been started to `jobs`.
     pub(crate) fn take_jobs(&self, jobs: &mut Vec<DiskJob>) {
-        self.jobs.change(|own| jobs.append(&mut own.new));
+        self.jobs.change(|own| {
+            jobs.append(&mut own.new);
+            own.long.admit(|id| own.running.contains_key(&id), jobs);
+        });
     }
 
     /// Drops the jobs that the current task has started during this step.
     pub(crate) fn cancel_new_jobs(&self) {
-        self.jobs.change(|Jobs { new, running }| {
+        self.jobs.change(|Jobs { new, long, running }| {
+            long.interrupt(|id| running[&id].0 == self.task());
             for job in new
                 .extract_if(.., |job| running[&job.id].0 == self.task())
                 .collect::<Vec<_>>()

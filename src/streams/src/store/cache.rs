@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::segment::Segment;
 use super::{Fault, Store};
 use crate::files::{self, Trust};
 use crate::format::{Entry, SegmentIndex};
@@ -62,6 +63,7 @@ impl Store {
         entries.shrink_to_fit();
         segment.entries = entries;
         segment.evicted = None;
+        segment.dictionary = listing.dictionaries.pop();
         segment.used_at = self.runtime.now();
         self.evict(Some(place));
         Ok(())
@@ -88,11 +90,7 @@ impl Store {
             .runtime
             .scaled(CACHED_ENTRIES_MAX)
             .saturating_sub(self.cached.others() as usize);
-        let mut resident: usize = self
-            .segments
-            .iter()
-            .map(|segment| segment.entries.len())
-            .sum();
+        let mut resident: usize = self.segments.iter().map(Segment::cached_entries).sum();
         if resident > exempt + room {
             let others = self
                 .segments
@@ -112,7 +110,9 @@ impl Store {
             for segment in candidates {
                 if resident > exempt + room {
                     segment.evicted = Some(segment.live_runs());
-                    resident -= std::mem::take(&mut segment.entries).len();
+                    resident -= segment.cached_entries();
+                    segment.entries = Vec::new();
+                    segment.dictionary = None;
                 }
             }
         }
@@ -124,6 +124,7 @@ impl Store {
     pub(crate) fn rest(&mut self) {
         self.spare = Default::default();
         self.payload = Default::default();
+        self.unpacker = Default::default();
         self.window = Default::default();
         self.drop_copies();
         let exceeds_cache = self.evict_down_to(0, None);

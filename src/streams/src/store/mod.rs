@@ -15,12 +15,14 @@
 //! | `write.rs` | the store's part of a commit |
 //! | `losses.rs` | messages that are lost, but may return |
 //! | `space.rs` | freeing the space of removed messages |
+//! | `packing.rs` | choosing segments for compression |
 
 mod cache;
 mod copies;
 #[cfg(any(test, feature = "simulated"))]
 mod invariants;
 mod losses;
+mod packing;
 mod read;
 mod reader;
 mod search;
@@ -34,6 +36,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::{fmt, io};
 
+use self::packing::PackingPlan;
 use self::read::Window;
 pub(crate) use self::reader::{Lookup, Reader};
 use self::segment::{REMOVED, Segment};
@@ -41,7 +44,9 @@ use self::space::Space;
 pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::api::ApiError;
 use crate::files::{Directory, FoundSegment, SegmentName};
-use crate::format::{Ending, Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt, Version};
+use crate::format::{
+    Ending, Entry, FileKind, Flags, Losses, Packing, Record, SEGMENT_BYTES, Salt, Unpacker, Version,
+};
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::runtime::{Runtime, Share};
 use crate::services::Services;
@@ -97,7 +102,8 @@ pub(crate) struct Store {
     last_time: Nanos,
     /// Highest time of all messages so far.
     latest_time: Nanos,
-    is_compressed: bool,
+    packing: PackingPlan,
+    unpacker: Unpacker,
     /// Whether entries get their [`Entry::skip`], because the oldest of a subject is often needed.
     has_history: bool,
     /// Sequences that have been removed or skipped since the last batch of the journal.
@@ -108,7 +114,7 @@ pub(crate) struct Store {
     unwritten_bytes: usize,
     /// Buffer of the last commit, for the next one.
     spare: Vec<u8>,
-    /// The payload that has been compressed or decompressed last.
+    /// The payload that has been decompressed from Snappy last.
     payload: Vec<u8>,
     window: Window,
     /// This store's part of the entries in the cache.
@@ -141,7 +147,8 @@ impl Store {
             last: 0,
             last_time: 0,
             latest_time: 0,
-            is_compressed: false,
+            packing: PackingPlan::default(),
+            unpacker: Unpacker::default(),
             has_history: false,
             removed: Vec::new(),
             losses: Losses::default(),
@@ -157,9 +164,9 @@ impl Store {
         }
     }
 
-    /// Sets whether new messages are compressed, and whether subjects keep a limited history.
+    /// Sets whether full segments are compressed, and whether subjects keep a limited history.
     pub(crate) fn configure(&mut self, is_compressed: bool, has_history: bool) {
-        self.is_compressed = is_compressed && self.directory.is_some();
+        self.set_compressed(is_compressed && self.directory.is_some());
         self.has_history = has_history;
     }
 
@@ -269,27 +276,23 @@ impl Store {
                 .extend(FileKind::Segment.head(Version::One));
             segment.end = segment.unwritten.len();
         }
-        let stored = if self.is_compressed {
-            record.compressed(&mut self.payload)
-        } else {
-            record
-        };
-        stored.encode(salt, &mut segment.unwritten);
+        record.encode(salt, &mut segment.unwritten);
         let entry = Entry {
             sequence: record.sequence,
             time: record.time,
             offset: segment.end as u32,
             length: record.length() as u32,
             subject: self.subjects.intern(record.subject),
-            flags: stored.flags.indexed() | Flags::HEADERS.when(!record.headers.is_empty()),
+            flags: record.flags.indexed() | Flags::HEADERS.when(!record.headers.is_empty()),
             skip: [0; 3],
         };
-        segment.end += stored.length();
+        segment.end += record.length();
         segment.total_bytes += record.length();
-        self.unwritten_bytes += if is_in_files { stored.length() } else { 0 };
         let is_full = segment.end >= self.segment_bytes && !record.flags.has(Flags::NEEDS_NEXT);
+        self.unwritten_bytes += if is_in_files { record.length() } else { 0 };
         self.add(entry);
         if is_full {
+            self.packing.note_full_segment();
             self.seal();
         }
         entry
@@ -365,6 +368,9 @@ impl Store {
     pub(crate) fn add_recovered_segment(&mut self, name: SegmentName, found: &FoundSegment) {
         self.seal();
         self.last_segment_number = self.last_segment_number.max(name.number);
+        if found.listing.packing == Packing::Packed {
+            self.require(Version::Two);
+        }
         self.segments.push_back(Segment {
             entries: Vec::with_capacity(found.listing.entries.len()),
             end: found.listing.end as usize,
@@ -376,6 +382,8 @@ impl Store {
                 .map(|entry| entry.length as usize)
                 .sum(),
             is_indexed: found.is_indexed,
+            packing: found.listing.packing,
+            dictionary: found.listing.dictionaries.first().cloned(),
             ..self.new_segment(name)
         });
     }

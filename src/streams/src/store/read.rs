@@ -5,7 +5,7 @@ use std::io;
 use super::segment::Segment;
 use super::{Fault, Store};
 use crate::files::{self, Directory, SegmentName};
-use crate::format::{Entry, Flags, Record};
+use crate::format::{Entry, Flags, Packing, Record};
 use crate::interface::Disk;
 
 /// Most bytes that are read ahead.
@@ -13,6 +13,9 @@ pub(super) const WINDOW_BYTES_MAX: usize = 128 << 10;
 
 /// Largest jump after which reads still count as consecutive.
 const JUMP_BYTES_MAX: usize = 4096;
+
+/// Work to unpack a message, apart from that for its bytes.
+const UNPACK_WORK: usize = 50;
 
 /// Consecutive bytes of one segment.
 #[derive(Default)]
@@ -81,6 +84,9 @@ impl Store {
     /// Returns a message. One that comes from a file is verified.
     pub(crate) async fn read(&mut self, entry: &Entry) -> Result<Record<'_>, Fault> {
         let place = self.segment_of(entry.sequence);
+        if self.segments[place].lacks_dictionary() {
+            Box::pin(self.load_entries(place)).await?;
+        }
         if !self.prepare_read(place, entry) {
             Box::pin(self.fill_window_from_disk(place)).await?;
         }
@@ -109,10 +115,21 @@ impl Store {
         let offset = entry.offset as usize;
         let record = match segment.buffered(offset) {
             Some(bytes) => Record::decode_unverified(bytes),
-            None if segment.is_copied(entry) => {
-                Record::decode(&segment.copy[offset..], self.salt())
+            None => {
+                let salt = self.salt();
+                let bytes = match segment.is_copied(entry) {
+                    true => &segment.copy[offset..],
+                    false => window.unwrap_or(&self.window).from(offset),
+                };
+                match segment.packing {
+                    Packing::Packed => {
+                        self.runtime.charge(UNPACK_WORK + entry.length as usize / 4);
+                        self.unpacker
+                            .decode(bytes, segment.dictionary.as_ref(), salt)
+                    }
+                    _ => Record::decode(bytes, salt),
+                }
             }
-            None => Record::decode(window.unwrap_or(&self.window).from(offset), self.salt()),
         };
         match record.filter(|record| record.sequence == entry.sequence) {
             Some(record) if !record.flags.has(Flags::COMPRESSED) => Ok(record),

@@ -110,7 +110,9 @@ impl Store {
         let place = self.segment_of(entry.sequence);
         let own = reader.window.as_ref().map(|it| &it.0);
         let own = own.filter(|window| window.has(&self.segments[place], entry));
-        if own.is_none() && !self.prepare_read(place, entry) {
+        if self.segments[place].lacks_dictionary()
+            || (own.is_none() && !self.prepare_read(place, entry))
+        {
             return Ok(None);
         }
         self.decode(place, entry, own).map(Some)

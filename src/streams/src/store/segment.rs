@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::subjects::{SubjectId, Subjects};
 use crate::files::SegmentName;
-use crate::format::{Entry, Runs, SegmentIndex};
+use crate::format::{Dictionary, Entry, Packing, Runs, SegmentIndex};
 use crate::interface::Nanos;
 
 /// Subject of an entry whose message is removed.
@@ -22,6 +22,9 @@ pub(super) struct Segment {
     pub(super) entries: Vec<Entry>,
     /// The remaining sequences, while the entries are only in the index file.
     pub(super) evicted: Option<Runs>,
+    pub(super) packing: Packing,
+    /// The dictionary of a packed segment. It is loaded and evicted with the entries.
+    pub(super) dictionary: Option<Dictionary>,
     /// When the entries were last used.
     pub(super) used_at: Nanos,
     /// Offset behind the last record.
@@ -59,6 +62,8 @@ impl Segment {
             last_time: 0,
             entries: Vec::new(),
             evicted: None,
+            packing: Packing::Untried,
+            dictionary: None,
             used_at: 0,
             end: 0,
             file_length: 0,
@@ -110,10 +115,23 @@ impl Segment {
         (self.evicted.is_none() && self.live_bytes == self.total_bytes).then(|| {
             let entries = Vec::from_iter(self.live_entries().copied());
             let mut listing = SegmentIndex::from_entries(entries, |id| subjects.name(id));
+            listing.packing = self.packing;
             listing.end = self.end as u32;
             listing.file_length = self.file_length as u32;
             listing
         })
+    }
+
+    /// Returns the memory that an eviction frees, as a number of entries.
+    pub(super) fn cached_entries(&self) -> usize {
+        let bytes = self.dictionary.as_ref().map_or(0, Dictionary::bytes);
+        self.entries.len() + bytes / size_of::<Entry>()
+    }
+
+    /// Returns whether the entries must be loaded before a message can be read.
+    #[inline]
+    pub(super) fn lacks_dictionary(&self) -> bool {
+        self.packing == Packing::Packed && self.evicted.is_some()
     }
 
     /// Returns whether more than half of the bytes are removed.

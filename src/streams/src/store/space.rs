@@ -1,4 +1,4 @@
-//! Freeing the space of removed messages, and writing index files.
+//! Freeing the space of removed messages, writing index files, and packing segments.
 //!
 //! A commit *plans* this work, and its batch has all removals so far. The work starts after the
 //! commit, so no message leaves the files before the journal says that it is removed. The commit is
@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use super::Store;
 use super::segment::Segment;
-use crate::files::{self, Commit, CommitError, Rewrite, SegmentName};
-use crate::format::{Entry, SegmentIndex};
-use crate::runtime::Job;
+use crate::files::{self, Commit, CommitError, Goal, Rewrite, Rewritten, SegmentName};
+use crate::format::{Entry, GAIN_BYTES_MIN, Packing, SegmentIndex, Version};
+use crate::runtime::{Interruption, Job};
 
 /// Most segments that one background job reads.
 const SEGMENTS_PER_JOB_MAX: usize = 8;
@@ -21,9 +21,6 @@ enum Work {
     Rewrite(Rewrite),
 }
 
-/// The segment that a background job has written, if any.
-type WorkResult = Result<Option<(SegmentName, SegmentIndex)>, CommitError>;
-
 /// State of the work on the space of a store.
 #[derive(Default)]
 pub(super) struct Space {
@@ -33,7 +30,9 @@ pub(super) struct Space {
     /// it soon becomes empty there.
     includes_first: bool,
     planned: Option<Work>,
-    job: Option<Job<WorkResult>>,
+    job: Option<Job<Result<Rewritten, CommitError>>>,
+    /// Ends the job early, if it packs a segment.
+    interruption: Interruption,
     /// Files that the store no longer uses.
     garbage: Vec<SegmentName>,
     erasures: Vec<(SegmentName, u32)>,
@@ -215,23 +214,33 @@ impl Store {
         });
         self.evict(None);
         self.count_copies();
+        if !commit.garbage.is_empty() {
+            self.packing.set_paused(false);
+        }
         if has_room && self.space.job.is_none() {
             self.space.planned = self.choose_work();
         }
         !commit.garbage.is_empty() || !commit.erasures.is_empty() || self.space.planned.is_some()
     }
 
+    fn plan_rewrite(&mut self, range: Range<usize>, goal: Goal) -> Work {
+        let target = self.next_name(self.segments[range.start].name.first);
+        let sources = self.segments.range_mut(range).map(|segment| {
+            segment.is_busy = true;
+            (segment.name, segment.live_runs())
+        });
+        Work::Rewrite(Rewrite {
+            sources: sources.collect(),
+            target,
+            goal,
+        })
+    }
+
     fn choose_work(&mut self) -> Option<Work> {
-        if let Some(range) = self.sparse_neighbours() {
-            let target = self.next_name(self.segments[range.start].name.first);
-            let sources = self.segments.range_mut(range).map(|segment| {
-                segment.is_busy = true;
-                (segment.name, segment.live_runs())
-            });
-            return Some(Work::Rewrite(Rewrite {
-                sources: sources.collect(),
-                target,
-            }));
+        if let Some(place) = self.next_to_unpack() {
+            return Some(self.plan_rewrite(place..place + 1, Goal::Unpack));
+        } else if let Some(range) = self.sparse_neighbours() {
+            return Some(self.plan_rewrite(range, Goal::Compact));
         }
         let unindexed = self
             .segments
@@ -242,7 +251,18 @@ impl Store {
             segment.is_indexed = true;
             (segment.name, segment.listing(&self.subjects))
         }));
-        (!names.is_empty()).then_some(Work::Index(names))
+        if !names.is_empty() {
+            return Some(Work::Index(names));
+        }
+        let place = self.next_to_pack()?;
+        // This commit changes the version of the journal, before a packed segment exists.
+        self.require(Version::Two);
+        self.space.interruption = Interruption::default();
+        let goal = Goal::Pack {
+            gain_min: self.runtime.scaled(GAIN_BYTES_MIN),
+            interruption: self.space.interruption.clone(),
+        };
+        Some(self.plan_rewrite(place..place + 1, goal))
     }
 
     /// Takes back the plan of a commit that has failed.
@@ -261,18 +281,28 @@ impl Store {
         if let Some(work) = self.space.planned.take()
             && let Some(directory) = self.directory.clone()
         {
-            self.space.job = Some(self.runtime.spawn(move |disk| match work {
-                Work::Index(names) => {
-                    names.into_iter().for_each(|(name, known)| {
-                        files::write_index(disk, &directory, name, known)
-                    });
-                    Ok(None)
-                }
-                Work::Rewrite(rewrite) => {
-                    Ok(Some((rewrite.target, rewrite.run(disk, &directory)?)))
-                }
-            }));
+            let runtime = &self.runtime;
+            self.space.job = Some(match work {
+                Work::Index(names) => runtime.spawn(move |disk| {
+                    for (name, known) in names {
+                        files::write_index(disk, &directory, name, known);
+                    }
+                    Ok(Rewritten::Nothing)
+                }),
+                Work::Rewrite(rewrite) => match &rewrite.goal {
+                    Goal::Pack { interruption, .. } => runtime
+                        .spawn_long(interruption.clone(), move |disk| {
+                            rewrite.run(disk, &directory)
+                        }),
+                    _ => runtime.spawn(move |disk| rewrite.run(disk, &directory)),
+                },
+            });
         }
+    }
+
+    /// Ends the packing of a segment early, because somebody waits for the background work.
+    pub(crate) fn interrupt_work(&self) {
+        self.space.interruption.request();
     }
 
     /// Uses the result of the background job if it has ended. Returns `None` while it runs.
@@ -282,8 +312,14 @@ impl Store {
         };
         let result = job.take()?;
         self.space.job = None;
-        if let Ok(Some((name, listing))) = &result {
-            self.adopt(*name, listing);
+        match &result {
+            Ok(Rewritten::Segment(name, listing)) => self.adopt(*name, listing),
+            Ok(Rewritten::Useless) => {
+                let busy = self.segments.iter_mut().filter(|it| it.is_busy);
+                busy.for_each(|segment| segment.packing = Packing::Useless);
+            }
+            Ok(Rewritten::Nothing) => {}
+            Err(_) => self.packing.set_paused(true),
         }
         self.segments
             .iter_mut()
@@ -320,6 +356,10 @@ impl Store {
                 .next_if(|copy| copy.sequence == entry.sequence)
                 .map_or(0, |copy| copy.offset)
         });
+        new.packing = listing.packing;
+        if new.evicted.is_none() {
+            new.dictionary = listing.dictionaries.first().cloned();
+        }
         new.end = listing.end as usize;
         new.file_length = listing.file_length as usize;
         new.total_bytes = listing

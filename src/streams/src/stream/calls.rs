@@ -186,6 +186,14 @@ async fn purge(
     Ok(count)
 }
 
+/// Returns the message that a request wants to erase.
+pub(super) fn erased_sequence(request: &Request) -> Option<u64> {
+    match request {
+        Request::Stream(_, StreamCall::DeleteMessage(it)) if !it.no_erase => Some(it.seq),
+        _ => None,
+    }
+}
+
 /// Handles `STREAM.MSG.DELETE`. For an erasure, no disk job of the stream may run.
 async fn delete_message(
     contents: &mut Contents,
@@ -206,6 +214,10 @@ async fn delete_message(
             Storage::File => ApiError::delete_failed("no message found"),
         }));
     };
+    refuse_if(
+        !request.no_erase && contents.search().is_in_dictionary(request.seq).await?,
+        ApiError::delete_failed("its compressed segment cannot be rewritten now"),
+    )?;
     contents.delete(&entry, !request.no_erase).await;
     committer.demand_journal();
     Ok(())

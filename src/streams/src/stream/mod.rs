@@ -647,9 +647,13 @@ impl Stream {
         if self.is_offline() && !matches!(request, Request::StreamDelete(_)) {
             self.committer.health().check_changeable()?;
         }
-        if matches!(&request, Request::Stream(_, StreamCall::DeleteMessage(it)) if !it.no_erase) {
-            // A rewrite would leave a copy of the erased message.
+        if let Some(sequence) = calls::erased_sequence(&request) {
+            // A rewrite or a dictionary would keep a copy of the erased message.
             self.await_disk_or_recover().await;
+            if self.contents.prepare_erasure(sequence).await? {
+                self.commit_or_recover().await;
+                self.await_disk_or_recover().await;
+            }
         }
         let body = match request {
             Request::StreamDelete(_) => self.delete().await.map(|()| json!({ "success": true }))?,

@@ -83,6 +83,7 @@ impl Writer {
         contents: &mut Contents,
         committer: &mut Committer,
     ) -> Result<(), Fault> {
+        contents.store().interrupt_work();
         until(|| match self.poll_disk(contents, committer) {
             Ok(false) => None,
             result => Some(result.map(drop)),

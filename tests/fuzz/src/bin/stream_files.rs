@@ -69,6 +69,11 @@ fn forge(path: &str, file: &mut Vec<u8>, number: usize, data: &[u8]) {
         .split_first_chunk::<9>()
         .filter(|_| path.ends_with(".seg"))
     {
+        // A file of version 2 also takes dictionaries and deflated records.
+        Some(([form @ (1 | 2), ..], rest)) if file.get(8) == Some(&2) => {
+            record[27] = *form;
+            record.extend(rest);
+        }
         Some(([flags, time @ ..], rest)) => {
             record[16..24].copy_from_slice(time);
             (record[24], record[26]) = (5, *flags);

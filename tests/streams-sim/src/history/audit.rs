@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::faults::stream_of;
+use super::faults::{is_packed, stream_of};
 use super::world::{ACK_WAIT, PAYLOAD_BYTES_MAX, World};
 use crate::client::parse_time;
 use crate::message::{Message, matches};
@@ -296,7 +296,12 @@ impl World<'_> {
             .filter(|(path, _)| !path.contains(".tmp/"));
         let segments =
             files.filter(|(path, _)| stream_of(path) == Some(name) && path.contains(".seg"));
-        let used: usize = segments.map(|(_, content)| content.len()).sum();
+        // Zeros move the second dictionary to another page, and pages do not shrink with segments.
+        let padding = |file: &[u8]| match file.get(..4096).filter(|_| is_packed(file)) {
+            Some(page) => page.iter().rev().take_while(|it| **it == 0).count(),
+            None => 0,
+        };
+        let used: usize = segments.map(|(_, file)| file.len() - padding(&file)).sum();
         let state = self.info(name)["state"].take();
         let live = number(&state["bytes"]) as usize;
         // The segment of a lost message stays as it is, so that the message can return.

@@ -3,12 +3,18 @@
 use gnatsd_streams::interface::Disk;
 use gnatsd_streams::simulated::Fault;
 
+use super::trials::sequences_in;
 use super::world::{PAYLOAD_MARK, World};
 use crate::server::{MILLISECOND, SECOND};
 
 /// Returns the name of the stream that a file or directory belongs to.
 pub(super) fn stream_of(path: &str) -> Option<&str> {
     path.split('/').nth(1)?.split('.').nth(1)
+}
+
+/// Returns whether a file is a segment that starts with a dictionary.
+pub(crate) fn is_packed(file: &[u8]) -> bool {
+    file.starts_with(b"GNATSSEG") && file.get(16 + 27) == Some(&1)
 }
 
 impl World<'_> {
@@ -77,6 +83,9 @@ impl World<'_> {
         } else {
             "disk errors"
         });
+        if was_full {
+            self.count_packed("full disks with packed segments");
+        }
         self.server.disk().set_capacity(None);
         self.rest(3 * SECOND);
         let failed_syncs = self.failed_syncs();
@@ -150,9 +159,24 @@ impl World<'_> {
             self.server.kill();
             self.collect();
         }
+        self.count_packed("restarts with packed segments");
         self.server.skip(self.random.pick(&[0, 0, 0, 4 * SECOND]));
         self.start();
         self.audit(true);
+    }
+
+    /// Counts an event for each stream that has a packed segment.
+    fn count_packed(&mut self, event: &'static str) {
+        let files = self.server.disk().files();
+        for name in self.stream_names() {
+            let own = || files.iter().filter(|it| stream_of(it.0) == Some(&name));
+            if own().any(|(_, file)| is_packed(file)) {
+                self.count(event);
+                if self.streams[&name].rules().origin.is_some() {
+                    self.count("copies in packed segments");
+                }
+            }
+        }
     }
 
     /// Starts the process on a sound disk.
@@ -195,7 +219,7 @@ impl World<'_> {
         let mut files = Vec::from_iter(self.server.disk().files());
         files.retain(|(path, content)| stream_of(path).is_some() && !content.is_empty());
         if !files.is_empty() {
-            let (path, content) = files.swap_remove(self.random.index(files.len()));
+            let (path, content) = self.pick_file(files);
             let losses = self.damage_file(&path, content);
             if let Some(stream) = stream_of(&path).and_then(|name| self.streams.get_mut(name))
                 && path.ends_with(".seg")
@@ -210,8 +234,19 @@ impl World<'_> {
         }
     }
 
+    /// Returns a random file. Packed segments are rare, so they are preferred.
+    pub(super) fn pick_file(&mut self, mut files: Vec<(String, Vec<u8>)>) -> (String, Vec<u8>) {
+        if files.iter().any(|(_, file)| is_packed(file)) && self.random.chance(70) {
+            files.retain(|(_, file)| is_packed(file));
+        }
+        files.swap_remove(self.random.index(files.len()))
+    }
+
     /// Returns how many messages the damage may cost. Nothing can replace a cut journal.
     fn damage_file(&mut self, path: &str, mut content: Vec<u8>) -> usize {
+        if is_packed(&content) {
+            self.count("damaged packed segments");
+        }
         let mut offset = self.random.index(content.len());
         if path.ends_with("journal") || self.random.chance(70) {
             // Long runs of zeros are padding.
@@ -238,6 +273,10 @@ impl World<'_> {
                 .and_then(|()| disk.sync_directory(directory))
                 .expect("a sound disk");
             offset = 0;
+        }
+        if is_packed(&content) {
+            // The payloads are not visible. A cut in the first dictionary also precedes all records.
+            return sequences_in(&content, &(offset..usize::MAX), self.server.now()).len();
         }
         content.extend([0; 6]);
         let starts = content[offset..].windows(6);

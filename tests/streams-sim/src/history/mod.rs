@@ -16,6 +16,8 @@ use gnatsd_streams::interface::Mutant;
 
 pub use self::world::Tally;
 use self::world::World;
+#[cfg(test)]
+pub(crate) use self::{faults::is_packed, trials::sequences_in};
 
 /// All faults that can be planted in the streams.
 pub const MUTANTS: [Mutant; 18] = [

@@ -10,7 +10,7 @@ use gnatsd_streams::interface::{Disk, Nanos};
 use gnatsd_streams::simulated::SimulatedDisk;
 use serde_json::{Value, json};
 
-use super::faults::stream_of;
+use super::faults::{is_packed, stream_of};
 use super::world::World;
 use crate::client::parse_time;
 use crate::message::Message;
@@ -57,7 +57,7 @@ impl View {
 }
 
 /// Returns the sequences of the records of a segment that have bytes in `range`.
-fn sequences_in(file: &[u8], range: &Range<usize>, now: Nanos) -> BTreeSet<u64> {
+pub(crate) fn sequences_in(file: &[u8], range: &Range<usize>, now: Nanos) -> BTreeSet<u64> {
     let records = file.windows(24).enumerate().filter_map(|(start, head)| {
         let length = u32::from_le_bytes(*head[4..].first_chunk()?) as usize;
         let sequence = u64::from_le_bytes(*head[8..].first_chunk()?);
@@ -86,9 +86,12 @@ impl World<'_> {
         if files.is_empty() {
             return;
         }
-        let (path, content) = files.swap_remove(self.random.index(files.len()));
+        let (path, content) = self.pick_file(files);
         let name = stream_of(&path).expect("a stream");
         self.server.note(format_args!("trial with {path}"));
+        if is_packed(&content) {
+            self.count("trials with packed segments");
+        }
         match self.random.below(10) {
             0..3 => self.zero_block(name, &path, content),
             3..5 => self.spoil_page(name, &path, &content),

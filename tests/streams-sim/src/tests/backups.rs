@@ -29,7 +29,7 @@ pub(super) fn download(server: &mut Server) -> Vec<u8> {
 }
 
 /// Sends an archive, and returns the message that ends the restore.
-fn upload(server: &mut Server, request: &Value, archive: &[u8]) -> Message {
+pub(super) fn upload(server: &mut Server, request: &Value, archive: &[u8]) -> Message {
     let answer = server.api("STREAM.RESTORE.S", request.clone());
     let subject = answer["deliver_subject"].as_str().unwrap();
     for chunk in archive.chunks(500) {

@@ -8,7 +8,7 @@ use super::lifetimes::scheduled;
 use super::*;
 
 /// Runs `prepare`, crashes at each file operation of the next ten seconds, and runs `check`.
-fn crash_everywhere(prepare: impl Fn(&mut Server), check: impl Fn(&mut Server)) {
+pub(super) fn crash_everywhere(prepare: impl Fn(&mut Server), check: impl Fn(&mut Server)) {
     for seed in 0..by_tier(4, 60) {
         for operations in 0.. {
             println!("seed {seed}, crash after {operations} operations");

@@ -32,6 +32,7 @@ fn histories_keep_all_promises() {
         "power failures",
         "purges beyond the end of a mirror",
         "streams of whole batches",
+        "restarts with packed segments",
         "unanswered changes",
         "unreadable pages",
         "zeroed sectors and pages",

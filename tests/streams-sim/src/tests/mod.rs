@@ -7,6 +7,7 @@ mod advisories;
 mod backups;
 mod batches;
 mod clock;
+mod compression;
 mod copies;
 mod counters;
 mod crashes;
