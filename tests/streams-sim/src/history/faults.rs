@@ -275,7 +275,7 @@ impl World<'_> {
             offset = 0;
         }
         if is_packed(&content) {
-            // The payloads are not visible. A cut in the first dictionary also precedes all records.
+            // The payloads are not visible. A cut in the first dictionary precedes all records.
             return sequences_in(&content, &(offset..usize::MAX), self.server.now()).len();
         }
         content.extend([0; 6]);
