@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use gnatsd_streams::simulated::SimulatedDisk;
+use gnatsd_streams::simulated::{Random, SimulatedDisk};
 use serde_json::{Value, json};
 
 use crate::client::{stream_config, time_text};
@@ -103,6 +103,55 @@ fn add_keys(server: &mut Server) {
     }
 }
 
+/// Adds a stream of version 2 with packed segments, and with one that would gain nothing.
+fn add_packed(server: &mut Server) {
+    server.add_stream("PACKED", json!({"compression": "s2"}));
+    for number in 1..=4 {
+        let line = format!("request {number} completed. ").repeat(12);
+        server.store(Message::new("packed.line", line).with("Region", "north"));
+    }
+    let mut random = Random::new(1);
+    let noise = Vec::from_iter((0..600).map(|_| random.number() as u8));
+    server.store(Message::new("packed.noise", noise));
+    server.settle();
+}
+
+/// Adds streams of version 2 with a batch of counters, and with a schedule that has run.
+fn add_level_two(server: &mut Server) {
+    server.add_stream(
+        "SUMS",
+        json!({"allow_atomic": true, "allow_msg_counter": true}),
+    );
+    server.commit([1, 20, 300].map(|it| Message::new("sums.a", "").with("Nats-Incr", it)));
+    server.add_stream("TICKS", json!({"allow_msg_schedules": true}));
+    let schedule = Message::new("ticks.plan", "tick").with("Nats-Schedule", "0 1,9 * * * *");
+    server.store(schedule.with("Nats-Schedule-Target", "ticks.run"));
+}
+
+/// Adds a stream of version 2 with dead messages of both kinds, and their full target.
+fn add_jobs(server: &mut Server) {
+    server.add_stream("DEAD", json!({"discard": "new", "max_msgs": 1}));
+    server.add_stream("JOBS", json!({}));
+    let metadata = json!({"gnatsd.dead_letter": "dead.job"});
+    server.add_consumer(
+        "JOBS",
+        "worker",
+        json!({"max_deliver": 1, "metadata": metadata}),
+    );
+    for answer in ["+TERM", "+TERM why", "-NAK"] {
+        server.store(Message::new("jobs.a", answer));
+        let job = server.fetch("JOBS.worker", 1);
+        server.acknowledge(&job[0], answer);
+    }
+    let config = json!({"priority_policy": "prioritized", "priority_groups": ["g"]});
+    server.add_consumer("JOBS", "reset", config);
+    server.api("CONSUMER.RESET.JOBS.reset", json!({"seq": 3}));
+}
+
+fn names(server: &mut Server, subject: &str, field: &str) -> Vec<String> {
+    serde_json::from_value(server.api(subject, Value::Null)[field].take()).unwrap_or_default()
+}
+
 /// Returns the fields of an answer, without those that a restart or a new version changes.
 fn lasting(mut value: Value) -> Value {
     if let Some(fields) = value.as_object_mut() {
@@ -117,7 +166,7 @@ fn lasting(mut value: Value) -> Value {
 /// Returns the streams of the sample with their messages, and its consumers.
 pub fn describe(server: &mut Server) -> Value {
     let mut all = json!({});
-    for name in ["LOG", "KEYS", "MIRROR", "SOURCE"] {
+    for name in &names(server, "STREAM.NAMES", "streams") {
         let messages = server.read_all(name).into_iter().map(|message| {
             let is_stored = |line: &&str| {
                 line.contains(':')
@@ -133,9 +182,10 @@ pub fn describe(server: &mut Server) -> Value {
         for part in ["config", "created", "state"] {
             all[name][part] = info[part].take();
         }
-    }
-    for name in ["LOG.last", "LOG.worker"] {
-        all[name] = lasting(server.api(&format!("CONSUMER.INFO.{name}"), Value::Null));
+        for consumer in names(server, &format!("CONSUMER.NAMES.{name}"), "consumers") {
+            let name = format!("{name}.{consumer}");
+            all[&name] = lasting(server.api(&format!("CONSUMER.INFO.{name}"), Value::Null));
+        }
     }
     all
 }
@@ -143,7 +193,10 @@ pub fn describe(server: &mut Server) -> Value {
 /// Returns the files that a killed server has left, and its [`DESCRIPTION`] from before the kill.
 pub fn create() -> SimulatedDisk {
     let mut server = Server::new(settings());
+    add_packed(&mut server);
     add_log(&mut server);
+    add_level_two(&mut server);
+    add_jobs(&mut server);
     let origin = json!({"name": "LOG", "filter_subject": "log.odd"});
     server.add_stream("MIRROR", json!({"mirror": origin}));
     server.add_stream("SOURCE", json!({"sources": [origin]}));
@@ -158,7 +211,7 @@ pub fn create() -> SimulatedDisk {
         // The reserve has only zeros, and each start adjusts its length.
         disk.put(
             &path,
-            if path.ends_with("/reserve") {
+            if path.contains("/reserve") {
                 &[]
             } else {
                 &content

@@ -8,7 +8,8 @@
 //! | `error.rs`, `json.rs`, `time.rs`, `names.rs`, `level.rs` | basic values |
 //! | `stream.rs`, `stream_checks.rs`, `source_checks.rs` | configuration of a stream |
 //! | `consumer.rs`, `consumer_checks.rs` | configuration of a consumer |
-//! | `request.rs`, `bodies.rs`, `publish_headers.rs`, `schedule.rs`, `cron.rs` | what clients send |
+//! | `request.rs`, `bodies.rs`, `publish_headers.rs` | what clients send |
+//! | `schedule.rs`, `cron.rs` | the times of scheduled messages |
 //! | `response.rs`, `advisory.rs`, `dead_letter.rs` | what the server sends |
 
 mod advisory;

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use gnatsd_streams::simulated::SimulatedDisk;
 
+use super::crashes::crash_everywhere;
 use super::*;
+use crate::history::is_packed;
 use crate::sample;
 
 fn load(root: &Path, directory: &Path, disk: &SimulatedDisk) {
@@ -36,7 +38,7 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
 
 /// Compares a sample with its description, and checks the state that only later events show.
 fn check(disk: SimulatedDisk) {
-    let expected = serde_json::from_slice(&disk.files()[sample::DESCRIPTION]).unwrap();
+    let expected: Value = serde_json::from_slice(&disk.files()[sample::DESCRIPTION]).unwrap();
     let mut server = sample::open(disk);
     for _ in 0..2 {
         server.advance(SECOND);
@@ -64,6 +66,54 @@ fn check(disk: SimulatedDisk) {
         keys["state"]["subjects"],
         json!({"keys.due": 1, "keys.sum": 1, "keys.text": 2})
     );
+    for name in ["LOG", "MIRROR", "SOURCE"] {
+        assert_eq!(version(&server, name), 1, "{name}");
+    }
+    if expected.get("SUMS").is_some() {
+        check_version_two(&mut server);
+    }
+}
+
+fn version(server: &Server, stream: &str) -> u8 {
+    let mut files = server.disk().files().into_iter();
+    let journal =
+        files.find(|(path, _)| path.contains(&format!(".{stream}.")) && path.ends_with("journal"));
+    journal.unwrap().1[8]
+}
+
+fn check_version_two(server: &mut Server) {
+    for name in ["JOBS", "PACKED", "SUMS", "TICKS"] {
+        assert_eq!(version(server, name), 2, "{name}");
+    }
+    assert!(server.disk().files().values().any(|file| is_packed(file)));
+    let answer = server.request(Message::new("sums.a", "").with("Nats-Incr", 4000));
+    assert_eq!(answer.json()["val"], "4321");
+    assert_eq!(server.payloads("TICKS"), ["tick"; 3]);
+    server.api("STREAM.UPDATE.DEAD", stream_config("DEAD", json!({})));
+    server.advance(2 * SECOND);
+    let letters = server.read_all("DEAD");
+    let reasons = letters
+        .iter()
+        .filter_map(|it| it.header("Dead-Letter-Reason"));
+    assert_eq!(
+        Vec::from_iter(reasons),
+        ["terminated", "terminated: why", "max_deliver"]
+    );
+}
+
+#[test]
+fn version_changes_together_with_the_configuration() {
+    let prepare = |server: &mut Server| {
+        server.add_stream("S", json!({}));
+        server.fill(1..=2);
+        let config = stream_config("S", json!({"allow_atomic": true}));
+        server.ask(Message::api("STREAM.UPDATE.S", &config));
+    };
+    crash_everywhere(prepare, |server| {
+        let is_updated = server.api("STREAM.INFO.S", Value::Null)["config"]["allow_atomic"] == true;
+        assert_eq!(version(server, "S"), 1 + u8::from(is_updated));
+        assert_eq!(server.payloads("S"), ["1", "2"]);
+    });
 }
 
 #[test]
