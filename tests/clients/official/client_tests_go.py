@@ -29,7 +29,7 @@ LEFT_OUT = {
                               "ConsumerReplicasOption|PullSubscribeOptions|PullSubscribeFetchContext)$",
     "leaf nodes": "CrossDomains$",
     "sources with their own consumer": "TestStreamSourceWithConsumer$",
-    "schedules with a source, time zone or rollup": "Schedule(Source|TimeZone|Rollup)",
+    "schedules with a source or a time zone": "Schedule(Source|TimeZone)",
     "accounts and JWT": "SystemAccount|RemoteAccount|AccountMaxConnections|AuthExpired|JWT|UserCredential|"
                         "Test(ReconnectMissingCredentials|UserInfoHandler)$",
     "servers without headers": "TestNoHeaderSupport$",

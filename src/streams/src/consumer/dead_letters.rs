@@ -24,6 +24,9 @@ const RETRY_DELAY: Nanos = SECOND;
 /// Time between two attempts while the parcels of other consumers take all room.
 const ROOM_DELAY: Nanos = 50 * MILLISECOND;
 
+/// Longest time for which the deletion of a consumer waits for its letters. Clients wait 5 s.
+const DELETION_DELAY_MAX: Nanos = 3 * SECOND;
+
 /// Series and number of a letter.
 type LetterId = (u64, u64);
 
@@ -41,6 +44,8 @@ pub(super) struct Sender {
     retry_at: Nanos,
     stall: Option<Stall>,
     stored: u64,
+    /// When a client first asked for the deletion of the consumer.
+    deletion_asked_at: Option<Nanos>,
 }
 
 impl Sender {
@@ -73,6 +78,13 @@ impl Consumer {
     #[inline]
     pub(crate) fn has_dead_messages(&self) -> bool {
         !self.acks.deaths().by_sequence().is_empty()
+    }
+
+    /// Returns whether a deletion must wait, because a stream is taking the letters.
+    pub(crate) fn postpones_deletion(&mut self, now: Nanos) -> bool {
+        self.has_dead_messages()
+            && self.sender.stall.is_none()
+            && now < *self.sender.deletion_asked_at.get_or_insert(now) + DELETION_DELAY_MAX
     }
 
     /// Marks a message as dead. Returns `false` if it is done, or the consumer has no dead letters.

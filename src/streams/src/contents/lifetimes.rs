@@ -271,20 +271,29 @@ impl Contents {
     /// Removes the expired messages, until one of them or a schedule needs a [`Successor`].
     ///
     /// The caller must store that message and call again. Without `may_append`, expired messages
-    /// leave no markers, and schedules wait.
-    pub(crate) async fn expire(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
+    /// leave no markers, and schedules wait. `start` is the time of day of the first call. What
+    /// becomes due later must wait, or repeating schedules could keep the caller busy for ever.
+    pub(crate) async fn expire(
+        &mut self,
+        start: Nanos,
+        may_append: bool,
+    ) -> Result<Option<Successor>, Fault> {
         self.catch_up_with_clock();
         if self.config.sealed {
             self.lifetimes = Lifetimes::default();
         }
-        match self.expire_timed(may_append).await? {
+        match self.expire_timed(start, may_append).await? {
             None => self.expire_aged(may_append).await,
             successor => Ok(successor),
         }
     }
 
-    async fn expire_timed(&mut self, may_append: bool) -> Result<Option<Successor>, Fault> {
-        let now = self.runtime.time_of_day();
+    async fn expire_timed(
+        &mut self,
+        start: Nanos,
+        may_append: bool,
+    ) -> Result<Option<Successor>, Fault> {
+        let now = self.runtime.time_of_day().min(start);
         while let Some(&(time, sequence)) = self.lifetimes.queue.first()
             && time <= now
         {
@@ -408,7 +417,8 @@ impl Contents {
         let headers = Headers::copy(&mut buffer, record.headers, &DROPPED)
             .text("Scheduler", record.subject)
             .text("Schedule-Next", next)
-            .text("TTL", fields.schedule_ttl);
+            .text("TTL", fields.schedule_ttl)
+            .text("Rollup", fields.schedule_rollup);
         Ok(Successor {
             subject: fields.schedule_target.to_vec(),
             headers: headers.end().to_vec(),

@@ -35,7 +35,7 @@ use crate::api::{
 };
 use crate::commit::Gate;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Progress};
-use crate::files::{self, ConsumerDefinition, Directory};
+use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
 use crate::format::{Entry, Flags, Record, Version};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
@@ -84,6 +84,7 @@ pub(crate) struct Contents {
     runtime: Rc<Runtime>,
     name: StreamName,
     created: Nanos,
+    is_restored: bool,
     config: Rc<StreamConfig>,
     limits: Limits,
     store: Store,
@@ -104,16 +105,16 @@ impl Contents {
     /// Creates the contents of a stream without messages. A stream in memory has no directory.
     pub(crate) fn new(
         account: &Account,
-        created: Nanos,
-        config: StreamConfig,
+        definition: StreamDefinition,
         directory: Option<Directory>,
     ) -> Self {
         let services = account.services();
         let mut contents = Self {
             services: services.clone(),
             runtime: services.runtime().clone(),
-            name: StreamName::new(account.name(), &config.name),
-            created,
+            name: StreamName::new(account.name(), &definition.config.name),
+            created: definition.created,
+            is_restored: definition.is_restored,
             config: Rc::default(),
             limits: Limits::default(),
             store: Store::new(services, directory),
@@ -127,7 +128,7 @@ impl Contents {
             unjournaled: Unjournaled::default(),
             failed_erasures: FailedErasures::default(),
         };
-        contents.set_config(config);
+        contents.set_config(definition.config);
         contents
     }
 
@@ -145,6 +146,10 @@ impl Contents {
 
     /// Replaces the configuration by one that has passed the checks for an update.
     pub(crate) fn update(&mut self, config: StreamConfig) {
+        if self.config.compression == Compression::None && config.compression != Compression::None {
+            // The client asks for it, so the stored segments need not wait for a further one.
+            self.store.require(Version::Two);
+        }
         self.set_config(config);
         let definition = self.definition().encode();
         self.unjournaled.batch.define_stream(&definition);
@@ -152,6 +157,15 @@ impl Contents {
 
     pub(crate) fn name(&self) -> &StreamName {
         &self.name
+    }
+
+    /// Returns the directory of the stream, unless that is in memory.
+    pub(crate) fn directory(&self) -> Option<Directory> {
+        self.store.directory().cloned()
+    }
+
+    pub(crate) fn is_restored(&self) -> bool {
+        self.is_restored
     }
 
     pub(crate) fn created(&self) -> Nanos {

@@ -11,7 +11,9 @@ use crate::api::{AckPolicy, PublishHeaders, Retention, dead_letter};
 use crate::files::{
     self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
 };
-use crate::format::{Entry, Flags, Journal, Losses, Position, Record, Runs, Unacknowledged};
+use crate::format::{
+    Entry, Flags, Journal, Losses, Packing, Position, Record, Runs, Unacknowledged,
+};
 use crate::interface::Mutant;
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
@@ -64,6 +66,7 @@ impl Contents {
         // The rules that are repeated for the messages after the mark need the configuration.
         self.store.require(journal.version);
         self.created = definition.created;
+        self.is_restored = definition.is_restored;
         self.positions = Positions::default();
         self.set_config(definition.config);
         self.receipts
@@ -128,7 +131,7 @@ impl Contents {
 
     /// Drops all messages and all uncommitted changes, because the stream goes offline.
     pub(crate) fn forget_messages(&mut self) {
-        self.reset(self.store.directory().cloned());
+        self.reset(self.directory());
     }
 
     fn reset(&mut self, directory: Option<Directory>) {
@@ -201,6 +204,14 @@ impl Contents {
             }
             if segment.has_flaws && runtime.mutant() == Some(Mutant::BadPageIsFatal) {
                 return Err(Fault::Disk(io::ErrorKind::InvalidData.into()));
+            }
+            if segment.listing.packing == Packing::Packed && segment.has_flaws {
+                let path = directory.segment(name);
+                log::warn!(
+                    "{} has a damaged compressed file: {}",
+                    self.name,
+                    Printable(path.as_bytes())
+                );
             }
             let kept = survey.sift(&segment.listing);
             self.load_segment(name, &segment, &kept, journal.mark, &mut damaged)

@@ -5,10 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::Schedule;
+use crate::api::{SECOND, Schedule};
 use crate::format::Batch;
 use crate::interface::Nanos;
 use crate::runtime::NEVER;
+
+/// Largest step back of the clock after which a cron pattern does not repeat its last runs.
+const SMALL_STEP: Nanos = 60 * SECOND;
 
 /// The patterns and next times of schedules, by the sequences of their messages.
 #[derive(Default)]
@@ -77,6 +80,11 @@ impl Schedules {
         let schedule = self.repeating.get(&sequence)?;
         let known = self.next_runs.get(&sequence).copied();
         let planned = known.or_else(|| schedule.after(time))?;
+        if matches!(schedule, Schedule::Cron(_))
+            && Some(planned) <= schedule.after(now + SMALL_STEP)
+        {
+            return Some(planned);
+        }
         Some(planned.min(schedule.after(now).unwrap_or(NEVER)))
     }
 

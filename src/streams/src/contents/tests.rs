@@ -27,7 +27,7 @@ fn run<T>(runtime: &Runtime, disk: &SimulatedDisk, work: impl Future<Output = T>
 }
 
 async fn recovered(account: &Account, disk: &SimulatedDisk, directory: &Directory) -> Contents {
-    let mut contents = Contents::new(account, 0, StreamConfig::default(), None);
+    let mut contents = Contents::new(account, StreamDefinition::default(), None);
     let reading = Reading {
         trust: Trust::AfterSync,
         written: 0,
@@ -73,8 +73,8 @@ fn recovery_rebuilds_the_contents_without_any_link() {
     });
     let definition = StreamDefinition {
         account: "A".to_owned(),
-        created: 0,
         config: serde_json::from_value(config).unwrap(),
+        ..StreamDefinition::default()
     };
     let builder = Builder::new(&disk, directory.clone(), definition);
     builder.unwrap().finish(0, 0).unwrap();

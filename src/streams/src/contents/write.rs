@@ -36,6 +36,7 @@ impl Contents {
         StreamDefinition {
             account: self.name.account().to_owned(),
             created: self.created,
+            is_restored: self.is_restored,
             config: (*self.config).clone(),
         }
     }

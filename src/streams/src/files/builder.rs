@@ -148,6 +148,11 @@ impl<'a> Builder<'a> {
         self.batch.deaths(name, deaths);
     }
 
+    /// Raises the version of the format.
+    pub(crate) fn require(&mut self, version: Version) {
+        self.batch.require(version);
+    }
+
     /// Notes when the repeating schedule with this sequence runs next.
     pub(crate) fn add_next_run(&mut self, sequence: u64, time: Nanos) {
         self.batch.next_run(sequence, time);

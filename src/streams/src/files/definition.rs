@@ -12,6 +12,9 @@ pub(crate) struct StreamDefinition {
     pub(crate) account: String,
     pub(crate) created: Nanos,
     pub(crate) config: StreamConfig,
+    /// Whether the stream comes from a backup. Older servers do not record this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_restored: bool,
 }
 
 /// The creation time and configuration of a consumer.

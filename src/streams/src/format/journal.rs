@@ -250,6 +250,9 @@ pub(crate) struct StoredConsumer {
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
     pub(crate) deaths: BTreeMap<u64, Death>,
+    /// For each deadline that has followed the clock back: the time before that step, and the
+    /// deadline then. It holds again if the clock returns, because the step was the mistake.
+    moved: BTreeMap<u64, (Nanos, Nanos)>,
     /// Whether a batch is missing. A later position would skip the messages that were open in it.
     is_frozen: bool,
 }
@@ -360,6 +363,14 @@ impl Journal {
     pub(crate) fn follow_clock(&mut self, now: Nanos) -> bool {
         let before = self.time();
         self.notes.written_at = Some(now);
+        for consumer in self.consumers.values_mut() {
+            for (sequence, (_, due)) in consumer.moved.extract_if(.., |_, (time, _)| *time <= now) {
+                consumer
+                    .unacknowledged
+                    .entry(sequence)
+                    .and_modify(|it| it.due = due);
+            }
+        }
         self.move_deadlines(before, now)
     }
 
@@ -368,10 +379,15 @@ impl Journal {
         let step = before.saturating_sub(now);
         let mut has_moved = false;
         if step > CLOCK_STEP_MIN {
-            let consumers = self.consumers.values_mut();
-            for message in consumers.flat_map(|it| it.unacknowledged.values_mut()) {
-                message.due = message.due.saturating_sub(step).max(0);
-                has_moved = true;
+            for consumer in self.consumers.values_mut() {
+                for (sequence, message) in &mut consumer.unacknowledged {
+                    consumer
+                        .moved
+                        .entry(*sequence)
+                        .or_insert((before, message.due));
+                    message.due = message.due.saturating_sub(step).max(0);
+                    has_moved = true;
+                }
             }
         }
         has_moved
@@ -492,6 +508,7 @@ impl StoredConsumer {
         self.position = position;
         while let message @ 1.. = sequence(reader)? {
             let deliveries = sequence(reader)?;
+            self.moved.remove(&message);
             if deliveries == 0 {
                 self.unacknowledged.remove(&message);
                 self.deaths.remove(&message);

@@ -6,7 +6,7 @@ use std::io;
 use super::content::{Content, Sink};
 use crate::api::PublishHeaders;
 use crate::files::{Builder, Directory, StreamDefinition};
-use crate::format::Record;
+use crate::format::{Record, Version};
 use crate::interface::{Disk, Nanos};
 
 /// The schedules among the messages of a stream.
@@ -52,6 +52,9 @@ pub(super) fn build(
         }
         builder.add_message(record)
     })?;
+    if !schedules.repeating.is_empty() {
+        builder.require(Version::Two);
+    }
     for (sequence, time) in schedules.next_runs {
         builder.add_next_run(sequence, time);
     }

@@ -114,6 +114,7 @@ impl GoStream {
             account: self.account.clone(),
             created,
             config,
+            is_restored: false,
         };
         Ok(Reader {
             disk,

@@ -187,12 +187,15 @@ impl<'a> Headers<'a> {
     /// Starts with the lines of `old`, except those that begin with one of the texts in `without`.
     pub(crate) fn copy(buffer: &'a mut Vec<u8>, old: &[u8], without: &[&str]) -> Self {
         buffer.clear();
-        for line in lines(old).filter(|line| {
-            !without
-                .iter()
-                .any(|start| line.starts_with(start.as_bytes()))
-        }) {
-            buffer.extend_from_slice(line);
+        for line in lines(old) {
+            // Readers skip the first line, so no field may take its place.
+            if buffer.is_empty()
+                || !without
+                    .iter()
+                    .any(|start| line.starts_with(start.as_bytes()))
+            {
+                buffer.extend_from_slice(line);
+            }
         }
         if buffer.is_empty() {
             buffer.extend_from_slice(VERSION_LINE);

@@ -225,6 +225,7 @@ impl Streams {
         let definition = StreamDefinition {
             account: account.name().to_owned(),
             created: self.services.runtime().time_of_day(),
+            is_restored: true,
             config,
         };
         self.tasks.spawn(task, |mailbox| {
@@ -245,6 +246,7 @@ impl Streams {
         let definition = StreamDefinition {
             account: account.name().to_owned(),
             created: runtime.time_of_day(),
+            is_restored: false,
             config,
         };
         self.tasks.spawn(task, |mailbox| {

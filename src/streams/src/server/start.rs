@@ -173,6 +173,7 @@ impl Streams {
                     StreamDefinition {
                         account,
                         created: 0,
+                        is_restored: false,
                         config: StreamConfig {
                             name,
                             ..StreamConfig::default()

@@ -152,7 +152,7 @@ async fn check_schedule(
         )?;
         let has_other_rollup = !fields.rollup.is_empty() && !fields.rolls_up_subject();
         refuse_if(
-            has_other_rollup || !fields.schedule_rollup.is_empty(),
+            has_other_rollup || !matches!(fields.schedule_rollup, b"" | b"sub"),
             ApiError::SCHEDULE_ROLLUP_INVALID,
         )?;
     }

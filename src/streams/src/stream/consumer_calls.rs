@@ -1,18 +1,19 @@
 //! Requests, pulls and acknowledgements for the consumers of a stream.
 
+use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, refuse_if};
 use crate::api::{
     self, Ack, AckPolicy, Action, ApiError, ConsumerCall, ConsumerConfig, ConsumerEvent,
     ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, LIST_PAGE, NAMES_PAGE, Page, PauseInfo,
-    PullRequest, Retention, status,
+    PullRequest, Request, Retention, StreamCall, status,
 };
 use crate::commit::Committer;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Need};
 use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
-use crate::interface::{CLOCK_STEP_MIN, Nanos};
+use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
 use crate::services::Account;
 use crate::store::{Fault, Store};
@@ -165,11 +166,10 @@ impl ConsumerCalls<'_> {
             return Ok(());
         }
         let state = self.contents.state().await?;
-        // A stream that is restored from a backup has messages from outside of its own life, and
-        // keeps their sequences. If it was created in the future, its life is unknown.
-        let life = created..self.account.runtime().time_of_day() + CLOCK_STEP_MIN;
-        let is_restored =
-            state.messages > 0 && !life.is_empty() && !life.contains(&state.first_ts.0);
+        // A stream that is restored from a backup keeps the sequences. If the reader's position is
+        // from an older server, only the times of the messages may tell of that.
+        let has_older_messages = known.is_none() && state.first_ts.0 < created;
+        let is_restored = state.messages > 0 && (self.contents.is_restored() || has_older_messages);
         let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
         refuse_if(
             !is_restored && !misses_nothing,
@@ -278,9 +278,27 @@ impl ConsumerCalls<'_> {
         consumer
     }
 
+    /// Returns whether a request deletes a consumer whose dead letters are on their way. It must
+    /// then be repeated in the next turn, which the end of their parcel causes.
+    pub(super) fn must_postpone(&mut self, request: &Request) -> bool {
+        let Request::Stream(_, StreamCall::Consumer(name, ConsumerCall::Delete)) = request else {
+            return false;
+        };
+        let (consumers, _, context) = self.parts();
+        let consumer = consumers.find(name).and_then(|id| consumers.wake(id));
+        consumer.is_some_and(|it| it.postpones_deletion(context.now()))
+    }
+
     /// Deletes a consumer that exists, with the messages that only it has needed.
     pub(super) async fn delete(&mut self, id: ConsumerId) -> Result<(), Fault> {
         let consumer = self.remove(id);
+        if consumer.has_dead_messages() {
+            let name = Printable(consumer.config().name.as_bytes());
+            log::warn!(
+                "{} drops the waiting dead letters of its deleted consumer {name}",
+                self.contents.name()
+            );
+        }
         // The consumer of a mirror comes back, and still needs its messages.
         if consumer.config().direct {
             let (consumers, _, context) = self.parts();

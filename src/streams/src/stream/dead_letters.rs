@@ -68,6 +68,10 @@ async fn store(
                 refusal("it has no consumer for the subject"),
             )?;
             let record = contents.next_record(subject, &letter.headers, &letter.payload);
+            refuse_if(
+                contents.store().size(record.length(), true) > contents.limits().bytes,
+                refusal("a letter alone exceeds its max_bytes"),
+            )?;
             result = intake.accept_copy(contents, committer, record).await;
             // A fault can also follow the append, and the letter then counts.
             if contents.store().last() < record.sequence {

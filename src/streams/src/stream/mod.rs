@@ -103,15 +103,13 @@ impl Stream {
         definition: StreamDefinition,
         directory: Option<Directory>,
     ) -> Box<Self> {
-        let StreamDefinition {
-            created, config, ..
-        } = definition;
+        let config = &definition.config;
         let mut stream = Box::new(Self {
             mailbox,
             stage: Stage::Detached,
-            committer: Committer::new(account.clone(), &config.name, created),
+            committer: Committer::new(account.clone(), &config.name, definition.created),
             writer: Writer::new(account.clone()),
-            intake: Intake::new(account.clone(), &config),
+            intake: Intake::new(account.clone(), config),
             sources: Sources::new(account.clone()),
             subscriptions: Subscriptions::default(),
             backups: Backups::new(account.clone()),
@@ -119,7 +117,7 @@ impl Stream {
             outage: None,
             timers: Timers::default(),
             buffers: Buffers::default(),
-            contents: Contents::new(&account, created, config, directory),
+            contents: Contents::new(&account, definition, directory),
             account,
         });
         stream.apply_config();
@@ -142,7 +140,7 @@ impl Stream {
 
     async fn try_to_create(&mut self) -> Result<StreamInfo, Failure> {
         let last = self.contents.config().first_seq.saturating_sub(1);
-        if let Some(directory) = self.directory() {
+        if let Some(directory) = self.contents.directory() {
             let found = reading::create(&self.contents, directory.clone(), last).await?;
             self.recover(directory, Ok(found), Trust::AsTheyAre).await;
         }
@@ -263,10 +261,6 @@ impl Stream {
             (Some(outage), Stage::Detached | Stage::Serving) => outage.retry_at(),
             _ => NEVER,
         }
-    }
-
-    fn directory(&self) -> Option<Directory> {
-        self.contents.store().directory().cloned()
     }
 
     #[inline]
@@ -608,6 +602,10 @@ impl Stream {
     async fn call(&mut self, caller: Caller, request: Request) -> Result<(), Fault> {
         // The request sees the deliveries that earlier input has caused.
         self.serve().await;
+        if self.is_serving() && self.consumers().must_postpone(&request) {
+            self.mailbox.push(Command::Api(caller, request));
+            return Ok(());
+        }
         self.await_room().await;
         let work = 3000 + caller.body.len() + 4 * self.contents.config().subjects.len();
         self.runtime().pace(work).await;
@@ -727,7 +725,7 @@ impl Stream {
         self.commit_or_recover().await;
         self.await_disk_or_recover().await;
         until(|| (!self.runtime().has_running_jobs()).then_some(())).await;
-        if let Some(directory) = self.directory() {
+        if let Some(directory) = self.contents.directory() {
             let job = self.runtime().spawn(move |disk| directory.delete(disk));
             if let Err(error) = job.wait().await {
                 self.go_offline(error.to_string());
@@ -807,7 +805,7 @@ impl Stream {
             }
             Err(error) => {
                 log::warn!("{name} is not restored: {error}");
-                match restore.discard(self.directory()).await {
+                match restore.discard(self.contents.directory()).await {
                     Ok(()) => self.end(),
                     Err(error) => self.go_offline(error.to_string()),
                 }
@@ -919,7 +917,7 @@ impl Stream {
             .is_err()
         {}
         self.committer.give_up(error);
-        let Some(directory) = self.directory() else {
+        let Some(directory) = self.contents.directory() else {
             return;
         };
         let health = self.committer.health_of_files();

@@ -227,6 +227,12 @@ impl Intake {
         staged: &[Staged],
     ) -> Result<Accepted, Failure> {
         let batch = CheckedBatch::new(contents, staged).await?;
+        // One message may pass the limit of the server, but a batch could do so by far.
+        let bytes = contents
+            .limits()
+            .bytes
+            .min(contents.store().bytes() + batch.bytes());
+        self.check_server_limit(contents, bytes)?;
         self.check_storage(contents, batch.bytes())?;
         // Recovery drops a broken batch only after the mark. So the mark must not reach the disk
         // before the records, and the answer must wait for the mark.
@@ -288,10 +294,11 @@ impl Intake {
         contents: &mut Contents,
         committer: &mut Committer,
     ) -> Result<(), Fault> {
+        let start = contents.runtime().time_of_day();
         let may_append = self.check_accepting(contents, committer).is_ok();
         while contents.store().unwritten_bytes() + committer.bytes_in_flight()
             < UNCOMMITTED_BYTES_MAX
-            && let Some(successor) = contents.expire(may_append).await?
+            && let Some(successor) = contents.expire(start, may_append).await?
         {
             let Successor {
                 subject,
@@ -334,15 +341,22 @@ impl Intake {
         committer.health().check_accepting(contents.runtime().now())
     }
 
+    /// Checks that the server is within its limit if this stream has `bytes`.
+    #[inline]
+    fn check_server_limit(&self, contents: &Contents, bytes: u64) -> Result<(), ApiError> {
+        let limit = self.account.services().limit(contents.config().storage);
+        refuse_if(
+            self.used.server.others() + bytes > limit,
+            ApiError::INSUFFICIENT_RESOURCES,
+        )
+    }
+
     /// Checks that the server is within its limit, and that the account has room for `size` bytes.
     #[inline]
     fn check_storage(&self, contents: &Contents, size: u64) -> Result<(), ApiError> {
         let storage = contents.config().storage;
         let bytes = contents.store().bytes();
-        refuse_if(
-            self.used.server.others() + bytes > self.account.services().limit(storage),
-            ApiError::INSUFFICIENT_RESOURCES,
-        )?;
+        self.check_server_limit(contents, bytes)?;
         let needed = self.used.account.others() + contents.limits().bytes.min(bytes + size);
         if needed > self.account.limit(storage) && size > 0 {
             return Err(self.account.refuse_message(storage, size));

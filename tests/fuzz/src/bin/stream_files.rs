@@ -13,7 +13,9 @@ use gnatsd_streams_sim::{Message, Server, sample};
 use libfuzzer_sys::fuzz_target;
 use serde_json::json;
 
-const STREAMS: [&str; 4] = ["LOG", "KEYS", "MIRROR", "SOURCE"];
+const STREAMS: [&str; 8] = [
+    "LOG", "KEYS", "MIRROR", "SOURCE", "PACKED", "SUMS", "JOBS", "TICKS",
+];
 
 /// Length of the head of a file.
 const FILE_HEAD_BYTES: usize = 16;
@@ -23,7 +25,7 @@ const HEAD_BYTES: usize = 30;
 
 static SAMPLE: LazyLock<SimulatedDisk> = LazyLock::new(sample::create);
 
-static ORIGINALS: LazyLock<[BTreeMap<u64, Vec<u8>>; 4]> = LazyLock::new(|| {
+static ORIGINALS: LazyLock<[BTreeMap<u64, Vec<u8>>; 8]> = LazyLock::new(|| {
     let mut server = sample::open(SAMPLE.clone());
     STREAMS.map(|name| payloads(&mut server, name))
 });
@@ -91,8 +93,8 @@ fuzz_target!(|input: &[u8]| {
         return;
     };
     let (name, originals) = (
-        STREAMS[usize::from(choice % 4)],
-        &ORIGINALS[usize::from(choice % 4)],
+        STREAMS[usize::from(choice % 8)],
+        &ORIGINALS[usize::from(choice % 8)],
     );
     let mut files = Vec::from_iter(SAMPLE.files().into_iter().filter(|it| it.0.contains(name)));
     let mut is_forged = false;

@@ -82,10 +82,12 @@ fn full_stream_takes_a_batch_only_if_it_replaces_values() {
 }
 
 #[test]
-fn batch_beyond_the_limit_of_the_account_is_refused_whole() {
+fn batch_beyond_a_limit_of_storage_is_refused_whole() {
     let mut server = atomic(json!({}));
     server.reload(|it| it.accounts.get_mut("A").unwrap().max_storage = Some(300));
     assert_eq!(error(server.commit(on("abcd"))), 10002);
+    server.reload(|it| it.max_storage = 300);
+    assert_eq!(error(server.commit(on("abcd"))), 10023);
     assert_eq!(server.commit(on("ab"))["seq"], 2);
 }
 

@@ -98,3 +98,38 @@ fn deadlines_keep_their_rest_when_the_clock_is_set_back_between_two_runs() {
         assert_eq!(texts(&server.fetch("S.C", 2)), ["2"]);
     }
 }
+
+#[test]
+fn start_with_a_clock_that_is_behind_shortens_no_deadline() {
+    let mut server = with_consumer(1, json!({"ack_wait": 3600 * SECOND}));
+    assert_eq!(server.fetch("S.C", 1).len(), 1);
+    for step in [-86_400 * SECOND, 86_400 * SECOND] {
+        server.stop();
+        server.skip(step);
+        server.start();
+        server.advance(2 * SECOND);
+        assert_eq!(server.fetch("S.C", 1).len(), 0);
+    }
+    server.advance(3600 * SECOND);
+    assert_eq!(server.fetch("S.C", 1).len(), 1);
+}
+
+#[test]
+fn new_origin_with_a_message_from_the_past_is_not_taken_for_a_restored_one() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("T", json!({"sources": [{"name": "S"}]}));
+    server.fill([1]);
+    server.advance(2 * SECOND);
+    server.api("STREAM.UPDATE.T", stream_config("T", json!({})));
+    server.api("STREAM.DELETE.S", Value::Null);
+    server.add_stream("S", json!({}));
+    server.step_clock(-3600 * SECOND);
+    server.fill([2]);
+    server.step_clock(3600 * SECOND);
+    server.api(
+        "STREAM.UPDATE.T",
+        stream_config("T", json!({"sources": [{"name": "S"}]})),
+    );
+    server.advance(10 * SECOND);
+    assert_eq!(server.payloads("T"), ["1", "2"]);
+}

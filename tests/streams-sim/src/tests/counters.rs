@@ -63,3 +63,19 @@ fn sum_follows_the_totals_of_its_sources() {
         Some(r#"{"S":{"s.a":"29","s.b":"5"}}"#)
     );
 }
+
+#[test]
+fn first_line_of_the_headers_is_no_field() {
+    let mut server = with_stream(json!({"allow_msg_counter": true}));
+    server.add_stream(
+        "T",
+        json!({"allow_msg_counter": true, "sources": [{"name": "S"}]}),
+    );
+    let mut message = increment("s.a", "1");
+    message.headers = message
+        .headers
+        .replace("NATS/1.0", "Nats-Counter-Sources: x");
+    server.store(message);
+    server.advance(SECOND);
+    assert_eq!(server.state("T")["messages"], 1);
+}

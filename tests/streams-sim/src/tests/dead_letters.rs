@@ -281,3 +281,35 @@ fn counter_stream_takes_no_letter() {
     assert!(errors.first[0].reason.contains("counters"), "{errors:?}");
     assert_eq!(server.payloads("S"), ["1"]);
 }
+
+#[test]
+fn deletion_of_the_consumer_waits_for_travelling_letters_only() {
+    let mut server = with_queue("file");
+    server.add_stream("D", json!({}));
+    for _ in 0..8 {
+        server.store(Message::new("s.a", [0; 200_000]));
+    }
+    for job in server.fetch("S.C", 8) {
+        server.send(&Message::new(&job.reply, "+TERM"));
+    }
+    server.api("CONSUMER.DELETE.S.C", Value::Null);
+    assert_eq!(server.state("D")["messages"], 8);
+
+    server.add_consumer("S", "C", worker("nowhere"));
+    server.fill([1]);
+    answer(&mut server, "S.C", "+TERM");
+    let start = server.now();
+    server.api("CONSUMER.DELETE.S.C", Value::Null);
+    assert!(server.now() - start < SECOND);
+}
+
+#[test]
+fn letter_that_would_displace_itself_waits() {
+    let mut server = with_queue("file");
+    server.add_stream("D", json!({"max_bytes": 1000}));
+    server.fill([1]);
+    server.store(Message::new("s.a", [0; 1000]));
+    answer(&mut server, "S.C", "+TERM");
+    assert_eq!(server.payloads("D"), ["1"]);
+    assert_eq!(server.state("S")["messages"], 1);
+}

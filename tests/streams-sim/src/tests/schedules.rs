@@ -71,3 +71,48 @@ fn runs_stay_within_the_limit_of_the_account() {
     server.api("STREAM.PURGE.S", json!({"filter": "s.run"}));
     assert_eq!(server.runs_after(MINUTE), 3);
 }
+
+#[test]
+fn small_step_of_the_clock_repeats_no_run() {
+    let mut server = with_schedule("0 1 8 * * *");
+    assert_eq!(server.runs_after(MINUTE), 1);
+    server.step_clock(-5 * SECOND);
+    assert_eq!(server.runs_after(MINUTE), 1);
+}
+
+#[test]
+fn run_can_replace_the_earlier_ones() {
+    let mut server = with_stream(json!({"allow_msg_schedules": true}));
+    let schedule = Message::new("s.plan", "x").with("Nats-Schedule", "@every 1m");
+    server.store(
+        schedule
+            .with("Nats-Schedule-Target", "s.run")
+            .with("Nats-Schedule-Rollup", "sub"),
+    );
+    assert_eq!(server.runs_after(3 * MINUTE + SECOND), 3);
+    assert_eq!(server.state("S")["messages"], 2);
+}
+
+#[test]
+fn stream_answers_although_its_runs_take_longer_than_their_period() {
+    let mut server = with_stream(
+        json!({"allow_msg_schedules": true, "storage": "memory", "max_msgs_per_subject": 1}),
+    );
+    for number in 0..40 {
+        let schedule = Message::new(&format!("s.{number}"), [0; 500_000]);
+        server.store(
+            schedule
+                .with("Nats-Schedule", "@every 1s")
+                .with("Nats-Schedule-Target", "s.run"),
+        );
+    }
+    let answer = server.ask(Message::new("s.a", ""));
+    for _ in 0..300 {
+        server.skip(2 * SECOND);
+        server.turn();
+        if server.has_received(answer) {
+            return;
+        }
+    }
+    panic!("the publisher gets no answer");
+}
