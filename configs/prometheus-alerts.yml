@@ -109,6 +109,14 @@ groups:
           summary: "{{ $labels.server_id }}: A configured route is down{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Start that server, or correct the routes in the configuration."
 
+      - alert: GnatsdCalloutFailing
+        expr: gnatsd_health_cause{cause="callout_failing"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The auth service gives no valid answer{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log has the reason. Start or repair the service. Its next answer ends this."
+
       - alert: GnatsdCertificateExpired
         expr: gnatsd_health_cause{cause="certificate_expired"} == 1
         for: 0m

@@ -27,6 +27,10 @@ impl Authenticator {
         nonce: Option<&Nonce>,
         certificate: Option<&PeerNames>,
     ) -> Check {
+        if let Some(callout) = self.callout.as_ref().filter(|_| user.terms.is_some()) {
+            // The decision of the auth service holds until its JWT expires.
+            return Check::Granted(callout.renew(user));
+        }
         if self.has_granted(user) {
             // The users have not been replaced since the login.
             return Check::Granted(Arc::clone(user));

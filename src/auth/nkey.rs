@@ -1,29 +1,37 @@
-//! nkeys: Ed25519 keys of users, who log in by signing the nonce of their connection.
+//! nkeys: the keys of users, accounts and servers, in the text form of NATS.
 //!
-//! This module decodes public keys and signatures and verifies them. It does not depend on the
+//! This module decodes public keys, and makes and verifies signatures. It does not depend on the
 //! configured users.
 
 use std::fmt;
 
-use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
+use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
+
+use super::random::random_bytes;
 
 /// Length of an encoded public nkey: 35 bytes (prefix, key and checksum) in unpadded base32.
 /// Source: nkeys.
 const PUBLIC_LEN: usize = 56;
 
-/// Prefix byte of a public user nkey, which encodes to a leading `U`. Source: nkeys,
-/// `PrefixByteUser`.
-const PREFIX_USER: u8 = 20 << 3;
-
-/// Prefix byte of a public server nkey, which encodes to a leading `N`. Source: nkeys,
-/// `PrefixByteServer`.
-const PREFIX_SERVER: u8 = 13 << 3;
+/// Kind of a public nkey. The value is its prefix byte. Source: nkeys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum KeyKind {
+    /// Ed25519 key of an account, which begins with `A`.
+    Account = 0,
+    /// Ed25519 key of a server, which begins with `N`.
+    Server = 13 << 3,
+    /// Ed25519 key of a user, which begins with `U`.
+    User = 20 << 3,
+    /// X25519 key for encryption, an *xkey*, which begins with `X`.
+    Curve = 23 << 3,
+}
 
 /// Polynomial of the CRC-16/XMODEM checksum in an nkey. Source: nkeys, `crc16.go`.
 const CRC_POLYNOMIAL: u16 = 0x1021;
 
-/// Error returned when a string is not a valid public user nkey.
+/// Error returned when a string is not a public nkey of the wanted kind.
 ///
 /// The error omits the input, which could be a secret such as a seed entered by mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +42,8 @@ pub enum PublicKeyError {
     Encoding,
     /// The checksum in the nkey is wrong.
     Checksum,
-    /// The nkey is well-formed, but is not a public user key.
-    NotUser,
+    /// The nkey is well-formed, but is of another kind.
+    OtherKind,
 }
 
 impl fmt::Display for PublicKeyError {
@@ -46,8 +54,8 @@ impl fmt::Display for PublicKeyError {
             }
             PublicKeyError::Encoding => f.write_str("a public nkey has only A-Z and 2-7 in it"),
             PublicKeyError::Checksum => f.write_str("checksum does not match: mistyped?"),
-            PublicKeyError::NotUser => {
-                f.write_str("not the public nkey of a user, which begins with U")
+            PublicKeyError::OtherKind => {
+                f.write_str("the first letter is that of another kind of key")
             }
         }
     }
@@ -61,6 +69,14 @@ impl std::error::Error for PublicKeyError {}
 /// # Errors
 /// Returns an error if the text is not the public key of a user. The length is checked first.
 pub fn decode_public(text: &str) -> Result<[u8; 32], PublicKeyError> {
+    decode(KeyKind::User, text)
+}
+
+/// Like [`decode_public`], for a key of any `kind`.
+///
+/// # Errors
+/// Returns an error if the text is not a public key of that kind.
+pub fn decode(kind: KeyKind, text: &str) -> Result<[u8; 32], PublicKeyError> {
     if text.len() != PUBLIC_LEN {
         return Err(PublicKeyError::Length(text.len()));
     }
@@ -74,8 +90,10 @@ pub fn decode_public(text: &str) -> Result<[u8; 32], PublicKeyError> {
         return Err(PublicKeyError::Checksum);
     }
     match covered.split_first() {
-        Some((&PREFIX_USER, key)) => key.try_into().map_err(|_| PublicKeyError::Encoding),
-        _ => Err(PublicKeyError::NotUser),
+        Some((&prefix, key)) if prefix == kind as u8 => {
+            key.try_into().map_err(|_| PublicKeyError::Encoding)
+        }
+        _ => Err(PublicKeyError::OtherKind),
     }
 }
 
@@ -98,14 +116,44 @@ pub fn verify(public: &[u8; 32], nonce: &[u8], signature: &[u8]) -> bool {
         .is_ok()
 }
 
-/// Returns a random id in the form of the public nkey of a server, by which tools recognize an id.
-/// The server signs nothing, so there is no private key.
-pub fn new_server_id() -> String {
-    encode(PREFIX_SERVER, &super::random::random_bytes::<32>())
+/// Returns a random text in the form of a public nkey. Nobody has its private key.
+pub fn random_public(kind: KeyKind) -> String {
+    encode(kind as u8, &random_bytes::<32>())
+}
+
+/// Private Ed25519 key with its public nkey.
+#[derive(Debug)]
+pub struct KeyPair {
+    pair: Ed25519KeyPair,
+    public: String,
+}
+
+impl KeyPair {
+    /// Creates the random key of a server. Its public nkey is the server id.
+    pub fn for_server() -> Self {
+        KeyPair::from_seed(KeyKind::Server, &random_bytes())
+    }
+
+    /// Derives a key from 32 secret bytes.
+    pub fn from_seed(kind: KeyKind, seed: &[u8; 32]) -> Self {
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed");
+        let public = encode(kind as u8, pair.public_key().as_ref());
+        KeyPair { pair, public }
+    }
+
+    /// Returns the public nkey.
+    pub fn public(&self) -> &str {
+        &self.public
+    }
+
+    /// Returns the signature of `message` in URL-safe base64.
+    pub(super) fn sign(&self, message: &[u8]) -> String {
+        BASE64URL_NOPAD.encode(self.pair.sign(message).as_ref())
+    }
 }
 
 /// Encodes a public key with its prefix byte and its checksum.
-fn encode(prefix: u8, key: &[u8]) -> String {
+pub(super) fn encode(prefix: u8, key: &[u8]) -> String {
     let mut bytes = vec![prefix];
     bytes.extend_from_slice(key);
     bytes.extend_from_slice(&crc16(&bytes).to_le_bytes());
@@ -124,16 +172,20 @@ fn crc16(bytes: &[u8]) -> u16 {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
     use proptest::prelude::*;
 
     use super::*;
 
+    const PREFIX_USER: u8 = KeyKind::User as u8;
+
     #[test]
     fn server_id_is_a_valid_nkey_of_another_kind() {
-        let id = new_server_id();
-        assert!(id.starts_with('N') && id != new_server_id(), "{id}");
-        assert_eq!(decode_public(&id), Err(PublicKeyError::NotUser));
+        let id = KeyPair::for_server().public;
+        assert!(
+            id.starts_with('N') && id != KeyPair::for_server().public,
+            "{id}"
+        );
+        assert_eq!(decode_public(&id), Err(PublicKeyError::OtherKind));
     }
 
     /// Returns a test key pair and its encoded public nkey.
@@ -172,7 +224,7 @@ pub(super) mod tests {
         for prefix in [0, 14 << 3, 13 << 3, 2 << 3, 23 << 3, PREFIX_USER | 1] {
             assert_eq!(
                 decode_public(&encode(prefix, key)),
-                Err(PublicKeyError::NotUser)
+                Err(PublicKeyError::OtherKind)
             );
         }
         for length in (0..=80).filter(|&length| length != PUBLIC_LEN) {

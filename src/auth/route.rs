@@ -48,6 +48,7 @@ impl Authenticator {
             name: name.into(),
             permissions: None,
             account: None,
+            terms: None,
         };
         Authenticator {
             method: Method::Route(RouteLogin {
@@ -58,6 +59,7 @@ impl Authenticator {
             dummy_digest: digester.digest(""),
             digester,
             costs: Vec::new(),
+            callout: None,
             rules: AuthRules {
                 is_required: true,
                 has_users: false,

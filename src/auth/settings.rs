@@ -7,6 +7,7 @@ use gnatsd_core::auth::Secret;
 use gnatsd_core::permissions::Rules;
 use gnatsd_core::port::PortKind;
 
+use super::callout::Callout;
 use super::verifier::fingerprint;
 
 /// Default timeout for a client to send CONNECT. Source: nats-server 2.x.
@@ -39,6 +40,8 @@ pub struct Authorization {
     /// Whether clients without credentials enter `$G` as a user without a name, although there is
     /// a list of users. A port that identifies users by certificates does not admit them.
     pub admits_anonymous: bool,
+    /// Auth service that decides about the logins of all clients that it does not exempt.
+    pub callout: Option<Arc<Callout>>,
 }
 
 impl Default for Authorization {
@@ -51,6 +54,7 @@ impl Default for Authorization {
             users: None,
             no_auth_user: None,
             admits_anonymous: false,
+            callout: None,
         }
     }
 }

@@ -1,7 +1,10 @@
 //! Tests of the authenticator with each login method.
 
+mod answers;
+mod callout;
 mod certificates;
 mod changes;
+mod go_library;
 mod nkeys;
 mod remembered;
 mod subjects;
@@ -30,6 +33,7 @@ fn nothing() -> Authorization {
         users: None,
         no_auth_user: None,
         admits_anonymous: false,
+        callout: None,
     }
 }
 
@@ -107,6 +111,7 @@ fn outcome(check: Check) -> Result<String, Option<&'static str>> {
         Check::Granted(user) => Login::Granted(user),
         Check::Refused(refusal) => Login::Refused(refusal),
         Check::Hash(job) => job.finish(),
+        Check::Callout(_) => return Err(Some("callout")),
     };
     match login {
         Login::Granted(user) => Ok(user.name.to_string()),

@@ -110,6 +110,7 @@ fn authenticator(users: bool) -> Authenticator {
         }),
         no_auth_user: None,
         admits_anonymous: false,
+        callout: None,
     };
     Authenticator::new(&authorization, false).unwrap()
 }

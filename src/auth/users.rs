@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gnatsd_core::auth::{Secret, User};
 use gnatsd_core::permissions::{Permissions, Rules};
 
-use crate::auth::UserEntry;
+use crate::auth::{Callout, UserEntry};
 use crate::tls::PeerNames;
 
 use super::Entry;
@@ -41,18 +41,29 @@ pub(super) struct NkeyUser {
 impl Users {
     /// Creates the look-up tables for the configured users. If a name occurs twice, the last entry
     /// applies (gnatsd 1.2.0).
-    pub(super) fn new(entries: &[UserEntry], maps_certificates: bool, digester: &Digester) -> Self {
+    pub(super) fn new(
+        entries: &[UserEntry],
+        maps_certificates: bool,
+        callout: Option<&Callout>,
+        digester: &Digester,
+    ) -> Self {
         let mut users = Users::default();
         let mut shared_permissions = SharedPermissions::default();
         for entry in entries {
             let name: Box<str> = entry.name.as_str().into();
+            let mut rules = entry.permissions.clone();
+            if let Some(callout) = callout {
+                callout.protect(
+                    entry.account.as_deref(),
+                    callout.is_auth_user(&name),
+                    &mut rules,
+                );
+            }
             let user = User {
                 name: name.clone(),
                 account: entry.account.clone(),
-                permissions: entry
-                    .permissions
-                    .as_ref()
-                    .map(|rules| shared_permissions.of(rules)),
+                permissions: rules.map(|rules| shared_permissions.of(&rules)),
+                terms: None,
             };
             match entry.nkey {
                 Some(key) => {
@@ -80,6 +91,7 @@ impl Users {
         name: &str,
         password: &Secret,
         maps_certificates: bool,
+        callout: Option<&Callout>,
         digester: &Digester,
     ) -> Self {
         let entry = UserEntry {
@@ -90,7 +102,7 @@ impl Users {
             transport: None,
             account: None,
         };
-        Users::new(&[entry], maps_certificates, digester)
+        Users::new(&[entry], maps_certificates, callout, digester)
     }
 
     /// Returns whether any user has an nkey.

@@ -211,7 +211,17 @@ impl Changes {
             users,
             no_auth_user,
             admits_anonymous,
+            callout,
         } = new;
+        match (&old.callout, callout) {
+            (None, None) => {}
+            (Some(old), Some(new)) if old.has_same_block(new) => {
+                self.secret("default_permissions", old, new)
+            }
+            _ => self
+                .errors
+                .push("Config reload not supported for auth_callout".to_owned()),
+        }
         self.secret("authorization users", &old.users, users);
         self.secret("authorization username", &old.user, user);
         self.secret("authorization password", &old.password, password);

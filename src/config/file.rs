@@ -84,6 +84,7 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
     );
     let mut listed = std::mem::take(&mut draft.accounts);
     listed.move_users(&mut draft.logins, &mut findings);
+    listed.move_default_permissions(&mut draft.logins);
     draft.options.accounts = Arc::new(listed.finish(&mut findings));
     let admits_anonymous =
         draft.logins_position.is_none() && accounts::is_system_alone(&draft.options.accounts);

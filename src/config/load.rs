@@ -14,7 +14,7 @@ use super::error::{ConfigError, Reason};
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag, Section};
 use super::flags::{self, usage};
-use super::options::{accounts, limits, logins};
+use super::options::{accounts, callout, limits, logins};
 use super::prepare::Prepared;
 use super::settings::{Options, VERSION};
 use super::{file, help_tls};
@@ -296,6 +296,7 @@ pub(super) fn finish(
     // Flags may have disabled the certificates that identify users without a password.
     let mut errors = logins::check_passwords(&draft);
     errors.extend(logins::check_name(&draft));
+    errors.extend(callout::check_names(&draft));
     if !errors.is_empty() {
         return Err(FinishError::File(errors));
     }

@@ -4,6 +4,7 @@
 //! `settings.rs` has their values.
 
 pub(super) mod accounts;
+pub(super) mod callout;
 pub(super) mod cluster;
 pub(super) mod commands;
 pub(super) mod jetstream;

@@ -53,6 +53,7 @@ impl Prepared {
         mut warnings: Vec<String>,
     ) -> Result<Prepared, Vec<String>> {
         let accounts = compile_accounts(&options, previous)?;
+        warnings.extend(callout_warning(&options, &accounts));
         let mut errors = conflicts(&options);
         let ports =
             Ports::from_fn(|kind| PortSettings::new(kind, &options, (&mut errors, &mut warnings)));
@@ -94,6 +95,16 @@ fn compile_accounts(options: &Options, previous: &Accounts) -> Result<Arc<Accoun
     };
     let accounts = Accounts::compile(spec, previous).map(Arc::new);
     accounts.map_err(|errors| errors.into_iter().map(|error| error.reason).collect())
+}
+
+/// Returns a warning if a client could read the passwords of others through a stream.
+fn callout_warning(options: &Options, accounts: &Accounts) -> Option<String> {
+    let callout = options.authorization.callout.as_ref()?;
+    let has_streams =
+        options.jetstream.is_some() && accounts.named(callout.account.as_bytes())?.has_jetstream();
+    let text = "The account of auth_callout has JetStream, so a stream could store the passwords \
+                in the requests: set an xkey, or give the service an account of its own";
+    (has_streams && callout.xkey.is_none()).then(|| text.to_owned())
 }
 
 /// Parses the address of the remote syslog server. With a log file, the address is not used.

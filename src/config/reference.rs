@@ -14,8 +14,8 @@ use super::changes::changes;
 use super::flag::Flag;
 use super::flags;
 use super::options::{
-    accounts, cluster, commands, jetstream, limits, listen, logging, logins, monitor, permissions,
-    runtime, services, tls, websocket,
+    accounts, callout, cluster, commands, jetstream, limits, listen, logging, logins, monitor,
+    permissions, runtime, services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -92,6 +92,7 @@ fn tables() -> Vec<Table> {
         table("Logins", "", logins::OPTIONS),
         table("Logins", "authorization", logins::BLOCK),
         table("Logins", "authorization.users", logins::USER),
+        table("Logins", "authorization.auth_callout", callout::BLOCK),
         table("Permissions", "permissions", permissions::BLOCK),
         table("Permissions", "permissions.publish", permissions::SIDE),
         table(
@@ -145,7 +146,7 @@ fn account_tables() -> [Table; 8] {
 }
 
 /// Returns the tables of the page about the options for streams.
-fn stream_tables() -> [Table; 4] {
+fn stream_tables() -> [Table; 5] {
     [
         table("JetStream", "", jetstream::OPTIONS),
         table("JetStream", "jetstream", jetstream::BLOCK),

@@ -33,7 +33,7 @@ use log::{error, info};
 
 use crate::config::Prepared;
 use crate::shard::control::Control;
-use crate::shard::links::LinkControl;
+use crate::shard::links::{LinkControl, LinkOwner};
 use crate::text::{duration_text, error_text};
 pub use disk::{SYNC_LIMITS, SyncStats};
 pub use gauges::SLOW_JOB;
@@ -108,7 +108,9 @@ impl JetStream {
         self.handle.send(Input::Drain);
         if self.wait_for(Phase::Drained, deadline) {
             let (to, flushed) = bounded(1);
-            let _ = self.shard.send(Control::Links(LinkControl::Flush(to)));
+            let _ = self
+                .shard
+                .send(Control::Links(LinkOwner::Streams, LinkControl::Flush(to)));
             let _ = flushed.recv_deadline(deadline);
         }
     }

@@ -18,7 +18,7 @@ use super::gauges::FreeSpace;
 use super::handle::{ReportQuery, StreamsHandle};
 use super::pool::DiskPool;
 use crate::shard::control::Control;
-use crate::shard::links::{LinkControl, LinkPort, WaitingBytes};
+use crate::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 
 /// Starts the stream thread. The channel gets each new phase, and disconnects when the thread ends.
 pub(super) fn spawn(
@@ -53,7 +53,7 @@ pub(super) fn spawn(
     let thread = thread::Builder::new()
         .name("streams".to_owned())
         .spawn(move || {
-            let port = LinkPort::new(from_shard, thread::current(), worker.waiting.clone());
+            let port = link_port(from_shard, worker.waiting.clone());
             // Sending fails only if the shard has ended, and then the process ends, too.
             let _ = worker.shard.send(Control::StartLinks(port, shards));
             worker.run(&mut Streams::new(setup, first_options));
@@ -67,6 +67,30 @@ pub(super) fn spawn(
         options,
     );
     Ok((handle, phases))
+}
+
+/// Returns a port that sends the hand-overs to `inputs`, and unparks the current thread.
+fn link_port(inputs: Sender<Input>, waiting: WaitingBytes) -> LinkPort {
+    let thread = thread::current();
+    LinkPort::new(
+        LinkOwner::Streams,
+        waiting,
+        move |events, interest_version| {
+            // Sending fails only if the thread has ended, and then the process ends, too.
+            let _ = inputs.send(Input::Links {
+                events,
+                interest_version,
+            });
+            thread.unpark();
+        },
+    )
+}
+
+fn handed_over_bytes(input: &Input) -> usize {
+    match input {
+        Input::Links { events, .. } => WaitingBytes::of(events),
+        _ => 0,
+    }
 }
 
 struct Worker {
@@ -86,7 +110,7 @@ impl Worker {
         let (mut clock, mut phase) = (WallClock::new(), Phase::Loading);
         let mut query: Option<ReportQuery> = None;
         loop {
-            let bytes = input.iter().map(WaitingBytes::of).sum();
+            let bytes = input.iter().map(handed_over_bytes).sum();
             let now = clock.now();
             if let Some(lead) = clock.take_step() {
                 input.insert(0, Input::ClockStep(lead));
@@ -139,7 +163,7 @@ impl Worker {
 
     fn send(&self, message: LinkControl) {
         // Sending fails if the shard has stopped, and then the links are gone.
-        let _ = self.shard.send(Control::Links(message));
+        let _ = self.shard.send(Control::Links(LinkOwner::Streams, message));
     }
 }
 

@@ -36,7 +36,7 @@ use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, Runtime};
 
-use crate::auth::nkey::new_server_id;
+use crate::auth::nkey::KeyPair;
 use crate::build_info;
 use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::jetstream::JetStream;
@@ -46,7 +46,7 @@ use crate::shard::ShardConfig;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
-use crate::system::System;
+use crate::system::{System, callout};
 use crate::text::{SyslogAddress, error_text, log_error_line};
 use crate::tls::WatchThread;
 use acceptors::Acceptors;
@@ -175,7 +175,8 @@ impl Server {
         log_start(prepared);
         let listeners = Listeners::open(prepared)?;
         let (bound, shards) = (listeners.addresses(), ShardCounts::new(options));
-        let config = Arc::new(shard_config(prepared, &new_server_id(), &bound, shards));
+        let key = KeyPair::for_server();
+        let config = Arc::new(shard_config(prepared, key.public(), &bound, shards));
         let info = &config.engine.info;
         let counts = open_counts(options, shards);
         let logins = Arc::new(LoginService::default());
@@ -187,6 +188,8 @@ impl Server {
         let monitor = Monitor::new(active, &clock, runtime.handles());
         let acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
         let system = start_system(&monitor, runtime.handles())?;
+        callout::start(&monitor.pages, runtime.handles(), &logins, key)
+            .map_err(|e| format!("cannot start the auth callout: {}", error_text(&e)))?;
         let other_servers = OtherServers::start(None, acceptors.ids(), &info.cluster);
         Ok(Server {
             reloads,

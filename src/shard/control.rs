@@ -20,7 +20,7 @@ use gnatsd_shards::{Handle, LoopStats};
 
 use super::config::ShardConfig;
 use super::handshake::SlowStep;
-use super::links::{LinkControl, LinkPort};
+use super::links::{LinkControl, LinkOwner, LinkPort};
 use super::summary::Summary;
 use super::system::SystemControl;
 use crate::listen::{Accepted, ConnectionIds};
@@ -66,10 +66,10 @@ pub enum Control {
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
     /// Passes on a request of the system account.
     System(SystemControl),
-    /// Makes shard 0 the owner of the links, and gives it the handles of all shards.
+    /// Tells shard 0 about an owner of links, and gives it the handles of all shards.
     StartLinks(LinkPort, Vec<Handle<Control>>),
     /// Passes on a message for the links. Sent only to shard 0.
-    Links(LinkControl),
+    Links(LinkOwner, LinkControl),
     /// Requests the inboxes of imported requests for the shard that owns the links.
     FindInboxes(InboxSearch),
     /// Changes the number of closed connections that the shard keeps for monitoring.
@@ -124,7 +124,7 @@ impl InboxSearch {
         let inboxes = replies.map(|(id, reply)| (*id, engine.find_inbox(reply, now)));
         let found = LinkControl::Inboxes(inboxes.collect());
         // Sending fails only while the server stops, which answers all questions.
-        let _ = self.owner.send(Control::Links(found));
+        let _ = self.owner.send(Control::Links(LinkOwner::Streams, found));
     }
 }
 

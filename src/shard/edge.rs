@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::auth::{Credentials, Login, Nonce, User};
-use gnatsd_core::client::CloseReason;
+use gnatsd_core::client::{Client, CloseReason};
 use gnatsd_core::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, MovedConnection, Received, Sent,
     Transmit,
@@ -71,6 +71,8 @@ impl<I: Io> SocketEdge<'_, I> {
     fn check_credentials(
         &self,
         key: ConnKey,
+        client: &Client,
+        nonce: Option<&Nonce>,
         check: impl FnOnce(&Authenticator, Option<&PeerNames>) -> Check,
     ) -> Login {
         let Some(socket) = self.sockets.find(key) else {
@@ -86,10 +88,12 @@ impl<I: Io> SocketEdge<'_, I> {
             socket,
             shard: self.sockets.shard,
             key,
+            port,
+            client,
+            nonce,
         };
         let check = check(&port.authenticator, names.as_ref());
-        let timeout = port.authenticator.rules().timeout;
-        self.services.logins.finish(check, request, timeout)
+        self.services.logins.finish(check, request)
     }
 
     fn shut_down(&mut self, key: ConnKey, how: Shutdown) {
@@ -208,9 +212,9 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         self.sockets.find_mut(key)?.0.layers.take_cookies()
     }
 
-    fn log_in(&mut self, key: ConnKey, credentials: &Credentials, nonce: Option<&Nonce>) -> Login {
-        self.check_credentials(key, |authenticator, names| {
-            authenticator.check(credentials, nonce, names)
+    fn log_in(&mut self, key: ConnKey, client: &Client, nonce: Option<&Nonce>) -> Login {
+        self.check_credentials(key, client, nonce, |authenticator, names| {
+            authenticator.check(client.credentials(), nonce, names)
         })
     }
 
@@ -218,13 +222,13 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         &mut self,
         key: ConnKey,
         user: &Arc<User>,
-        credentials: &Credentials,
+        client: &Client,
         nonce: Option<&Nonce>,
     ) -> Login {
         let socket = self.sockets.find(key);
         let previous = socket.and_then(|it| self.services.config.previous_users(it.kind));
-        self.check_credentials(key, |authenticator, names| {
-            authenticator.check_again(previous, user, credentials, nonce, names)
+        self.check_credentials(key, client, nonce, |authenticator, names| {
+            authenticator.check_again(previous, user, client.credentials(), nonce, names)
         })
     }
 
@@ -243,7 +247,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn ended(&mut self, key: ConnKey, _reason: CloseReason) {
         if let Some(socket) = self.sockets.find(key) {
             self.sockets.ended(socket);
-        } else if let Some(links) = &mut self.sockets.links {
+        } else if let Some(links) = self.sockets.links.with_key(key) {
             links.end(key);
         }
     }
@@ -350,7 +354,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn release(&mut self, key: ConnKey) {
         if let Some(socket) = self.sockets.remove(key) {
             self.io.detach(socket.token);
-        } else if let Some(links) = &mut self.sockets.links {
+        } else if let Some(links) = self.sockets.links.with_key(key) {
             links.release(self.io, key);
         }
     }

@@ -1,11 +1,11 @@
-//! The *links* of shard 0: internal clients of the streams, with queues in place of sockets.
+//! The [links](gnatsd_core::link) of one owner on shard 0, with queues in place of sockets.
 //!
-//! What the engine writes to links during a turn goes to the stream thread in one *hand-over*. A
-//! link acts like a full socket while it is paused, or while that thread is behind. Its backlog
+//! What the engine writes to links during a turn goes to their owner in one *hand-over*. A
+//! link acts like a full socket while it is paused, or while the owner is behind. Its backlog
 //! then stays in the engine, which slows its publishers down. A turn visits no idle link.
 //!
 //! A request to the API must see the messages that were published before it. The output of the
-//! system account's link is therefore held until the unpaused links have written their backlog.
+//! link for these requests is therefore held until the unpaused ones have written their backlog.
 
 mod link;
 mod port;
@@ -18,21 +18,21 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 use gnatsd_core::engine::{Address, Audience, Engine, EngineConfig, Ready, Received, Sent};
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::time::Time;
-use gnatsd_shards::Io;
-use gnatsd_streams::interface::{
+use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
+use gnatsd_core::time::Time;
+use gnatsd_shards::Io;
 
 use link::Link;
-pub use port::{LinkControl, LinkPort, WaitingBytes};
+pub use port::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 
 /// Backlog of all links in bytes from which paused ones are read.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Shortest time between two log lines about refused messages.
 const DROP_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// All links of the server.
+/// All links of one owner.
 #[derive(Debug)]
 pub(super) struct Links {
     port: LinkPort,
@@ -43,7 +43,7 @@ pub(super) struct Links {
     ready: Vec<Ready>,
     /// Links that have refused a write, and wait to be reported as writable.
     blocked: BTreeSet<ConnKey>,
-    /// Whether the stream thread takes the output of this turn.
+    /// Whether the owner takes the output of this turn.
     has_room: bool,
     is_stopping: bool,
     /// Events of the next hand-over.
@@ -90,7 +90,24 @@ impl Links {
         }
     }
 
-    /// Carries out a command of the streams. A turn must follow.
+    pub(super) fn owner(&self) -> LinkOwner {
+        self.port.owner
+    }
+
+    pub(super) fn contains(&self, key: ConnKey) -> bool {
+        self.links.contains_key(&key)
+    }
+
+    /// Returns whether the next turn has nothing to do for these links, unless it uses one. The
+    /// streams also wait for changes in the engine, so their links are never idle.
+    pub(super) fn is_idle(&self) -> bool {
+        self.owner() != LinkOwner::Streams
+            && self.has_room
+            && self.ready.is_empty()
+            && self.blocked.is_empty()
+    }
+
+    /// Carries out a command of the owner. A turn must follow.
     pub(super) fn execute(
         &mut self,
         io: &mut impl Io,
@@ -108,14 +125,19 @@ impl Links {
                 let token = io.lend_token();
                 // A token is a `u32`.
                 let key = ConnKey(token.index() as u32);
-                if !engine.open_link(key, &account, is_throttled, now) {
+                let is_for_streams = self.owner() == LinkOwner::Streams;
+                let is_open = match is_for_streams {
+                    true => engine.open_link(key, &account, is_throttled, now),
+                    false => engine.open_service_link(key, &account, now),
+                };
+                if !is_open {
                     io.return_token(token);
                     return self.events.push(LinkEvent::Closed(link));
                 }
                 let is_system = config
                     .accounts
                     .system()
-                    .is_some_and(|it| **it.name() == account);
+                    .is_some_and(|it| is_for_streams && **it.name() == account);
                 self.links.insert(key, Link::new(link, token, is_system));
                 self.keys.insert(link, key);
             }
@@ -203,7 +225,7 @@ impl Links {
         }
     }
 
-    /// Reports the end of a link, unless the streams expect it.
+    /// Reports the end of a link, unless its owner expects it.
     pub(super) fn end(&mut self, key: ConnKey) {
         if let Some(link) = self.links.get_mut(&key).filter(|_| !self.is_stopping) {
             link.is_closing = true;
@@ -273,7 +295,9 @@ impl Links {
 
     /// Hands the events of a turn over. Returns whether the links need another turn.
     pub(super) fn end_turn(&mut self, engine: &mut Engine, now: Time) -> bool {
-        self.log_drops(engine, now);
+        if self.owner() == LinkOwner::Streams {
+            self.log_drops(engine, now);
+        }
         if !self.requests.is_empty() {
             self.release_requests(engine);
         }

@@ -3,13 +3,17 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use gnatsd_core::auth::{Login, Refusal};
+use gnatsd_core::auth::{Login, Nonce, Refusal};
+use gnatsd_core::client::Client;
 use gnatsd_core::interest::ConnKey;
 use gnatsd_shards::Handle;
 
+use super::callouts::CalloutQueue;
 use super::control::{Control, LoginDecision};
 use super::sockets::Socket;
-use crate::auth::{Check, HashPool, PeerState};
+use crate::auth::{Callout, CalloutClient, Check, HashPool, PeerState};
+use crate::config::PortSettings;
+use crate::tls::SessionSummary;
 
 /// How long a login may wait for a password hashing thread. The login timeout is used instead if it
 /// is longer. Clients can give up sooner by disconnecting.
@@ -21,6 +25,8 @@ const HASH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct LoginService {
     pool: HashPool,
+    /// Empty if the server has no auth callout.
+    callouts: OnceLock<CalloutQueue>,
     /// Handles for sending password check results back to the shards. Set once the shards are
     /// running.
     shards: OnceLock<Vec<Handle<Control>>>,
@@ -32,6 +38,9 @@ pub(super) struct LoginRequest<'a> {
     pub(super) socket: &'a Socket,
     pub(super) shard: usize,
     pub(super) key: ConnKey,
+    pub(super) port: &'a PortSettings,
+    pub(super) client: &'a Client,
+    pub(super) nonce: Option<&'a Nonce>,
 }
 
 impl LoginService {
@@ -40,40 +49,72 @@ impl LoginService {
         let _ = self.shards.set(shards.to_vec());
     }
 
+    /// Sets the queue for the logins that the auth service decides.
+    pub fn set_callouts(&self, queue: CalloutQueue) {
+        let _ = self.callouts.set(queue);
+    }
+
+    /// Returns a function that sends the result of a pending login to its shard.
+    fn decider(&self, request: &LoginRequest<'_>) -> impl FnOnce(Login) + Send + use<> {
+        let shard = self
+            .shards
+            .get()
+            .and_then(|all| all.get(request.shard))
+            .cloned();
+        let key = request.key;
+        let cid = request.socket.cid;
+        move |login| {
+            if let Some(shard) = shard {
+                // Sending fails only if the server has stopped.
+                let _ = shard.send(Control::LoginDecided(LoginDecision { key, cid, login }));
+            }
+        }
+    }
+
+    /// Queues a login for the auth service.
+    fn call_out(&self, callout: Arc<Callout>, request: &LoginRequest<'_>) -> Login {
+        let LoginRequest { socket, port, .. } = request;
+        // A connection that is already broken has no address.
+        let Some((queue, peer)) = self.callouts.get().zip(socket.peer()) else {
+            return Login::Refused(Refusal {
+                is_late: true,
+                ..Refusal::default()
+            });
+        };
+        let tls = port.tls.as_ref().map(|tls| &tls.server);
+        let client = CalloutClient {
+            cid: socket.cid,
+            ip: peer.ip().to_canonical(),
+            kind: socket.kind,
+            connect: request.client.clone(),
+            nonce: request.nonce.copied(),
+            tls: socket
+                .layers
+                .tls()
+                .map(|session| SessionSummary::new(session, tls)),
+        };
+        let deadline = Instant::now() + port.authenticator.rules().timeout;
+        queue.submit(callout, client, deadline, Box::new(self.decider(request)))
+    }
+
     /// Turns a credential check into a login result.
     ///
-    /// If a password hash must be computed, this starts the computation and returns
+    /// If a password hash must be computed, or the auth service asked, this starts that and returns
     /// [`Login::Pending`]. The shard then receives the result as [`Control::LoginDecided`].
-    /// `timeout` is the login timeout.
-    pub(super) fn finish(
-        self: &Arc<Self>,
-        check: Check,
-        request: LoginRequest<'_>,
-        timeout: Duration,
-    ) -> Login {
+    pub(super) fn finish(&self, check: Check, request: LoginRequest<'_>) -> Login {
         let job = match check {
             Check::Granted(user) => return Login::Granted(user),
             Check::Refused(refusal) => return Login::Refused(refusal),
+            Check::Callout(callout) => return self.call_out(callout, &request),
             Check::Hash(job) => job,
         };
-        let (service, cid) = (Arc::downgrade(self), request.socket.cid);
+        let decide = self.decider(&request);
         let is_guess = job.is_guess();
         let done = move |mut login| {
             if let Login::Refused(refusal) = &mut login {
                 refusal.is_guess = is_guess;
             }
-            // The server has stopped.
-            let Some(service) = service.upgrade() else {
-                return;
-            };
-            let shard = service.shards.get().and_then(|all| all.get(request.shard));
-            if let Some(shard) = shard {
-                let _ = shard.send(Control::LoginDecided(LoginDecision {
-                    key: request.key,
-                    cid,
-                    login,
-                }));
-            }
+            decide(login);
         };
         let late = Login::Refused(Refusal {
             is_late: true,
@@ -89,6 +130,7 @@ impl LoginService {
         // descriptor it assumes that.
         let socket = request.socket.stream.try_clone().ok();
         let peer_state = move || socket.as_ref().map_or(PeerState::Connected, PeerState::of);
+        let timeout = request.port.authenticator.rules().timeout;
         let deadline = Instant::now() + timeout.max(HASH_TIMEOUT_MIN);
         match self.pool.submit(job, deadline, peer.ip(), peer_state, done) {
             Ok(()) => Login::Pending,

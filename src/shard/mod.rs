@@ -1,6 +1,7 @@
 //! Connects the engine of a shard to its sockets and its event loop.
 
 mod batch;
+pub mod callouts;
 pub mod clock;
 mod config;
 pub mod control;
@@ -9,6 +10,7 @@ mod handshake;
 mod handshakes;
 pub mod lanes;
 mod layers;
+mod link_owners;
 pub mod links;
 pub mod logins;
 mod long_turns;
@@ -25,8 +27,7 @@ pub mod summary;
 pub mod system;
 mod turn_cause;
 
-use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::fd::OwnedFd;
+use std::net::{Shutdown, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -50,7 +51,7 @@ pub use handshakes::HandshakeHelpers;
 use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
 use layers::Layers;
-use links::{LinkControl, Links};
+use links::{LinkControl, LinkOwner, Links};
 use logins::LoginService;
 use long_turns::LongTurns;
 use memory::ClientMemory;
@@ -282,14 +283,9 @@ impl ShardService {
                 engine.record_events();
                 self.events = Some(to);
             }
-            SystemControl::Open(_) if engine.is_stopping() => {}
-            SystemControl::Open(stream) => {
-                // The drivers only use the calls that all stream sockets have.
-                let stream = TcpStream::from(OwnedFd::from(stream));
-                // After a failure the socket is closed, and the internal client tries again.
-                if let Ok(socket) = Socket::attach(edge.io, stream, (0, PortKind::Client), false) {
-                    let key = edge.sockets.insert(socket, Layers::default());
-                    engine.open_internal(&mut edge, key, now);
+            SystemControl::FindUser(cid, to) => {
+                if let Some(user) = engine.user_of(cid) {
+                    let _ = to.try_send(user);
                 }
             }
             SystemControl::MemberLeaves(id) => engine.mark_member_leaving(&id),
@@ -309,12 +305,12 @@ impl ShardService {
     }
 
     /// Handles a message for the links.
-    fn serve_links(&mut self, io: &mut impl Io, message: LinkControl) {
+    fn serve_links(&mut self, io: &mut impl Io, owner: LinkOwner, message: LinkControl) {
         let (config, now) = (
             &*self.services.config.current().engine,
             self.clock.time_at(io.now()),
         );
-        match (message, &mut self.sockets.links) {
+        match (message, self.sockets.links.of_owner(owner)) {
             (LinkControl::Commands(commands), Some(links)) => {
                 for command in commands {
                     links.execute(io, (&mut self.engine, config), command, now);
@@ -326,21 +322,23 @@ impl ShardService {
         }
     }
 
-    /// Hands the output of the links to the stream thread. Returns whether another turn is needed.
+    /// Hands the output of the links to their owners. Returns whether another turn is needed.
     #[inline(never)]
     fn hand_over(&mut self, io: &mut impl Io) -> bool {
         let (engine, mut edge, now) = self.parts(io);
         // A message can arrive before a change of interest that its publisher has seen confirmed.
-        let is_outdated = edge.sockets.links.as_ref().is_some_and(|it| it.has_news())
+        let is_outdated = edge.sockets.links.active().iter().any(Links::has_news)
             && engine::Lanes::has_news(&edge);
         if is_outdated {
             engine.update_interest(&mut edge);
         }
-        let Some(links) = &mut edge.sockets.links else {
-            return false;
-        };
-        let needs_turn = links.end_turn(engine, now);
-        let searches = links.take_searches();
+        let mut needs_turn = false;
+        let mut searches = Vec::new();
+        for links in edge.sockets.links.active() {
+            needs_turn |= links.end_turn(engine, now);
+            searches.extend(links.take_searches());
+        }
+        edge.sockets.links.deactivate_idle();
         for (shard, replies) in searches {
             let owner = self.shards[0].clone();
             let search = Control::FindInboxes(InboxSearch { replies, owner });
@@ -371,7 +369,7 @@ impl ShardService {
     /// Dispatches socket readiness events to the handshakes or the engine.
     fn dispatch_ready(&mut self, io: &mut impl Io) {
         io.take_ready(&mut self.ready);
-        if let Some(links) = &mut self.sockets.links {
+        for links in self.sockets.links.active() {
             links.begin_turn(&self.engine, &mut self.engine_ready);
         }
         for token in self.sockets.readable.drain(..) {
@@ -475,7 +473,7 @@ impl Service for ShardService {
                 engine.handle_login_result(&mut edge, key, cid, login, now);
             }
             Control::StartLinks(port, shards) => {
-                self.sockets.links = Some(Box::new(Links::new(port)));
+                self.sockets.links.add(port);
                 self.shards = shards;
             }
             Control::FindInboxes(search) => search.run(engine, now),
@@ -487,7 +485,7 @@ impl Service for ShardService {
             }
             Control::Summary(query) => query.answer(engine, edge.sockets, now),
             Control::System(request) => self.serve_system(io, request),
-            Control::Links(message) => self.serve_links(io, message),
+            Control::Links(owner, message) => self.serve_links(io, owner, message),
             Control::KeepClosed(count) => engine.set_closed_max(count),
             Control::ClientIds(to) => drop(to.try_send(engine.client_ids())),
             Control::CloseSurplus(ids) => engine.close_surplus(&mut edge, ids, now),
@@ -551,7 +549,7 @@ impl Service for ShardService {
             // The engine asks for another turn when it handles input again.
             self.resume_control(io);
         }
-        let has_more = self.sockets.links.is_some() && self.hand_over(io) || has_more;
+        let has_more = self.sockets.links.has_active() && self.hand_over(io) || has_more;
         let trim_at = self.lanes.trim(io.now());
         match next {
             engine::Next::Stop => Next::Stop,

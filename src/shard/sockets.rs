@@ -13,7 +13,7 @@ use gnatsd_shards::{Io, Token};
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 
 use super::layers::{Layers, Workspace};
-use super::links::Links;
+use super::link_owners::LinkOwners;
 use super::peer_name::PeerName;
 use crate::listen::OpenCounts;
 use crate::tls::Session;
@@ -35,8 +35,8 @@ pub(super) struct Sockets {
     pub(super) has_more_input: bool,
     /// Sum of [`Layers::input_bytes`] over all sockets.
     input_bytes: usize,
-    /// Connections without a socket. `None` except on shard 0 of a server with streams.
-    pub(super) links: Option<Box<Links>>,
+    /// Connections without a socket.
+    pub(super) links: LinkOwners,
 }
 
 /// Socket of a client or of a route.
@@ -103,7 +103,7 @@ impl Sockets {
             readable: Vec::new(),
             has_more_input: false,
             input_bytes: 0,
-            links: None,
+            links: LinkOwners::default(),
         }
     }
 
@@ -202,7 +202,7 @@ impl Sockets {
         let Some((it, workspace)) = self.find_mut(key) else {
             return self
                 .links
-                .as_mut()
+                .with_key(key)
                 .map_or(Sent::Failed, |links| links.send(key, slices));
         };
         let sent = it.layers.send(&it.stream, slices, workspace);
@@ -220,7 +220,10 @@ impl Sockets {
         into: &mut [u8],
     ) -> Received {
         let Some((it, workspace)) = self.find_mut(key) else {
-            let read = self.links.as_mut().map(|links| links.receive(key, into));
+            let read = self
+                .links
+                .with_key(key)
+                .map(|links| links.receive(key, into));
             let (received, has_more) = read.unwrap_or((Received::Failed, false));
             self.has_more_input = has_more;
             return received;

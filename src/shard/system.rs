@@ -1,10 +1,10 @@
 //! Requests of the system account to a shard, and the queue of events from the shards to it.
 
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use gnatsd_core::auth::User;
 use gnatsd_core::engine::SystemEvent;
 
 /// Maximum memory of the events that wait to be published, in bytes. Further ones are dropped.
@@ -15,8 +15,8 @@ const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub enum SystemControl {
     /// Starts reporting events.
     Report(EventSender),
-    /// Hands over a non-blocking socket as the connection of the internal client.
-    Open(UnixStream),
+    /// Requests the user of the client with this id. Only its shard responds.
+    FindUser(u64, Sender<Arc<User>>),
     /// Closes the client with this id. Only its shard responds.
     Kick(u64, Sender<Result<(), &'static str>>),
     /// Asks the client with this id to move to another server. Only its shard responds.

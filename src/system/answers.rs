@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use crossbeam_channel::{Sender, bounded};
 use gnatsd_core::accounts::Accounts;
+use gnatsd_core::auth::User;
 use gnatsd_core::interest::AccountId;
+use gnatsd_core::link::protocol::Message;
 use gnatsd_core::permissions::{AccessLists, Entry, Rules};
+use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -14,12 +17,13 @@ use serde_json::{Map, Value, json};
 use super::endpoints::Action;
 use super::envelope::{Envelopes, identity, to_json};
 use super::events::ConnectionCounts;
-use super::link::{BODY_BYTES_MAX, Message};
 use super::options::RequestOptions;
 use crate::monitor::{ActiveConfig, Pages, Query};
 use crate::shard::control::Control;
 use crate::shard::system::SystemControl;
 
+/// Maximum size of the payload of a request or event, in bytes.
+const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum size of the data in an answer, in bytes. Half of `max_pending` limits it, too, so that
 /// an answer cannot close a route.
 const DATA_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -39,6 +43,15 @@ const NOT_SUPPORTED: &str = "not supported: this server has no Go runtime";
 struct Requester {
     acc: String,
     user: String,
+    /// Name of the client's server.
+    server: String,
+    /// Id of the client's connection.
+    id: u64,
+}
+
+/// Returns the payload of a message, or `None` if it is too large.
+pub(super) fn limited_payload<'a>(message: &Message<'a>) -> Option<&'a [u8]> {
+    Some(message.payload).filter(|payload| payload.len() <= BODY_BYTES_MAX)
 }
 
 /// Request that waits for its answer.
@@ -55,8 +68,12 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(action: Action, account: Option<&str>, message: Message) -> Self {
-        let header = message.header("Nats-Request-Info").unwrap_or_default();
+    pub(super) fn new(action: Action, account: Option<&str>, message: Message<'_>) -> Self {
+        // The server adds its header at the end.
+        let mut lines = message.headers.rsplit(|&byte| byte == b'\n');
+        let header = lines
+            .find_map(|line| line.strip_prefix(b"Nats-Request-Info:"))
+            .unwrap_or_default();
         let requester: Requester = serde_json::from_slice(header).unwrap_or_default();
         // No account can have this name.
         let is_for_all = matches!(action, Action::AccountStats) && account == Some("PING");
@@ -64,8 +81,8 @@ impl Request {
             action,
             account: account.filter(|_| !is_for_all).map(str::to_owned),
             requester,
-            reply: message.reply,
-            payload: message.payload,
+            reply: message.reply.to_vec(),
+            payload: limited_payload(&message).map(<[u8]>::to_vec),
         }
     }
 
@@ -82,6 +99,7 @@ impl Request {
             self.account.as_ref().map_or(0, String::len),
             self.requester.acc.len(),
             self.requester.user.len(),
+            self.requester.server.len(),
             self.reply.len(),
             self.payload.as_ref().map_or(0, Vec::len),
         ];
@@ -240,11 +258,62 @@ impl Answers {
                 Outcome::Bare(to_json(&names))
             }
             Action::Health => Outcome::Field("data", to_json(&health(&self.pages, &query))),
-            Action::UserInfo => user_info(config, &request.requester).into(),
+            Action::UserInfo => self.user_info(config, &request.requester),
             Action::Kick => self.ask_about_client(&query, SystemControl::Kick),
             Action::LameDuckClient => self.ask_about_client(&query, SystemControl::SendLameDuck),
             Action::Reload => self.request_reload(&request.reply),
         }
+    }
+
+    /// Describes the user that has sent a request.
+    fn user_info(&self, config: &ActiveConfig, requester: &Requester) -> Outcome {
+        let Requester { acc, user, .. } = requester;
+        if acc.is_empty() {
+            return Outcome::Failed("bad request".into());
+        }
+        let mut info = json!({"user": user, "account": acc, "account_name": acc});
+        let connected;
+        let rules = if config.options.authorization.callout.is_some() {
+            // The auth service can choose any name, so only the connection has the permissions.
+            connected = match self.find_user(config, requester) {
+                Some(user) => user,
+                None => return Outcome::Silent,
+            };
+            if let Some(terms) = connected
+                .terms
+                .as_ref()
+                .filter(|it| it.expires != Time::NEVER)
+            {
+                let left = terms.expires.since(self.pages.clock().now());
+                info["expires"] = i64::try_from(left.as_nanos()).unwrap_or(i64::MAX).into();
+            }
+            connected.permissions.as_ref().map(|it| it.rules())
+        } else {
+            rules_of(config, user)
+        };
+        if let Some(rules) = rules {
+            info["permissions"] = permissions(rules);
+        }
+        Outcome::Field("data", to_json(&info))
+    }
+
+    /// Returns the user of a requester, or `None` if that is not connected to this server.
+    fn find_user(&self, config: &ActiveConfig, requester: &Requester) -> Option<Arc<User>> {
+        if requester.server != config.info.server_name {
+            return None;
+        }
+        let (to, users) = bounded(1);
+        for shard in &self.shards {
+            shard.offer(Control::System(SystemControl::FindUser(
+                requester.id,
+                to.clone(),
+            )));
+        }
+        drop(to);
+        users
+            .recv_timeout(SHARD_TIMEOUT)
+            .ok()
+            .filter(|user| *user.name == requester.user)
     }
 
     /// Sends a request about the client in the parameter `cid` to all shards.
@@ -318,19 +387,6 @@ fn health(pages: &Pages, query: &Query) -> Value {
 fn rules_of<'a>(config: &'a ActiveConfig, name: &str) -> Option<&'a Rules> {
     let mut users = config.options.authorization.users.iter().flatten();
     users.rfind(|user| user.name == name)?.permissions.as_ref()
-}
-
-/// Describes the user that has sent a request.
-fn user_info(config: &ActiveConfig, requester: &Requester) -> Result<Vec<u8>, String> {
-    let Requester { acc, user } = requester;
-    if acc.is_empty() {
-        return Err("bad request".into());
-    }
-    let mut info = json!({"user": user, "account": acc, "account_name": acc});
-    if let Some(rules) = rules_of(config, user) {
-        info["permissions"] = permissions(rules);
-    }
-    Ok(to_json(&info))
 }
 
 /// Returns permissions in the form of nats-server 2.15, in which -1 means no limit.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use gnatsd_core::accounts::Account;
+use gnatsd_core::accounts::{Account, DEFAULT_ACCOUNT};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::ConnSnapshot;
 use gnatsd_core::engine::{ClientEvent, EventSubject};
@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::envelope::Envelopes;
 use super::link::Output;
+use crate::auth::CalloutClient;
 use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, type_name};
 use crate::shard::clock::Clock;
 
@@ -49,15 +50,15 @@ struct Client<'a> {
 struct Content<'a> {
     client: Client<'a>,
     #[serde(flatten)]
-    end: Option<End>,
+    end: Option<End<'a>>,
 }
 
 /// What an event adds for a client that has ended. The directions are those of the client.
 #[derive(Serialize)]
-struct End {
+struct End<'a> {
     sent: Messages,
     received: Messages,
-    reason: &'static str,
+    reason: &'a str,
 }
 
 impl<'a> Content<'a> {
@@ -108,6 +109,42 @@ pub(super) fn publish_client_event(
         .parts(&event.account, &config.info.server_id)
         .concat();
     output.publish(subject.as_bytes(), &envelopes.event(config, kind, content));
+}
+
+/// Publishes the event about a login that an auth callout has refused for `reason`.
+pub(super) fn publish_refused_callout(
+    output: &mut Output,
+    envelopes: &mut Envelopes,
+    pages: &Pages,
+    client: &CalloutClient,
+    reason: &str,
+) {
+    let texts = client.connect.texts.as_deref().cloned().unwrap_or_default();
+    let now = jiff::Timestamp::now().to_string();
+    let content = Content {
+        client: Client {
+            start: now.clone(),
+            host: client.ip.to_string(),
+            id: client.cid,
+            acc: DEFAULT_ACCOUNT,
+            user: client.public_name(),
+            name: &texts.name,
+            lang: &texts.lang,
+            ver: &texts.version,
+            rtt: None,
+            stop: Some(now),
+            name_tag: DEFAULT_ACCOUNT,
+            kind: "Client",
+            client_type: client.kind.client_type(),
+        },
+        end: Some(End {
+            sent: Messages::new(0, 0),
+            received: Messages::new(0, 0),
+            reason,
+        }),
+    };
+    let event = envelopes.event(&pages.config(), "client_disconnect", content);
+    output.publish(b"$SYS.ACCOUNT.CLIENT.AUTH.ERR", &event);
 }
 
 /// Creates the events with the number of connections of an account.

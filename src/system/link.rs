@@ -1,86 +1,225 @@
-//! The connection of the internal client, and its side of the client protocol.
+//! The owner's side of a single [link](gnatsd_core::link), for the system account and the callout.
 
-use std::io::{self, BufRead, Read, Write};
-use std::os::unix::net::UnixStream;
-use std::sync::Arc;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{mem, thread};
 
-use gnatsd_core::proto::{Malformed, ServerLine};
+use crossbeam_channel::{Receiver, unbounded};
+use gnatsd_core::link::protocol::{self, Message, Operation, Unread};
+use gnatsd_core::link::{LinkCommand, LinkEvent, LinkId, TAKEN_BYTES_UNREPORTED_MAX};
 use gnatsd_shards::Handle;
 
-use crate::published::Published;
 use crate::shard::control::Control;
-use crate::shard::system::SystemControl;
+use crate::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 
-/// Maximum size of the headers of a received message, and of its payload, in bytes.
-pub(super) const BODY_BYTES_MAX: usize = 64 * 1024;
+/// Number of bytes that wait for the shard, from which the owner sends no more.
+const UNTAKEN_BYTES_MAX: usize = 4 * TAKEN_BYTES_UNREPORTED_MAX;
+/// Pause before a link is opened again.
+const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 
-/// Connection to shard 0. The engine closes it if too much data piles up, so it can be opened
-/// again.
+/// Sending side of a link. The link is opened again if the engine closes it.
 #[derive(Debug)]
 pub(super) struct Link {
     shard: Handle<Control>,
+    owner: LinkOwner,
+    account: String,
     /// The SUB lines and a PING.
-    opening: Vec<u8>,
-    stream: Published<UnixStream>,
+    opening: String,
+    state: Mutex<State>,
+    /// Signals that [`State::untaken_bytes`] has fallen.
+    taken: Condvar,
+}
+
+#[derive(Debug)]
+struct State {
+    id: LinkId,
+    /// Number of sent bytes that the shard has not reported as taken.
+    untaken_bytes: usize,
 }
 
 impl Link {
-    /// Connects to `shard` and subscribes to `subjects`. A PONG follows when they are in effect.
-    pub(super) fn open(shard: Handle<Control>, subjects: &[String]) -> io::Result<Self> {
+    /// Opens a link on the first of `shards`, and subscribes to `subjects`. A PONG follows when
+    /// they are in effect.
+    pub(super) fn open(
+        shards: &[Handle<Control>],
+        owner: LinkOwner,
+        account: &str,
+        subjects: &[String],
+    ) -> (Arc<Link>, LinkReader) {
         let lines = subjects.iter().enumerate();
         let lines = lines.map(|(sid, subject)| format!("SUB {subject} {sid}\r\n"));
-        let opening = (lines.collect::<String>() + "PING\r\n").into_bytes();
-        Ok(Link {
-            stream: Published::new(connect(&shard, &opening)?),
-            shard,
-            opening,
-        })
+        let link = Arc::new(Link {
+            shard: shards[0].clone(),
+            owner,
+            account: account.to_owned(),
+            opening: lines.collect::<String>() + "PING\r\n",
+            state: Mutex::new(State {
+                id: LinkId(0),
+                untaken_bytes: 0,
+            }),
+            taken: Condvar::new(),
+        });
+        let (to_reader, hand_overs) = unbounded();
+        let waiting = WaitingBytes::default();
+        let port = LinkPort::new(owner, waiting.clone(), move |events, _| {
+            drop(to_reader.send(events))
+        });
+        // Sending fails only if the shard has ended, and then the process ends, too.
+        let _ = link.shard.send(Control::StartLinks(port, shards.to_vec()));
+        link.replace();
+        let reader = LinkReader {
+            link: Arc::clone(&link),
+            hand_overs,
+            waiting,
+            unread: Vec::new(),
+        };
+        (link, reader)
     }
 
-    /// Replaces a connection that has ended.
-    pub(super) fn reopen(&self) -> io::Result<()> {
-        self.stream.replace(connect(&self.shard, &self.opening)?);
-        Ok(())
+    /// Closes the current link, if there is one, and opens the next.
+    fn replace(&self) {
+        let mut state = self.state();
+        let old = state.id;
+        state.id.0 += 1;
+        state.untaken_bytes = self.opening.len();
+        self.command(vec![
+            LinkCommand::Close(old),
+            LinkCommand::Open {
+                link: state.id,
+                account: self.account.clone(),
+                is_throttled: false,
+            },
+            LinkCommand::Send(state.id, self.opening.clone().into_bytes()),
+        ]);
+        self.taken.notify_all();
     }
 
-    /// Returns the current connection.
-    pub(super) fn stream(&self) -> Arc<UnixStream> {
-        self.stream.read()
+    /// Returns whether [`send`](Self::send) would not wait.
+    pub(super) fn has_room(&self) -> bool {
+        self.state().untaken_bytes < UNTAKEN_BYTES_MAX
     }
 
-    /// Writes the operations in `output` and clears it. They are lost if the connection has ended.
+    /// Sends the operations in `output` and clears it. They are lost if the link has ended.
+    ///
+    /// Without room, this waits until the [`LinkReader`] learns that the shard has caught up.
     pub(super) fn send(&self, output: &mut Output) {
-        if !output.0.is_empty() {
-            let _ = (&*self.stream()).write_all(&std::mem::take(&mut output.0));
+        if output.0.is_empty() {
+            return;
+        }
+        let state = self
+            .taken
+            .wait_while(self.state(), |it| it.untaken_bytes >= UNTAKEN_BYTES_MAX);
+        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        state.untaken_bytes += output.0.len();
+        self.command(vec![LinkCommand::Send(state.id, mem::take(&mut output.0))]);
+    }
+
+    fn command(&self, commands: Vec<LinkCommand>) {
+        // Sending fails if the shard has stopped, and then the link is gone.
+        let _ = self
+            .shard
+            .send(Control::Links(self.owner, LinkControl::Commands(commands)));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Receiving side of a link.
+#[derive(Debug)]
+pub(super) struct LinkReader {
+    link: Arc<Link>,
+    hand_overs: Receiver<Vec<LinkEvent>>,
+    waiting: WaitingBytes,
+    /// Start of an incomplete operation.
+    unread: Vec<u8>,
+}
+
+impl LinkReader {
+    /// Returns the channel whose items must be passed to [`read`](Self::read). It disconnects when
+    /// the shard ends.
+    pub(super) fn hand_overs(&self) -> Receiver<Vec<LinkEvent>> {
+        self.hand_overs.clone()
+    }
+
+    /// Calls `handle` for each operation that a hand-over completes. Returns `false` if the link
+    /// had to be replaced, so that messages may be lost.
+    pub(super) fn read(
+        &mut self,
+        events: Vec<LinkEvent>,
+        handle: impl FnMut(Operation<'_>),
+    ) -> bool {
+        let event_bytes = WaitingBytes::of(&events);
+        let id = self.link.state().id;
+        let mut is_open = true;
+        for event in events {
+            match event {
+                LinkEvent::Received { link, bytes, .. } if link == id => self.unread.extend(bytes),
+                LinkEvent::Taken(link, bytes) if link == id => {
+                    self.link.state().untaken_bytes -= bytes;
+                    self.link.taken.notify_all();
+                }
+                LinkEvent::Closed(link) if link == id => is_open = false,
+                _ => {}
+            }
+        }
+        if take_operations(&mut self.unread, handle) == Unread::Malformed {
+            log::error!(
+                "An internal client of account {} reconnects after malformed input",
+                self.link.account
+            );
+            is_open = false;
+        }
+        if self.waiting.release(event_bytes) {
+            self.link.command(Vec::new());
+        }
+        if !is_open {
+            self.unread = Vec::new();
+            thread::sleep(REOPEN_PAUSE);
+            self.link.replace();
+        }
+        is_open
+    }
+}
+
+/// Handles and removes the operations at the start of `input`. Returns why the rest is unread.
+fn take_operations(input: &mut Vec<u8>, mut handle: impl FnMut(Operation<'_>)) -> Unread {
+    let mut at = 0;
+    loop {
+        match protocol::parse(&input[at..]) {
+            Ok((operation, len)) => {
+                handle(operation);
+                at += len;
+            }
+            Err(unread) if at == 0 => return unread,
+            Err(unread) => {
+                // A copy frees the memory of a large message.
+                *input = input[at..].to_vec();
+                return unread;
+            }
         }
     }
 }
 
-fn connect(shard: &Handle<Control>, opening: &[u8]) -> io::Result<UnixStream> {
-    let (mut own, other) = UnixStream::pair()?;
-    other.set_nonblocking(true)?;
-    own.write_all(opening)?;
-    let open = Control::System(SystemControl::Open(other));
-    shard.send(open).map_err(|_| io::ErrorKind::NotConnected)?;
-    Ok(own)
-}
-
-/// Operations of the internal client that have not been written yet.
+/// Operations of a link that have not been sent yet.
 #[derive(Debug, Default)]
 pub(super) struct Output(Vec<u8>);
 
 impl Output {
     pub(super) fn publish(&mut self, subject: &[u8], payload: &[u8]) {
-        self.request(subject, "", payload);
+        protocol::publish(&mut self.0, subject, payload);
     }
 
-    /// Publishes a message with a reply subject, unless `reply` is empty.
-    pub(super) fn request(&mut self, subject: &[u8], reply: &str, payload: &[u8]) {
-        let blank = if reply.is_empty() { "" } else { " " };
-        let rest = format!("{blank}{reply} {}\r\n", payload.len());
-        for part in [b"PUB ", subject, rest.as_bytes(), payload, b"\r\n"] {
-            self.0.extend_from_slice(part);
-        }
+    /// Publishes a message with a reply subject. `headers` is a header block, or empty.
+    pub(super) fn request(&mut self, subject: &str, reply: &str, headers: &[u8], payload: &[u8]) {
+        let message = Message {
+            subject: subject.as_bytes(),
+            reply: reply.as_bytes(),
+            headers,
+            payload,
+        };
+        message.publish(&mut self.0);
     }
 
     pub(super) fn ping(&mut self) {
@@ -88,131 +227,36 @@ impl Output {
     }
 }
 
-/// Message that the internal client has received.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Message {
-    pub(super) subject: Vec<u8>,
-    /// Reply subject. Empty if there is none.
-    pub(super) reply: Vec<u8>,
-    /// Header block. Of one above [`BODY_BYTES_MAX`], only the end is kept, where the server has
-    /// added its own header.
-    pub(super) headers: Vec<u8>,
-    /// `None` if the payload exceeds [`BODY_BYTES_MAX`].
-    pub(super) payload: Option<Vec<u8>>,
-}
-
-impl Message {
-    /// Returns the value of the last header with this name.
-    pub(super) fn header(&self, name: &str) -> Option<&[u8]> {
-        let mut lines = self.headers.rsplit(|&byte| byte == b'\n');
-        lines.find_map(|line| {
-            let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
-            Some(value.trim_ascii())
-        })
-    }
-}
-
-/// Operation of the engine that concerns the internal client.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Incoming {
-    Message(Message),
-    Pong,
-}
-
-/// Reads the next message or PONG. The refusal of an operation is ignored.
-///
-/// # Errors
-/// Returns an error if the connection has ended, or if its input is malformed. It must then be
-/// replaced.
-pub(super) fn read(input: &mut impl BufRead) -> io::Result<Incoming> {
-    let mut text = Vec::new();
-    let line = loop {
-        text.clear();
-        input.read_until(b'\n', &mut text)?;
-        match ServerLine::parse(&text) {
-            Ok(Some((ServerLine::Message(line), _))) => break line,
-            Ok(Some((ServerLine::Pong, _))) => return Ok(Incoming::Pong),
-            Ok(Some((ServerLine::Error, _))) => {}
-            Ok(None) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Err(Malformed) => return Err(io::ErrorKind::InvalidData.into()),
-        }
-    };
-    let payload_size = line.size - line.header_size;
-    let headers = read_end(input, line.header_size)?;
-    let payload = read_end(input, payload_size)?;
-    if read_end(input, 2)? != b"\r\n" {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    Ok(Incoming::Message(Message {
-        subject: line.subject.to_vec(),
-        reply: line.reply.to_vec(),
-        headers,
-        payload: (payload.len() == payload_size).then_some(payload),
-    }))
-}
-
-/// Reads `len` bytes, and returns at most the last [`BODY_BYTES_MAX`] of them.
-fn read_end(input: &mut impl Read, len: usize) -> io::Result<Vec<u8>> {
-    let mut end = vec![0; len.min(BODY_BYTES_MAX)];
-    let mut start = input.by_ref().take((len - end.len()) as u64);
-    io::copy(&mut start, &mut io::sink())?;
-    input.read_exact(&mut end)?;
-    Ok(end)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn message(input: &mut &[u8]) -> Message {
-        match read(input).unwrap() {
-            Incoming::Message(message) => message,
-            Incoming::Pong => panic!("a PONG"),
-        }
-    }
-
     #[test]
-    fn messages_are_read_and_refusals_are_ignored() {
-        let mut input: &[u8] = b"-ERR 'x y'\r\nMSG a 1 6\r\nPONG\r\n\r\nPONG\r\n\
-            HMSG b 2 r 24 26\r\nNATS/1.0\r\nK: 1\r\nK: 2\r\n\r\n{}\r\nMSG c 3 5\r\nab";
-        let first = message(&mut input);
-        assert_eq!((&*first.subject, &*first.reply), (&b"a"[..], &b""[..]));
-        assert_eq!(first.payload.unwrap(), b"PONG\r\n");
-        assert_eq!(read(&mut input).unwrap(), Incoming::Pong);
-        let second = message(&mut input);
-        assert_eq!(
-            (second.header("K"), second.header("L")),
-            (Some(&b"2"[..]), None)
-        );
-        assert_eq!(
-            (second.reply, second.payload.unwrap()),
-            (b"r".into(), b"{}".into())
-        );
-        assert!(read(&mut input).is_err());
+    fn operations_are_read_once_wherever_they_are_cut() {
+        let input = b"MSG a 1 6\r\nPONG\r\n\r\nPONG\r\nHMSG b 2 r 12 14\r\nNATS/1.0\r\n\r\n{}\r\n";
+        for size in 1..=input.len() {
+            let mut unread = Vec::new();
+            let mut payloads = Vec::new();
+            for part in input.chunks(size) {
+                unread.extend(part);
+                take_operations(&mut unread, |operation| match operation {
+                    Operation::Message(_, message) => payloads.extend(message.payload),
+                    Operation::Pong => payloads.push(b'|'),
+                });
+            }
+            assert_eq!(payloads, b"PONG\r\n|{}");
+            assert_eq!(unread.capacity(), 0);
+        }
     }
 
     #[test]
     fn malformed_input_is_never_skipped() {
         for start in ["MSG a 1 x\r\n", "MSG a 1 1\r\nabc", "HMSG a 1 2 1\r\n"] {
-            let input = format!("{start}PONG\r\n");
-            let error = read(&mut input.as_bytes()).unwrap_err();
-            assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{start:?}");
+            let mut input = format!("{start}PONG\r\n").into_bytes();
+            assert_eq!(
+                take_operations(&mut input, |it| panic!("{it:?}")),
+                Unread::Malformed
+            );
         }
-    }
-
-    #[test]
-    fn large_parts_are_not_kept() {
-        let filler = "x".repeat(3 * BODY_BYTES_MAX);
-        let headers = format!("NATS/1.0\r\nA: {filler}\r\nK: 1\r\n\r\n");
-        let (first, all) = (headers.len(), headers.len() + filler.len());
-        let input = format!("HMSG a 1 r {first} {all}\r\n{headers}{filler}\r\nPONG\r\n");
-        let mut input = input.as_bytes();
-        let large = message(&mut input);
-        assert_eq!(
-            (large.headers.len(), &large.payload),
-            (BODY_BYTES_MAX, &None)
-        );
-        assert_eq!(large.header("K").unwrap(), b"1");
-        assert_eq!(read(&mut input).unwrap(), Incoming::Pong);
     }
 }

@@ -3,26 +3,20 @@
 //! It never waits for a shard, so little data piles up in the engine. It applies the events of
 //! other servers at once, and queues the requests.
 
-use std::io::{BufReader, ErrorKind};
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam_channel::Sender;
+use gnatsd_core::link::protocol::{Message, Operation};
 use gnatsd_shards::Handle;
 
-use super::answers::Request;
+use super::answers::{Request, limited_payload};
 use super::endpoints::{self, Endpoint, PeerEvent};
-use super::link::{self, Incoming, Message};
+use super::link::LinkReader;
 use super::peers::leaving_server;
 use super::worker::{Command, Shared};
 use crate::shard::control::Control;
 use crate::shard::system::SystemControl;
-
-/// Size of the buffer for reading, in bytes.
-const READ_BYTES: usize = 32 * 1024;
-/// Pause before each attempt to connect again.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 /// State of the thread that reads.
 pub(super) struct Listener {
@@ -45,36 +39,25 @@ impl Listener {
         }
     }
 
-    /// Reads until the process ends.
-    pub(super) fn run(self) {
-        loop {
-            let stream = self.shared.link.stream();
-            let mut input = BufReader::with_capacity(READ_BYTES, &*stream);
-            let error = loop {
-                match link::read(&mut input) {
-                    Ok(Incoming::Message(message)) => self.handle(message),
-                    Ok(Incoming::Pong) => drop(self.pongs.try_send(())),
-                    Err(error) => break error,
-                }
-            };
-            if error.kind() == ErrorKind::InvalidData {
-                log::error!("The client of the system account reconnects after malformed input");
-            }
-            // The engine must see the end, too, or two internal clients would get each request.
-            let _ = stream.shutdown(std::net::Shutdown::Both);
-            thread::sleep(RECONNECT_PAUSE);
-            if self.shared.link.reopen().is_ok() {
+    /// Reads until the shard ends.
+    pub(super) fn run(self, mut reader: LinkReader) {
+        for events in reader.hand_overs() {
+            let is_intact = reader.read(events, |operation| match operation {
+                Operation::Message(_, message) => self.handle(message),
+                Operation::Pong => drop(self.pongs.try_send(())),
+            });
+            if !is_intact {
                 self.shared.send(Command::Reconfigure);
             }
         }
     }
 
-    fn handle(&self, message: Message) {
+    fn handle(&self, message: Message<'_>) {
         let (shared, config) = (&self.shared, self.shared.pages.config());
-        let subject = String::from_utf8_lossy(&message.subject).into_owned();
+        let subject = String::from_utf8_lossy(message.subject);
         match endpoints::find(&subject) {
             Some(Endpoint::Event(event)) => {
-                let payload = message.payload.as_deref().unwrap_or_default();
+                let payload = limited_payload(&message).unwrap_or_default();
                 if event == PeerEvent::LameDuck
                     && let Some(id) = leaving_server(payload)
                 {

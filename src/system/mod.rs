@@ -1,7 +1,7 @@
 //! The services of the system account: answers to `$SYS.REQ` requests, and events.
 //!
-//! The server takes part in that account through an *internal client*. This is a connection on
-//! shard 0 that speaks the client protocol over a socket pair, so its messages pass through the
+//! The server takes part in that account through an *internal client*. This is a
+//! [link](gnatsd_core::link) on shard 0, so its messages pass through the
 //! same pipeline as all others. Two threads serve it, and no shard waits for them:
 //!
 //! ```text
@@ -14,8 +14,10 @@
 //! - `endpoints` lists the subjects, `options` decodes a request, and `answers` answers it.
 //! - `events` formats the events, and `envelope` adds what every message says about the server.
 //! - `peers` counts the other servers and their connections. `worker` decides what comes next.
+//! - [`callout`] asks the auth service about logins, with a link and a thread of its own.
 
 mod answers;
+pub mod callout;
 mod endpoints;
 mod envelope;
 mod events;
@@ -35,6 +37,7 @@ use gnatsd_shards::Handle;
 
 use crate::monitor::Pages;
 use crate::shard::control::Control;
+use crate::shard::links::LinkOwner;
 use crate::shard::system::{SystemControl, event_queue};
 pub use answers::ReloadRequest;
 use link::Link;
@@ -64,14 +67,14 @@ impl System {
     /// system account.
     ///
     /// # Errors
-    /// Returns an error if the process runs out of threads or file descriptors.
+    /// Returns an error if the process runs out of threads.
     pub fn start(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<System> {
         let config = pages.config();
-        let (Some(first), Some(last), true) = (
-            shards.first(),
-            shards.last(),
-            config.accounts.has_system_services(),
-        ) else {
+        let account = config
+            .accounts
+            .system()
+            .filter(|_| config.accounts.has_system_services());
+        let Some((account, last)) = account.zip(shards.last()) else {
             return Ok(System {
                 shared: None,
                 reloads: never(),
@@ -84,14 +87,14 @@ impl System {
             let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
         }
         let subjects = endpoints::subjects(&config.info.server_id, config.route_port().is_some());
-        let link = Link::open(first.clone(), &subjects)?;
+        let (link, reader) = Link::open(shards, LinkOwner::System, account.name(), &subjects);
         let ((to_worker, commands), (to_main, reloads)) = (unbounded(), unbounded());
         let shared = Arc::new(Shared::new(Arc::clone(pages), link, to_worker));
         let (to_waiter, pongs): (Sender<()>, _) = bounded(1);
         let listener = Listener::new(Arc::clone(&shared), to_waiter, last.clone());
         let worker = Worker::new(Arc::clone(&shared), shards, to_main);
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
-        named("system-in").spawn(move || listener.run())?;
+        named("system-in").spawn(move || listener.run(reader))?;
         named("system").spawn(move || worker.run(&commands, &events))?;
         let _ = pongs.recv_timeout(START_TIMEOUT);
         Ok(System {

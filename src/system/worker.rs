@@ -49,7 +49,7 @@ pub(super) enum Command {
 /// State that the threads of the system account share.
 pub(super) struct Shared {
     pub(super) pages: Arc<Pages>,
-    pub(super) link: Link,
+    pub(super) link: Arc<Link>,
     requests: Mutex<FairQueue<Request>>,
     peers: Mutex<Peers>,
     commands: Sender<Command>,
@@ -62,7 +62,7 @@ impl std::fmt::Debug for Shared {
 }
 
 impl Shared {
-    pub(super) fn new(pages: Arc<Pages>, link: Link, commands: Sender<Command>) -> Self {
+    pub(super) fn new(pages: Arc<Pages>, link: Arc<Link>, commands: Sender<Command>) -> Self {
         Shared {
             pages,
             link,
@@ -299,7 +299,7 @@ impl Worker {
             let (name, server) = (&**account.name(), self.answers.envelopes.server(&config));
             let subject = format!("$SYS.REQ.ACCOUNT.{name}.CONNS");
             let payload = to_json(&json!({"server": server, "acc": name}));
-            self.output.request(subject.as_bytes(), &reply, &payload);
+            self.output.request(&subject, &reply, b"", &payload);
         }
     }
 

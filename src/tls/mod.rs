@@ -32,6 +32,7 @@ mod route;
 mod scratch;
 mod server;
 mod session;
+mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 mod traffic;
@@ -46,4 +47,5 @@ pub use route::RouteTls;
 pub use scratch::{SEND_BYTES_MAX, Scratch};
 pub use server::TlsServer;
 pub use session::{Session, Step};
+pub use summary::SessionSummary;
 pub use watch::{CertificateWatch, WatchThread};

@@ -45,7 +45,7 @@ pub(super) struct Loaded {
     for_odd_names: Arc<ServerConfig>,
     policy: Arc<CertificatePolicy>,
     /// Client certificate verifier, or `None` if client certificates are not required.
-    verifier: Option<Arc<Verifier>>,
+    pub(super) verifier: Option<Arc<Verifier>>,
     /// Whether the certificates of outbound routes are not verified.
     is_insecure: bool,
     pub(super) certificates: Arc<Certificates>,

@@ -15,6 +15,7 @@ use rustls::{
     SignatureScheme,
 };
 
+use super::identity::PeerCertificate;
 use super::trust::{self, Purpose, Rules, TrustStore};
 use super::{host_names, odd_names};
 
@@ -49,14 +50,14 @@ impl Verifier {
     }
 
     /// Checks whether the peer's certificate is trusted. `sent` holds the additional certificates
-    /// that the peer sent.
+    /// that the peer sent. Returns the chain from the certificate to its authority.
     pub(super) fn check(
         &self,
         certificate: &CertificateDer<'_>,
         sent: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<PeerCertificate>, Error> {
         REFUSAL.take();
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let rules = Rules {

@@ -89,6 +89,7 @@ pub(super) fn code_of(reason: CloseReason) -> u16 {
         | CloseReason::ProtocolViolation
         | CloseReason::BadClientProtocol => PROTOCOL_ERROR,
         CloseReason::AuthenticationTimeout
+        | CloseReason::AuthenticationExpired
         | CloseReason::AuthenticationFailure
         | CloseReason::MaxConnectionsExceeded
         | CloseReason::MaxControlLineExceeded => POLICY_VIOLATION,

@@ -4,6 +4,7 @@
 mod support;
 
 mod accounts;
+mod callout;
 mod cluster;
 mod config;
 mod connections;

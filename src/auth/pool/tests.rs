@@ -73,6 +73,7 @@ fn granted(name: &str) -> Login {
         name: name.into(),
         permissions: None,
         account: None,
+        terms: None,
     }))
 }
 

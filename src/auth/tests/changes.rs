@@ -14,7 +14,7 @@ fn check_again(old: &Authorization, new: &Authorization, shown: &Credentials) ->
             Login::Granted(user) => user,
             other => panic!("{other:?}"),
         },
-        Check::Refused(refusal) => panic!("{refusal:?}"),
+        other => panic!("{other:?}"),
     };
     new.check_again(Some(&old), &user, shown, None, None)
 }

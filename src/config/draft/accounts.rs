@@ -1,12 +1,13 @@
 //! Accounts while they are read from the file.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use gnatsd_core::accounts::{
     AccountSpec, Accounts, AccountsSpec, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT, Part,
 };
 use gnatsd_core::conf::Position;
+use gnatsd_core::permissions::Rules;
 
 use super::logins::Logins;
 use crate::config::error::{ConfigError, LoginError, Reason};
@@ -21,6 +22,8 @@ pub(in crate::config) struct AccountsDraft {
     logins: Logins,
     /// Name and position of each user, including those who cannot log in.
     users: Vec<(String, Position)>,
+    /// Default permissions of the accounts that have some.
+    default_permissions: BTreeMap<Arc<str>, Rules>,
     /// Positions of the parts of each account.
     positions: HashMap<(Arc<str>, Part), Position>,
     /// `$G`, which has the top-level mappings.
@@ -62,6 +65,10 @@ impl AccountsDraft {
             permissions.allow_missing_lists();
         }
         logins.resolve(&spec.name, findings);
+        if let Some(default) = logins.default_permissions() {
+            self.default_permissions
+                .insert(spec.name.clone(), default.rules.clone());
+        }
         // Two equal names in one list have been reported already.
         let mut seen = HashSet::new();
         let names = logins.names.iter().filter(|(name, _)| seen.insert(name));
@@ -92,6 +99,19 @@ impl AccountsDraft {
             // An empty list of users must not replace the single user or the token.
             (Some(_), None) => {}
             (None, _) => logins.append_users(std::mem::take(&mut self.logins)),
+        }
+    }
+
+    /// Gives the default permissions of all accounts to the auth callout in `logins`, if any.
+    pub(in crate::config) fn move_default_permissions(&mut self, logins: &mut Logins) {
+        let mut all = std::mem::take(&mut self.default_permissions);
+        all.extend(
+            logins
+                .default_permissions()
+                .map(|it| (DEFAULT_ACCOUNT.into(), it.rules.clone())),
+        );
+        if let Some(callout) = &mut logins.authorization.callout {
+            Arc::make_mut(callout).default_permissions = all;
         }
     }
 

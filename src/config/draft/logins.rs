@@ -92,7 +92,8 @@ impl Logins {
         {
             findings.refuse(at, Reason::Login(LoginError::UserAndUsers));
         }
-        if let Some((at, _)) = self.default.as_ref().filter(|_| users.is_none()) {
+        let has_users = users.is_some() || self.authorization.callout.is_some();
+        if let Some((at, _)) = self.default.as_ref().filter(|_| !has_users) {
             findings.ignore(at, "permissions without a list of users have no effect");
         }
     }

@@ -37,6 +37,8 @@ pub enum LoginError {
     AnonymousWithoutUsers(String),
     /// `no_auth_user` is not in the list of users.
     AnonymousUnknown(String),
+    /// The `auth_callout` block has a mistake. The text follows the name of the block.
+    Callout(String),
 }
 
 /// Start of the message for an entry of `users` that lacks a part. Source: gnatsd 1.2.0.
@@ -66,6 +68,7 @@ impl fmt::Display for LoginError {
 LoginError::NkeyAndPassword => {
                 f.write_str("Nkey users do not take usernames or passwords")
             }
+            LoginError::Callout(text) => write!(f, "auth_callout {text}"),
             LoginError::Nkey => f.write_str("Not a valid public nkey for a user"),
             LoginError::ConnectionTypes(names) => write!(f, "invalid connection types {names:?}"),
             LoginError::AnonymousWithoutUsers(name) => {

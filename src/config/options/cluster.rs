@@ -5,6 +5,7 @@ use std::time::Duration;
 use gnatsd_core::conf::Position;
 use gnatsd_core::permissions::Rules;
 
+use super::callout::mistake;
 use super::{logins, permissions, tls};
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
@@ -230,6 +231,9 @@ pub(in crate::config) const BLOCK: &[Opt<ClusterOptions>] = &[
             };
             if logins.authorization.users.is_some() {
                 findings.refuse(&value.position, Reason::Cluster(ClusterError::Users));
+            }
+            if logins.authorization.callout.is_some() {
+                findings.refuse(&value.position, mistake("cannot decide about routes"));
             }
             // Without a user, any server could join the cluster.
             if !logins.authorization.token.is_empty() {

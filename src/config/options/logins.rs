@@ -9,7 +9,7 @@ use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
 use gnatsd_core::port::PortKind;
 
-use super::permissions;
+use super::{callout, permissions};
 use crate::auth::{Authorization, nkey};
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
@@ -252,10 +252,14 @@ pub(in crate::config) const BLOCK: &[Opt<Logins>] = &[
     },
     Opt {
         keys: &["auth_callout", "auth_hook"],
+        about: "A service decides about logins.",
+        is_unset: values::is_zero_value,
+        inside: Some(|key| block::option_name(&[callout::BLOCK], key)),
+        effect: Effect::Read(callout::read),
         #[cfg(test)]
         tests: &[fails(
-            "authorization { auth_callout { a: 1 } }",
-            "1:17: \"auth_callout\" is not supported: remove it, or use nats-server",
+            "authorization { auth_callout { colour: 1 } }",
+            "1:32: unknown field \"colour\"",
         )],
         ..Opt::NEW
     },

@@ -53,11 +53,13 @@ pub enum CloseReason {
     RouteRemoved,
     /// A user of the system account has asked for the end of the connection.
     Kicked,
+    /// The JWT of the user has expired, or its allowed time of day has ended.
+    AuthenticationExpired,
 }
 
 impl CloseReason {
     /// Every `CloseReason` variant, in the order of their definition.
-    pub const ALL: [CloseReason; 24] = [
+    pub const ALL: [CloseReason; 25] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
         CloseReason::WriteError,
@@ -82,6 +84,7 @@ impl CloseReason {
         CloseReason::DuplicateRoute,
         CloseReason::RouteRemoved,
         CloseReason::Kicked,
+        CloseReason::AuthenticationExpired,
     ];
 
     /// Returns whether the peer has not accepted its data fast enough.
@@ -120,6 +123,7 @@ impl CloseReason {
             CloseReason::DuplicateRoute => "Duplicate Route",
             CloseReason::RouteRemoved => "Route Removed",
             CloseReason::Kicked => "Kicked",
+            CloseReason::AuthenticationExpired => "Authentication Expired",
         }
     }
 }

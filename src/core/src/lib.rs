@@ -6,7 +6,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   placement > engine > route > client, interest > proto > auth > accounts > permissions >
+//!   placement > engine > route > client, interest, link > proto > auth > accounts > permissions >
 //!   allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
@@ -20,6 +20,7 @@ pub mod close_reason;
 pub mod conf;
 pub mod engine;
 pub mod interest;
+pub mod link;
 pub mod meter;
 pub mod permissions;
 pub mod placement;

@@ -214,6 +214,19 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         },
     },
     Kind {
+        name: "callout_failing",
+        gravity: Gravity::Critical,
+        title: "the auth service gives no valid answer",
+        remedy: "The log has the reason. Start or repair the service. Its next answer ends this.",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdCalloutFailing", "1m")),
+        find: |facts, found| {
+            let text = "The auth service gives no valid answer, so logins are refused.";
+            found.add_if(facts.is_callout_failing, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
         name: "certificate_expired",
         gravity: Gravity::Critical,
         title: "a certificate has expired",

@@ -18,6 +18,8 @@ pub(super) struct Facts<'a> {
     pub(super) now: Time,
     pub(super) config: &'a ActiveConfig,
     pub(super) is_stopping: bool,
+    /// Whether the auth service has given no valid answer since a request that has failed.
+    pub(super) is_callout_failing: bool,
     /// Index of a shard that has stopped answering.
     pub(super) silent_shard: Option<usize>,
     /// Whether the stream thread has stopped answering.

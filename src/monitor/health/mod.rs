@@ -47,6 +47,7 @@ pub struct Health {
     /// Empty if the server stores no streams.
     streams: OnceLock<Arc<StreamsHandle>>,
     is_stopping: AtomicBool,
+    is_callout_failing: AtomicBool,
     /// The last reports of the shards and streams. The lock is never held during a wait for them.
     answers: Mutex<Answers>,
     log: Mutex<CauseLog>,
@@ -75,6 +76,7 @@ impl Health {
             shards,
             streams: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
+            is_callout_failing: AtomicBool::new(false),
             answers: Mutex::default(),
             log: Mutex::default(),
         }
@@ -88,6 +90,11 @@ impl Health {
     /// Makes the server unhealthy for the rest of its life. Call this before its ports are closed.
     pub fn announce_stop(&self) {
         self.is_stopping.store(true, Relaxed);
+    }
+
+    /// Records whether the auth service has stopped giving valid answers.
+    pub fn set_callout_failing(&self, is_failing: bool) {
+        self.is_callout_failing.store(is_failing, Relaxed);
     }
 
     /// Asks all parts, and logs the causes that have begun or ended. Call this once a second. It
@@ -156,6 +163,7 @@ impl Health {
             now,
             config: &config,
             is_stopping,
+            is_callout_failing: self.is_callout_failing.load(Relaxed),
             silent_shard: answers.shard_probes.silent(now).filter(|_| !is_stopping),
             are_streams_silent: answers.stream_probes.silent(now).is_some() && !is_stopping,
             streams: self.streams(),

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
+use gnatsd_core::link::{LinkEvent, LinkId};
 use gnatsd_shards::Token;
-use gnatsd_streams::interface::{LinkEvent, LinkId};
 
 /// Most bytes in one event. The allocator maps much larger blocks anew each time.
 const CHUNK_BYTES_MAX: usize = 128 * 1024;
@@ -14,7 +14,7 @@ const CHUNK_BYTES_MAX: usize = 128 * 1024;
 pub(super) struct Link {
     pub(super) id: LinkId,
     pub(super) token: Token,
-    /// Whether the link belongs to the system account, and receives the requests to the API.
+    /// Whether the link receives the requests to the API of JetStream, in the system account.
     pub(super) is_system: bool,
     pub(super) is_paused: bool,
     /// Whether the link ends after its input.

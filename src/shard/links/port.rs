@@ -1,38 +1,45 @@
-//! The way from shard 0 to the stream thread, and the messages in the other direction.
+//! The way from shard 0 to the owner of some links, and the messages in the other direction.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::thread::Thread;
 
 use crossbeam_channel::Sender;
 use gnatsd_core::engine::Address;
-use gnatsd_streams::interface::{Input, LinkCommand, LinkEvent};
+use gnatsd_core::link::{LinkCommand, LinkEvent};
 
-/// Number of bytes that wait for the stream thread, from which no link is read.
+/// Number of bytes that wait for an owner, from which none of its links is read.
 const WAITING_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Message to the shard that owns the links.
+/// Part of the server that opens links, and gets their events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkOwner {
+    /// The stream thread.
+    Streams,
+    /// The services of the system account.
+    System,
+    /// The auth callout.
+    Callout,
+}
+
+/// Message of an owner to the shard that has its links.
 #[derive(Debug)]
 pub enum LinkControl {
     /// The commands of one step. An empty list only causes a turn.
     Commands(Vec<LinkCommand>),
-    /// Requests a signal when the engine has handled the input of all links.
+    /// Requests a signal when the engine has handled the input of all links of the owner.
     Flush(Sender<()>),
     /// The inboxes that another shard has found for some questions. `None` is a request that has
     /// ended.
     Inboxes(Vec<(u64, Option<Address>)>),
 }
 
-/// Count of the bytes that have been handed over, and that no step has handled yet.
+/// Count of the bytes that have been handed over, and that the owner has not handled yet.
 #[derive(Clone, Debug, Default)]
 pub struct WaitingBytes(Arc<AtomicUsize>);
 
 impl WaitingBytes {
-    /// Returns the number of bytes for which `input` counts.
-    pub fn of(input: &Input) -> usize {
-        let Input::Links { events, .. } = input else {
-            return 0;
-        };
+    /// Returns the number of bytes for which a hand-over counts.
+    pub fn of(events: &Vec<LinkEvent>) -> usize {
         let received = events.iter().map(|event| match event {
             LinkEvent::Received { bytes, .. } => bytes.len(),
             _ => 0,
@@ -49,20 +56,30 @@ impl WaitingBytes {
 }
 
 /// Sending side of the hand-overs. It never blocks.
-#[derive(Debug)]
 pub struct LinkPort {
-    inputs: Sender<Input>,
-    thread: Thread,
+    pub(super) owner: LinkOwner,
     waiting: WaitingBytes,
+    deliver: Box<dyn Fn(Vec<LinkEvent>, u64) + Send>,
+}
+
+impl std::fmt::Debug for LinkPort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("LinkPort").field(&self.owner).finish()
+    }
 }
 
 impl LinkPort {
-    /// Creates a port that unparks `thread` after each of its `inputs`.
-    pub fn new(inputs: Sender<Input>, thread: Thread, waiting: WaitingBytes) -> Self {
+    /// Creates a port. The shard calls `deliver` with the events of each hand-over, and with the
+    /// version of the interest.
+    pub fn new(
+        owner: LinkOwner,
+        waiting: WaitingBytes,
+        deliver: impl Fn(Vec<LinkEvent>, u64) + Send + 'static,
+    ) -> Self {
         LinkPort {
-            inputs,
-            thread,
+            owner,
             waiting,
+            deliver: Box::new(deliver),
         }
     }
 
@@ -71,13 +88,7 @@ impl LinkPort {
     }
 
     pub(super) fn hand_over(&self, events: Vec<LinkEvent>, interest_version: u64) {
-        let input = Input::Links {
-            events,
-            interest_version,
-        };
-        self.waiting.0.fetch_add(WaitingBytes::of(&input), SeqCst);
-        // Sending fails only if the thread has ended, and then the process ends, too.
-        let _ = self.inputs.send(input);
-        self.thread.unpark();
+        self.waiting.0.fetch_add(WaitingBytes::of(&events), SeqCst);
+        (self.deliver)(events, interest_version);
     }
 }

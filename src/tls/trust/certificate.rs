@@ -23,6 +23,7 @@ const LONG_CURVES: &[u8] = &[0x2b, 0x81, 4, 0];
 /// Parsed certificate.
 #[derive(Debug)]
 pub(super) struct Certificate<'a> {
+    pub(super) der: &'a [u8],
     pub(super) x509: X509Certificate<'a>,
 }
 
@@ -48,7 +49,7 @@ impl<'a> Certificate<'a> {
         if is_invalid {
             return Err(Flaw::Malformed);
         }
-        Ok(Certificate { x509 })
+        Ok(Certificate { der, x509 })
     }
 
     /// Returns the DER-encoded subject name.

@@ -25,6 +25,7 @@ use rustls::DistinguishedName;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
 use x509_parser::asn1_rs::{Any, FromDer};
 
+use super::identity::PeerCertificate;
 use certificate::Certificate;
 pub(super) use certificate::verify_signature;
 pub(super) use refusal::Refusal;
@@ -151,13 +152,13 @@ impl TrustStore {
     }
 
     /// Verifies a peer's certificate against the trust store. `sent` holds any intermediates
-    /// supplied by the peer, in any order.
+    /// supplied by the peer, in any order. Returns the chain from the certificate to its authority.
     pub(super) fn check(
         &self,
         der: &CertificateDer<'_>,
         sent: &[CertificateDer<'_>],
         rules: &Rules<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Vec<PeerCertificate>, Refusal> {
         let refuse = |flaw, subject| Refusal {
             flaw,
             authority: None,
@@ -172,7 +173,7 @@ impl TrustStore {
         let is_good = certificate.check(rules);
         is_good.map_err(|flaw| refuse(flaw, subject()))?;
         if self.listed.contains(der) {
-            return Ok(());
+            return Ok(vec![PeerCertificate(certificate.der.into())]);
         }
         let sent: Vec<_> = sent
             .iter()
@@ -187,8 +188,10 @@ impl TrustStore {
             candidates: 0,
             flaw: None,
         };
-        if search.leads_to_authority(&mut vec![&certificate]) {
-            return Ok(());
+        let mut chain = vec![&certificate];
+        if let Some(authority) = search.find_authority(&mut chain) {
+            let chain = chain.iter().map(|it| it.der).chain([authority]);
+            return Ok(chain.map(|der| PeerCertificate(der.into())).collect());
         }
         let (flaw, authority) = search.flaw.unwrap_or((Flaw::UnknownAuthority, None));
         Err(Refusal {
@@ -255,12 +258,10 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Returns whether `chain` can be extended to a trusted CA, either directly or through
-    /// intermediates sent by the peer.
-    fn leads_to_authority(&mut self, chain: &mut Vec<&'a Certificate<'a>>) -> bool {
-        let Some(last) = chain.last().copied() else {
-            return false;
-        };
+    /// Returns the trusted CA that `chain` leads to, either directly or through intermediates sent
+    /// by the peer. These are added to `chain`.
+    fn find_authority(&mut self, chain: &mut Vec<&'a Certificate<'a>>) -> Option<&'a [u8]> {
+        let last = *chain.last()?;
         let store = self.store;
         let same_name = store.authorities.get(last.issuer()).into_iter().flatten();
         let same_name = same_name.filter_map(|der| Certificate::parse(der).ok());
@@ -268,7 +269,7 @@ impl<'a> Search<'a> {
         authorities.sort_by_key(|authority| last.names_other_key(authority));
         for authority in authorities {
             match self.check_chain(chain, &authority) {
-                Ok(()) => return true,
+                Ok(()) => return Some(authority.der),
                 Err((flaw, 0)) => {
                     self.flaw.get_or_insert((flaw, None));
                 }
@@ -285,20 +286,20 @@ impl<'a> Search<'a> {
             self.candidates += 1;
             if self.is_exhausted() {
                 self.flaw = Some((Flaw::TooLong, None));
-                return false;
+                return None;
             }
             match check_intermediate(candidate, chain.len() - 1, self.rules) {
                 Err(flaw) => self.note(flaw, candidate),
                 Ok(()) => {
                     chain.push(candidate);
-                    if self.leads_to_authority(chain) {
-                        return true;
+                    if let Some(authority) = self.find_authority(chain) {
+                        return Some(authority);
                     }
                     chain.pop();
                 }
             }
         }
-        false
+        None
     }
 
     /// Verifies a candidate chain whose issuer names lead to the trusted CA `authority`.

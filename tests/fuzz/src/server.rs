@@ -78,6 +78,7 @@ impl Server {
             name: account.into(),
             permissions: None,
             account: Some(account.into()),
+            terms: None,
         });
         for (_, sockets) in &mut self.shards {
             sockets.login = Login::Granted(Arc::clone(&user));

@@ -20,6 +20,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::metrics;
+use crate::callout;
 use crate::jetstream::{fill, login, request};
 use crate::reload::{reload, reload_fails};
 use crate::support::cluster::{cluster_conf, member};
@@ -43,7 +44,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 25] = [
+const CASES: [(&str, Case); 26] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -60,6 +61,7 @@ const CASES: [(&str, Case); 25] = [
     ("messages_lost", messages_lost),
     ("member_missing", member_missing),
     ("route_down", route_down),
+    ("callout_failing", callout_failing),
     ("certificate_expired", |cause| certificate(cause, -2)),
     ("account_unserved", account_unserved),
     ("storage_limit", |cause| limit(cause, "max_file: LIMIT", "")),
@@ -281,6 +283,15 @@ fn member_missing(cause: &str) {
     other.kill();
     watched.expect(cause, Effect::None);
     reload(&watched.server, &conf);
+    watched.expect_end(cause);
+}
+
+fn callout_failing(cause: &str) {
+    let watched = Watched::start(with_conf(&callout::conf(2, "A {}")));
+    callout::guest(&watched.server).expect_last("-ERR 'Authorization Violation'\r\n");
+    watched.expect(cause, Effect::None);
+    reload(&watched.server, &callout::conf(30, "A {}"));
+    callout::Service::start(&watched.server).admit(&watched.server, json!({"aud": "A"}));
     watched.expect_end(cause);
 }
 

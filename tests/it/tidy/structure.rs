@@ -67,6 +67,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("bcrypt", &["src/auth/new_password.rs"]),
     ("blowfish", &["src/auth/"]),
     ("clap", &["perf/src/args", "src/config/reference/"]),
+    ("crypto_box", &["src/auth/xkey.rs"]),
     ("corosensei", &["tests/sim/src/"]),
     (
         "crossbeam_channel",

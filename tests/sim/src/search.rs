@@ -76,6 +76,7 @@ impl Input {
                     name: "anyone".into(),
                     permissions: Some(Arc::new(Permissions::new(rules))),
                     account: None,
+                    terms: None,
                 })),
             };
         }

@@ -12,8 +12,8 @@ use std::sync::{Arc, LazyLock};
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
-use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal, User};
-use gnatsd_core::client::CloseReason;
+use gnatsd_core::auth::{Login, Nonce, Refusal, User};
+use gnatsd_core::client::{Client, CloseReason};
 use gnatsd_core::engine::{
     Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, MovedConnection, Mutant, Next,
     Received, Sent, Setup,
@@ -432,7 +432,8 @@ impl Edge for ShardEdge<'_> {
         Some(Arc::clone(route_config.unwrap_or(&rollout.config)))
     }
 
-    fn log_in(&mut self, _: ConnKey, credentials: &Credentials, _: Option<&Nonce>) -> Login {
+    fn log_in(&mut self, _: ConnKey, client: &Client, _: Option<&Nonce>) -> Login {
+        let credentials = client.credentials();
         if let Some(user) = credentials.user.as_deref().and_then(users::of_account) {
             return Login::Granted(user);
         }

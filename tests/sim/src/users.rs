@@ -37,6 +37,7 @@ pub(crate) fn of_account(name: &str) -> Option<Arc<User>> {
         name: name.into(),
         permissions: None,
         account: Some(account.into()),
+        terms: None,
     }))
 }
 
@@ -62,6 +63,7 @@ pub(crate) fn all() -> [Arc<User>; 3] {
             name: name.into(),
             permissions: Some(Arc::new(Permissions::new(rules))),
             account: None,
+            terms: None,
         })
     })
 }

@@ -177,8 +177,8 @@ fn mistakes() {
             "1:26: timeout: invalid duration \"soon\"; write it like \"10s\" or \"1m30s\"",
         ),
         (
-            "auth_callout { a: 1 }",
-            "1:17: \"auth_callout\" is not supported: remove it, or use nats-server",
+            "auth_callout { colour: 1 }",
+            "1:32: unknown field \"colour\"",
         ),
         (
             "token: 5",

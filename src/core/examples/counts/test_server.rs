@@ -74,6 +74,7 @@ impl TestServer {
             name: "u".into(),
             permissions: Some(Arc::new(Permissions::new(rules))),
             account: None,
+            terms: None,
         };
         TestServer::with_user(1, Some(Arc::new(user)))
     }
@@ -92,6 +93,7 @@ impl TestServer {
             name: "u".into(),
             permissions: None,
             account: Some(account.into()),
+            terms: None,
         });
         for shard in &mut self.shards {
             shard.edge.login = Login::Granted(Arc::clone(&user));

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::connections::{Connection, Farewell, Role, Wait};
 use super::parts::{Parts, apply_interest};
@@ -10,7 +11,7 @@ use super::schedule::{Class, Mode};
 use super::snapshot::ConnSnapshot;
 use super::{Address, Audience};
 use super::{Edge, Engine, Level, Mutant, NewConnection, STOP_MAX};
-use crate::auth::Login;
+use crate::auth::{Login, User};
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::proto::ProtocolError;
@@ -60,21 +61,14 @@ impl Engine {
         }
     }
 
-    /// Starts serving the internal client, which is logged in to the system account.
-    ///
-    /// # Panics
-    /// If the server has no system account.
-    pub fn open_internal(&mut self, edge: &mut impl Edge, key: ConnKey, now: Time) {
-        let Parts {
-            cx, connections, ..
-        } = &mut self.parts;
-        cx.now = now;
-        let system = cx.config.accounts.system().expect("a system account");
-        connections.insert_internal(cx, key, system, Role::System);
-        edge.arm_read(key);
+    /// Starts serving a link of the system account or of the auth callout. Returns `false` if the
+    /// account does not exist.
+    #[must_use]
+    pub fn open_service_link(&mut self, key: ConnKey, account: &str, now: Time) -> bool {
+        self.open_internal(key, account, Role::Service, now)
     }
 
-    /// Starts serving a link, which is an internal client of the streams. If it `is_throttled`, it
+    /// Starts serving a link of the streams. If it `is_throttled`, it
     /// pauses for lagging subscribers. Returns `false` if the account does not exist.
     #[must_use]
     pub fn open_link(
@@ -84,17 +78,21 @@ impl Engine {
         is_throttled: bool,
         now: Time,
     ) -> bool {
+        let role = if is_throttled {
+            Role::ThrottledLink
+        } else {
+            Role::Link
+        };
+        self.open_internal(key, account, role, now)
+    }
+
+    fn open_internal(&mut self, key: ConnKey, account: &str, role: Role, now: Time) -> bool {
         let Parts {
             cx, connections, ..
         } = &mut self.parts;
         cx.now = now;
         let Some(account) = cx.config.accounts.named(account.as_bytes()) else {
             return false;
-        };
-        let role = if is_throttled {
-            Role::ThrottledLink
-        } else {
-            Role::Link
         };
         connections.insert_internal(cx, key, account, role);
         true
@@ -184,6 +182,12 @@ impl Engine {
             .audience(&mut self.parts, inbox.account, &inbox.subject)
     }
 
+    /// Returns the user of the client with the id `cid`, if this shard has that client.
+    pub fn user_of(&self, cid: u64) -> Option<Arc<User>> {
+        let connections = &self.parts.connections;
+        connections[connections.find_client(cid)?].user().cloned()
+    }
+
     /// Closes the client with the id `cid`. Returns `false` if this shard does not have it.
     pub fn kick(&mut self, edge: &mut impl Edge, cid: u64, now: Time) -> bool {
         let Parts {
@@ -251,7 +255,11 @@ impl Engine {
             return;
         };
         connection.wake(cx, Wait::Login, Class::Busy);
-        if connections.is_outdated(&connections[key]) {
+        if login.is_from_service() {
+            // A token may be valid only once, so new options cause no second request.
+            connections.complete_login(cx, interest, key, login);
+            connections.update_client(cx, interest, edge, key);
+        } else if connections.is_outdated(&connections[key]) {
             // The options have changed since the check began, so its result no longer counts.
             match &mut self.routes {
                 Some(routes) => routes.update(&mut self.parts, edge, key),

@@ -123,6 +123,8 @@ pub enum ProtocolError {
     AuthorizationViolation,
     /// The client has not logged in within the time limit.
     AuthenticationTimeout,
+    /// The JWT of the user has expired.
+    AuthenticationExpired,
 }
 
 impl ProtocolError {
@@ -146,6 +148,7 @@ impl ProtocolError {
             ProtocolError::NoRespondersRequiresHeaders => "no responders requires headers support",
             ProtocolError::AuthorizationViolation => "Authorization Violation",
             ProtocolError::AuthenticationTimeout => "Authentication Timeout",
+            ProtocolError::AuthenticationExpired => "User Authentication Expired",
         }
     }
 }

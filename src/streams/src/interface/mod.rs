@@ -1,13 +1,14 @@
 //! Types that the streams exchange with their caller, which is the server or a simulator.
 
 mod disk;
-mod links;
 mod options;
 mod report;
 
 pub(crate) use disk::JobValue;
 pub use disk::{Disk, DiskJob, DiskResult};
-pub use links::{LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
+pub use gnatsd_core::link::{
+    LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
+};
 pub use options::{AccountLimits, BatchLimits, Durability, Mutant, Options, ServerLimits, Setup};
 pub use report::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,

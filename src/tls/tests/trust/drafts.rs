@@ -196,7 +196,10 @@ impl Chain {
             algorithms: default_provider().signature_verification_algorithms.all,
         };
         let result = store.check(&self.client, std::slice::from_ref(&self.middle), &rules);
-        result.map_err(|refusal| refusal.text(rules.now))
+        let chain = result.map_err(|refusal| refusal.text(rules.now))?;
+        let chain: Vec<&[u8]> = chain.iter().map(|it| &*it.0).collect();
+        assert_eq!(chain, [&*self.client, &*self.middle, &*self.root]);
+        Ok(())
     }
 }
 

@@ -115,6 +115,7 @@ fn current_permissions(history: &History) -> AuthRules {
             name: "anyone".into(),
             permissions: Some(Arc::new(permissions)),
             account: None,
+            terms: None,
         })),
     }
 }

@@ -33,10 +33,14 @@ impl Connection {
     /// Returns the largest payload that the client may publish. A negative value means no limit.
     #[inline]
     pub(crate) fn payload_bytes_max(&self, limits: &Limits) -> i64 {
-        if self.account == AccountId::DEFAULT {
+        if self.account == AccountId::DEFAULT && self.terms().is_none() {
             return limits.payload_bytes_max;
         }
-        let own = self.home().and_then(|it| it.limits().payload_bytes_max);
+        let of_account = self.home().and_then(|it| it.limits().payload_bytes_max);
+        let own = match self.terms().and_then(|it| it.payload_bytes_max) {
+            Some(of_user) => Some(of_user.min(of_account.unwrap_or(usize::MAX))),
+            None => of_account,
+        };
         match (
             own.and_then(|own| i64::try_from(own).ok()),
             limits.payload_bytes_max,
@@ -46,11 +50,12 @@ impl Connection {
         }
     }
 
-    /// Returns whether the account allows the client `count` subscriptions.
+    /// Returns whether the account and the user allow the client `count` subscriptions.
     #[inline]
     pub(crate) fn may_have_subscriptions(&self, count: usize) -> bool {
         let max = self.home().and_then(|it| it.limits().subscriptions_max);
-        max.is_none_or(|max| count <= max)
+        let of_user = self.terms().and_then(|it| it.subscriptions_max);
+        max.is_none_or(|max| count <= max) && of_user.is_none_or(|max| count <= max)
     }
 
     /// Lets the subscription `id` receive the streams that the client's account imports. For each,

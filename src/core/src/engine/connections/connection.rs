@@ -90,8 +90,8 @@ pub(super) enum FinalRead {
 pub(crate) enum Role {
     /// A client or another server.
     External,
-    /// The services of the system account.
-    System,
+    /// Link of the system account or of the auth callout.
+    Service,
     /// The streams.
     Link,
     /// The streams, on a link that pauses for lagging subscribers.

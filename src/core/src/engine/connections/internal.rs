@@ -1,5 +1,5 @@
-//! *Internal clients*, through which the server itself publishes and subscribes. One serves the
-//! system account. The others belong to the streams, and are called *links*.
+//! *Internal clients*, through which the server itself publishes and subscribes. They are the
+//! engine's side of [links](crate::link). In the engine, *link* alone means one of the streams.
 //!
 //! An internal client receives messages like any connection. Unlike others, it is logged in from
 //! the start, has no PINGs, limits or traces, and monitoring does not count it. If it reads too

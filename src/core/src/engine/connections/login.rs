@@ -150,12 +150,13 @@ impl Connections {
         key: ConnKey,
         user: Option<&Arc<User>>,
     ) -> Login {
-        let (credentials, nonce) = (self[key].client.credentials(), self[key].nonce.as_deref());
+        let client = &self[key].client;
+        let nonce = self[key].nonce.as_deref();
         match (&self[key].auth(cx).anonymous, user) {
             // Wrong credentials are refused, and do not lead to the anonymous user.
-            (Some(user), _) if credentials.is_empty() => Login::Granted(Arc::clone(user)),
-            (_, Some(user)) => edge.log_in_again(key, user, credentials, nonce),
-            (_, None) => edge.log_in(key, credentials, nonce),
+            (Some(user), _) if client.credentials().is_empty() => Login::Granted(Arc::clone(user)),
+            (_, Some(user)) => edge.log_in_again(key, user, client, nonce),
+            (_, None) => edge.log_in(key, client, nonce),
         }
     }
 
@@ -258,6 +259,9 @@ impl Connections {
         };
         let connection = &mut self[key];
         (connection.gate, connection.user) = (LoginGate::Open, user);
+        if !self.apply_terms(cx, key) {
+            return false;
+        }
         let has_other_permissions = self.set_permissions(key, permissions);
         // The review sets the flag again.
         self[key].client.overlaps_denial &= !has_other_permissions;
@@ -269,7 +273,7 @@ impl Connections {
 
     /// Closes a connection whose login was refused. `who` ends the line in the log.
     fn refuse_login(&mut self, cx: &mut Context, key: ConnKey, refusal: &Refusal, who: &str) {
-        if refusal.is_late && !refusal.is_guess {
+        if refusal.is_late && !refusal.is_guess && refusal.callout_reason.is_none() {
             return self.end_late_login(cx, key);
         }
         let connection = &self[key];
@@ -281,10 +285,14 @@ impl Connections {
             true => format!(" - {}", LoginName(connection.client.credentials())),
             false => String::new(),
         };
+        let reason = match &refusal.callout_reason {
+            Some(reason) => format!(" - Auth callout: {}", Printable(reason.as_bytes())),
+            None => String::new(),
+        };
         cx.log.add(
             Level::Error,
             &connection.peer,
-            format_args!("Authorization Error{user}{who}"),
+            format_args!("Authorization Error{user}{who}{reason}"),
         );
         // The answer to a late guess must not show that its user exists.
         let error = match refusal.is_late {

@@ -17,6 +17,7 @@ mod new_logins;
 mod output;
 mod reload;
 mod rights;
+mod terms;
 mod throttle;
 mod timers;
 mod waits;

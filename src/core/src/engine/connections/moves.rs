@@ -189,6 +189,9 @@ impl Connections {
         self.insert(cx, connection);
         self.set_permissions(key, moved.permissions);
         self.plan_first_ping(cx, key);
+        if let Some(terms) = self[key].terms() {
+            self.schedule_timer(key, terms.expires);
+        }
         cx.log.set_forwarded_for(peer.cid, moved.forwarded_for);
         cx.stats.connections_total -= 1;
         cx.stats.moved_in += 1;

@@ -216,9 +216,9 @@ impl Connections {
         output.mark_dirty(connection);
     }
 
-    /// Sends `-ERR '<text>'` without closing the connection. A link gets no errors.
+    /// Sends `-ERR '<text>'` without closing the connection. An internal client gets no errors.
     pub(crate) fn send_error(&mut self, cx: &mut Context, key: ConnKey, text: &str) {
-        if !self[key].is_link() {
+        if !self[key].is_internal() {
             self.send(cx, key, &encode::error_line(text));
         }
     }
@@ -238,8 +238,9 @@ impl Connections {
     pub(crate) fn send_info_with(&mut self, cx: &mut Context, key: ConnKey, is_lame_duck: bool) {
         let (connection, accounts) = (&self[key], &cx.config.accounts);
         let Connection { peer, nonce, .. } = connection;
+        let has_own_info = accounts.is_configured() || connection.terms().is_some();
         let mut info = Cow::Borrowed(cx.config.info_for(peer.kind));
-        if let Some(account) = connection.home().filter(|_| accounts.is_configured()) {
+        if let Some(account) = connection.home().filter(|_| has_own_info) {
             let info = info.to_mut();
             info.max_payload = connection.payload_bytes_max(&cx.config.limits);
             info.account = Some(AccountInfo {

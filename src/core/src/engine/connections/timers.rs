@@ -153,6 +153,7 @@ impl Connections {
             ConnectionState::Open => {
                 self.check_throttle(cx, key);
                 self.check_login_deadline(cx, key);
+                self.check_expiry(cx, key);
                 self.plan_first_ping(cx, key);
                 return self[key].is_open().then_some(Due::Deadline(key));
             }

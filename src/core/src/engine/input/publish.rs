@@ -1,6 +1,7 @@
 //! Admits the PUB of a client, and hands it to the delivery pipeline.
 
 use super::Handled;
+use crate::auth::traced_body;
 use crate::bytes::bytes_equal;
 use crate::engine::connections::Connection;
 use crate::engine::context::Context;
@@ -531,10 +532,11 @@ fn trace(cx: &mut Context, publisher: &Connection, publish: &Publish<'_>) {
     let (subject, size) = (Printable(publish.subject), Printable(publish.size_text));
     let text = format_args!("->> [{verb} {subject}{reply}{header_size} {size}]");
     cx.log.add(Level::Trace, &publisher.peer, text);
+    let body = traced_body(publish.subject, publish.body);
     let body = match cx.config.traced_bytes_max {
-        max @ 1.. if publish.body.len() > max => format!("{}...", Printable(&publish.body[..max])),
+        max @ 1.. if body.len() > max => format!("{}...", Printable(&body[..max])),
         // The log cuts its lines, so the rest of a large message would be formatted in vain.
-        _ => Printable(&publish.body[..publish.body.len().min(TRACED_BYTES_MAX)]).to_string(),
+        _ => Printable(&body[..body.len().min(TRACED_BYTES_MAX)]).to_string(),
     };
     let quoted = publish.subject.len() + reply.len() + body.len();
     cx.quota.charge(2 * TRACE_WORK + quoted * QUOTED_BYTE_WORK);

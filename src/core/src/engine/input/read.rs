@@ -347,7 +347,10 @@ impl Engine {
     fn parser_state(&self, key: ConnKey) -> (ParseLimits, bool) {
         let (cx, connection) = (&self.parts.cx, &self.parts.connections[key]);
         if connection.is_internal() {
-            return (INTERNAL_LIMITS, !connection.is_link());
+            return (
+                INTERNAL_LIMITS,
+                !(connection.is_link() | connection.is_translated()),
+            );
         }
         let limits = ParseLimits {
             control_line_bytes_max: cx.config.limits.control_line_bytes_max,

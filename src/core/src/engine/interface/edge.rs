@@ -11,7 +11,7 @@ use super::config::EngineConfig;
 use super::lanes::Lanes;
 use super::log::LogLine;
 use crate::auth::{Credentials, Login, Nonce, User};
-use crate::client::CloseReason;
+use crate::client::{Client, CloseReason};
 use crate::engine::MovedConnection;
 use crate::interest::ConnKey;
 use crate::route::{ClientUrls, Dial, Lookup};
@@ -119,7 +119,7 @@ pub trait Edge: Lanes {
     ///
     /// If the result is [`Login::Pending`], the final result must be passed to
     /// `Engine::handle_login_result`.
-    fn log_in(&mut self, key: ConnKey, credentials: &Credentials, nonce: Option<&Nonce>) -> Login;
+    fn log_in(&mut self, key: ConnKey, client: &Client, nonce: Option<&Nonce>) -> Login;
     /// Returns a new configuration if the engine must switch to it now.
     ///
     /// The engine polls this until it returns `None`: at the start of each turn, after each read
@@ -136,11 +136,11 @@ pub trait Edge: Lanes {
         &mut self,
         key: ConnKey,
         user: &Arc<User>,
-        credentials: &Credentials,
+        client: &Client,
         nonce: Option<&Nonce>,
     ) -> Login {
         let _ = user;
-        self.log_in(key, credentials, nonce)
+        self.log_in(key, client, nonce)
     }
     /// Requests a one-shot notification when the connection becomes readable.
     fn arm_read(&mut self, key: ConnKey);

@@ -6,6 +6,7 @@ use super::interest::{add_interest, remove_interest};
 use super::session::Stage;
 use super::unknown::Wanted;
 use crate::accounts::AccountId;
+use crate::auth::traced_body;
 use crate::client::CloseReason;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome};
 use crate::engine::parts::Parts;
@@ -268,10 +269,11 @@ fn trace(parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>, bytes: &[u8]) {
         log.add(Level::Trace, peer, format_args!("->> [{line}]"));
     }
     if let RouteOp::Message(routed) = op {
+        let body = traced_body(routed.subject, routed.body);
         log.add(
             Level::Trace,
             peer,
-            format_args!("->> MSG_PAYLOAD: [{}]", Printable(routed.body)),
+            format_args!("->> MSG_PAYLOAD: [{}]", Printable(body)),
         );
     }
 }

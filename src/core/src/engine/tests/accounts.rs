@@ -66,6 +66,7 @@ impl Server {
             name: account.to_lowercase().into(),
             permissions: permissions.map(Arc::new),
             account: Some(account.into()),
+            terms: None,
         }));
     }
 

@@ -17,6 +17,7 @@ fn user(name: &str) -> Arc<User> {
         name: name.into(),
         permissions: None,
         account: None,
+        terms: None,
     })
 }
 

@@ -282,6 +282,7 @@ fn log_in_result_of_admin() -> Login {
         name: "admin".into(),
         permissions: None,
         account: None,
+        terms: None,
     }))
 }
 

@@ -16,6 +16,7 @@ pub(super) fn user(rules: Rules) -> Login {
         name: "u".into(),
         permissions: Some(Arc::new(Permissions::new(rules))),
         account: None,
+        terms: None,
     }))
 }
 
@@ -44,6 +45,7 @@ pub(super) fn log_in(w: &mut TestShard, rules: Option<Rules>) -> ConnKey {
             name: "admin".into(),
             permissions: None,
             account: None,
+            terms: None,
         })),
     };
     w.connect_with("\"headers\":true,\"no_responders\":true")

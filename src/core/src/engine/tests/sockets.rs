@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::auth::{Credentials, Login, Nonce, Refusal};
-use crate::client::CloseReason;
+use crate::client::{Client, CloseReason};
 use crate::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, LogLine, MovedConnection, Ready, Received, Sent,
 };
@@ -465,8 +465,9 @@ impl Edge for MockSockets {
         self.next_config.take()
     }
 
-    fn log_in(&mut self, key: ConnKey, shown: &Credentials, nonce: Option<&Nonce>) -> Login {
-        self.logins.push((key, shown.clone(), nonce.copied()));
+    fn log_in(&mut self, key: ConnKey, client: &Client, nonce: Option<&Nonce>) -> Login {
+        self.logins
+            .push((key, client.credentials().clone(), nonce.copied()));
         self.login.clone()
     }
 

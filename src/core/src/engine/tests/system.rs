@@ -29,7 +29,8 @@ fn with_system_account(limits: Limits) -> TestShard {
 /// Opens an internal client that subscribes to `subject`.
 fn open_internal(w: &mut TestShard, subject: &str) -> ConnKey {
     let key = w.sockets.open();
-    w.engine.open_internal(&mut w.sockets, key, w.now);
+    assert!(w.engine.open_service_link(key, "$SYS", w.now));
+    crate::engine::Edge::arm_read(&mut w.sockets, key);
     w.send(key, format!("SUB {subject} 1\r\nPING\r\n"));
     assert_eq!(w.received(key), "PONG\r\n");
     key

@@ -1,7 +1,12 @@
 //! Tests of connections with imports that move to another shard.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::Server;
 use crate::accounts::{AccountSpec, ExportSpec, ImportSpec};
+use crate::auth::{Login, Terms};
+use crate::client::CloseReason;
 use crate::engine::Limits;
 
 fn server() -> Server {
@@ -36,4 +41,27 @@ fn requester_stays_until_its_imported_request_is_answered() {
     s.send(responder, &format!("PUB {reply} 1\r\nx\r\n"));
     let requester = s.shards.move_to(requester, 0).expect("it moves");
     assert_eq!(s.received(requester), "MSG inbox 1 1\r\nx\r\n");
+}
+
+#[test]
+fn moved_user_still_expires() {
+    let mut s = server();
+    let client = s.connect("A", "");
+    let shard = s.shards.test_shard(client.0);
+    let terms = Terms {
+        expires: shard.now + Duration::from_secs(10),
+        subscriptions_max: None,
+        payload_bytes_max: None,
+        uses_default_permissions: false,
+    };
+    if let Login::Granted(user) = &mut shard.sockets.login {
+        Arc::make_mut(user).terms = Some(Box::new(terms));
+    }
+    s.send(client, "CONNECT {}\r\n");
+    let (shard, key) = s.shards.move_to(client, 2).expect("it moves");
+    let shard = s.shards.test_shard(shard);
+    shard.advance(Duration::from_secs(9));
+    assert_eq!(shard.ended(key), None);
+    shard.advance(Duration::from_secs(2));
+    assert_eq!(shard.ended(key), Some(CloseReason::AuthenticationExpired));
 }

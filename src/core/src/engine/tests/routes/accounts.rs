@@ -72,6 +72,7 @@ impl Cluster {
             name: account.into(),
             permissions: None,
             account: Some(account.into()),
+            terms: None,
         }));
         self.connect(server, 0)
     }

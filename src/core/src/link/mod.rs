@@ -1,21 +1,23 @@
 //! Commands and events of links.
 //!
-//! A *link* is an internal client of one account, which speaks the client protocol without a
+//! A *link* is an internal client of one account, which speaks the client [`protocol`] without a
 //! socket. It sends PUB, HPUB, SUB, UNSUB and PING, and receives MSG, HMSG and PONG. It sends no
-//! CONNECT, gets no PING, and receives its own messages and the status 503. Permissions, mappings
-//! of its answers and the limits for clients do not apply to it.
+//! CONNECT, and gets no PING and no error. Permissions and the limits for clients do not apply.
 //!
-//! The streams close a link whose output they cannot read, or which brings a sid of another link.
-//! They open a new one a second later.
+//! Each link has an *owner*: the streams, the system account or the auth callout. An owner gets the
+//! events of a turn in one *hand-over*. It replaces a link whose output it cannot read.
 //!
-//! A link may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a message is
-//! routed by its published subject, but its receivers see `subject`.
+//! A link of the streams also receives its own messages and the status 503, and its answers are not
+//! mapped. It may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a
+//! message is routed by its published subject, but its receivers see `subject`.
+
+pub mod protocol;
 
 /// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be reported at once.
-/// Smaller amounts may wait for the next [hand-over](super::Input::Links).
+/// Smaller amounts may wait for the next [hand-over](self).
 pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
 
-/// Identifier of a link. It is never used again.
+/// Identifier of a link among those of its owner. It is never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LinkId(pub u64);
 
@@ -39,7 +41,7 @@ pub enum LinkCommand {
     Close(LinkId),
     /// Asks whether a subject has receivers. Each question gets one [`LinkEvent::Answer`].
     Ask(Question),
-    /// Asks for one [hand-over](super::Input::Links), even an empty one, as soon as the interest
+    /// Asks for one [hand-over](self), even an empty one, as soon as the interest
     /// version differs from this value.
     AwaitInterestChange(u64),
 }

@@ -1,0 +1,8 @@
+//! Fuzz target for the answers of an auth service.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|input: &[u8]| {
+    gnatsd::auth::fuzzing::answer(input);
+});
