@@ -112,7 +112,7 @@ groups:
       - alert: GnatsdCalloutFailing
         expr: gnatsd_health_cause{cause="callout_failing"} == 1
         for: 1m
-        labels: { severity: critical }
+        labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: The auth service gives no valid answer{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The log has the reason. Start or repair the service. Its next answer ends this."

@@ -74,6 +74,13 @@ impl LoginService {
     /// Queues a login for the auth service.
     fn call_out(&self, callout: Arc<Callout>, request: &LoginRequest<'_>) -> Login {
         let LoginRequest { socket, port, .. } = request;
+        // While it waited, the connection would keep rights that a reload may have taken away.
+        if request.client.is_connected {
+            return Login::Refused(Refusal {
+                callout_reason: Some("the service decides only about new connections".into()),
+                ..Refusal::default()
+            });
+        }
         // A connection that is already broken has no address.
         let Some((queue, peer)) = self.callouts.get().zip(socket.peer()) else {
             return Login::Refused(Refusal {

@@ -192,9 +192,10 @@ impl Worker {
             find_zone: |name| TimeZone::get(name).ok(),
         };
         let now = self.pages.clock().now();
-        let admission = self
-            .exchange
-            .check_answer(answer, &request.user_nkey, &circumstances)?;
+        let mut admission =
+            self.exchange
+                .check_answer(answer, &request.user_nkey, &circumstances)?;
+        admission.hide_token(client.connect.credentials());
         callout.new_user(
             admission,
             client.public_name(),

@@ -248,3 +248,37 @@ fn block_must_name_existing_accounts_and_users() {
         );
     }
 }
+
+#[test]
+fn reload_neither_lifts_a_jwt_nor_keeps_a_removed_user() {
+    let with_user = |name: &str| {
+        conf(
+            30,
+            &format!("A {{ users: [{{user: {name}, password: pw}}] }}"),
+        )
+        .replace("[auth]", "[auth], allowed_accounts: [AUTH]")
+    };
+    let server = Server::with(Driver::Epoll).conf(&with_user("old")).start();
+    let mut service = Service::start(&server);
+    let mut removed = server.login(r#"{"verbose":false,"user":"old","pass":"pw"}"#);
+    let mut admitted = server.bare_client();
+    admitted.send("CONNECT {\"verbose\":false}\r\nPING\r\n");
+    let request = service.request();
+    service.grant(
+        &request,
+        json!({"aud": "A", "nats": {"pub": {"deny": ["x"]}}}),
+    );
+    admitted.expect("PONG\r\n");
+    reload(&server, &(with_user("new") + "no_auth_user: new"));
+    assert!(!may_publish(&mut admitted, "x"));
+    removed.expect_closed();
+    assert!(service.0.messages_until_pong().is_empty());
+}
+
+#[test]
+fn mapping_does_not_move_the_requests() {
+    let mapping = "AUTH { mappings { '$SYS.REQ.USER.AUTH': elsewhere },";
+    let conf = conf(30, "A {}").replace("AUTH {", mapping);
+    let server = Server::with(Driver::Epoll).conf(&conf).start();
+    Service::start(&server).admit(&server, json!({"aud": "A"}));
+}

@@ -1,5 +1,6 @@
 //! Checks the answer of an auth service, which is a JWT with the JWT of a user in it.
 
+use gnatsd_core::auth::Credentials;
 use jiff::Timestamp;
 
 use super::denial::Denial;
@@ -27,6 +28,19 @@ pub struct Admission {
     /// Name of the account, which may not exist.
     pub(in crate::auth) account: String,
     pub(in crate::auth) rights: Rights,
+}
+
+impl Admission {
+    /// Drops a name that repeats the client's token, because pages and events show names.
+    pub fn hide_token(&mut self, shown: &Credentials) {
+        if shown
+            .token
+            .as_ref()
+            .is_some_and(|token| token.reveal() == self.name)
+        {
+            self.name.clear();
+        }
+    }
 }
 
 /// Checks an answer that is not sealed, or has been opened.

@@ -67,7 +67,9 @@ impl Denial {
             .flatten()
             .map(Secret::reveal)
             .chain(seed);
-        if secrets.any(|secret| !secret.is_empty() && quote.contains(secret)) {
+        // The service may have escaped the quotation marks in a secret.
+        let plain = quote.replace('\\', "");
+        if secrets.any(|secret| !secret.is_empty() && plain.contains(&secret.replace('\\', ""))) {
             return format!("{}: [REDACTED]", self.check);
         }
         format!("{}: {quote:.QUOTE_CHARACTERS_MAX$}", self.check)

@@ -72,3 +72,10 @@ fn name_of_an_auth_user_does_not_exempt_another_proof() {
         assert_eq!(check(&port, &with_token("t")), ASKED);
     }
 }
+
+#[test]
+fn auth_user_that_a_port_lacks_is_refused_without_the_service() {
+    let mut logins = with_callout(&[]);
+    logins.users.as_mut().unwrap().remove(0);
+    assert_eq!(check(&logins, &login("auth", "pw")), REFUSED);
+}

@@ -215,7 +215,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     },
     Kind {
         name: "callout_failing",
-        gravity: Gravity::Critical,
+        // Some services refuse a wrong password by silence, so a stranger can cause this.
+        gravity: Gravity::Warning,
         title: "the auth service gives no valid answer",
         remedy: "The log has the reason. Start or repair the service. Its next answer ends this.",
         log_after: A_WHILE,

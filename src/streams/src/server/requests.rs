@@ -214,7 +214,8 @@ impl Streams {
         }
     }
 
-    /// Starts the task of a stream that has no files yet.
+    /// Starts the task of a stream that has no files yet, because it comes from a backup or an
+    /// import.
     pub(super) fn spawn_empty(
         &mut self,
         account: &Rc<Account>,

@@ -153,8 +153,10 @@ impl Connections {
         let client = &self[key].client;
         let nonce = self[key].nonce.as_deref();
         match (&self[key].auth(cx).anonymous, user) {
-            // Wrong credentials are refused, and do not lead to the anonymous user.
-            (Some(user), _) if client.credentials().is_empty() => Login::Granted(Arc::clone(user)),
+            // Neither wrong credentials nor a user with a JWT lead to the anonymous user.
+            (Some(user), _) if client.credentials().is_empty() && self[key].terms().is_none() => {
+                Login::Granted(Arc::clone(user))
+            }
             (_, Some(user)) => edge.log_in_again(key, user, client, nonce),
             (_, None) => edge.log_in(key, client, nonce),
         }
@@ -162,7 +164,12 @@ impl Connections {
 
     /// Lets a connection wait for the check of its credentials. `gate` gets the deadline.
     fn wait_for_login(&mut self, cx: &Context, key: ConnKey, gate: impl FnOnce(Time) -> LoginGate) {
-        let until = cx.now + self[key].auth(cx).timeout.max(CREDENTIAL_CHECK_TIMEOUT);
+        // The check itself gives up at the login timeout, and its refusal has the reason.
+        let timeout = self[key]
+            .auth(cx)
+            .timeout
+            .saturating_add(Duration::from_secs(1));
+        let until = cx.now + timeout.max(CREDENTIAL_CHECK_TIMEOUT);
         self[key].gate = gate(until);
         self[key].wait(Wait::Login);
         self.schedule_timer(key, until);

@@ -145,7 +145,7 @@ impl Imports {
         let (plan, rng) = (&mut self.spare, &mut self.rng);
         plan.text.clear();
         // Of the messages of a link, only requests to the API are mapped, which may name a domain.
-        let has_mappings = !parts.connections[key].is_link() || is_link_request(publish.reply);
+        let has_mappings = !parts.connections[key].is_internal() || is_link_request(publish.reply);
         let is_mapped = publish.is_trace_only()
             || has_mappings && account.map(publish.subject, |n| rng.below(n), &mut plan.text);
         if !is_mapped {
