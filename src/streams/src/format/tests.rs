@@ -83,7 +83,7 @@ fn records_of_another_stream_are_not_valid() {
 #[test]
 fn newer_version_is_an_error() {
     let mut file = segment();
-    file[8] = 2;
+    file[8] = 3;
     let checksum = crc32fast::hash(&file[..12]);
     file[12..16].copy_from_slice(&checksum.to_le_bytes());
     assert!(

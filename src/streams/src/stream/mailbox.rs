@@ -9,7 +9,6 @@ use crate::runtime::TaskId;
 use crate::services::{Caller, Parcel};
 
 /// Input of a stream that is not a message of one of its subscriptions.
-#[expect(clippy::large_enum_variant, reason = "a mailbox boxes the command")]
 pub(crate) enum Command {
     Api(Caller, Request),
     /// The server has started, or the links of the account have changed.
