@@ -147,14 +147,17 @@ impl Gate {
         out.extend_from_slice(b"PUB ");
         out.extend_from_slice(reply);
         out.push(b' ');
-        protocol::put_number(
-            out,
-            self.acknowledgement_start.len() + digits.len() + end.len() + 1,
-        );
+        match self.acknowledgement_start.len() + digits.len() + end.len() + 1 {
+            // Nearly all lengths have two digits.
+            length @ 10..100 => out.extend([length / 10, length % 10].map(|it| b'0' + it as u8)),
+            length => protocol::put_number(out, length),
+        }
         out.extend_from_slice(b"\r\n");
         out.extend_from_slice(&self.acknowledgement_start);
         out.extend_from_slice(digits);
-        out.extend_from_slice(end);
+        if !end.is_empty() {
+            out.extend_from_slice(end);
+        }
         out.extend_from_slice(b"}\r\n");
     }
 

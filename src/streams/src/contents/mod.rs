@@ -302,7 +302,7 @@ impl Contents {
     }
 
     /// Notes the age, id, lifetime and schedule of a message.
-    #[inline]
+    #[inline(always)]
     fn remember(&mut self, record: Record) {
         self.lifetimes.note_time(record.time, self.config.max_age);
         if record.flags.has(Flags::COPIED) {

@@ -37,6 +37,7 @@ pub(crate) const SEQUENCE_MAX: u64 = 1 << 63;
 pub(crate) struct Salt(pub(crate) u32);
 
 impl Salt {
+    #[inline(always)]
     fn checksum(self, bytes: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new_with_initial(self.0);
         hasher.update(bytes);

@@ -125,11 +125,13 @@ impl Streams {
             .min(self.check_space(now))
             .min(self.refusals.log(&self.services));
         let links = self.services.links();
-        let paused = self.tasks.links_to_pause();
-        for link in paused.symmetric_difference(&self.paused) {
-            links.command(LinkCommand::Pause(*link, paused.contains(link)));
+        if self.tasks.has_backlog() || !self.paused.is_empty() {
+            let paused = self.tasks.links_to_pause();
+            for link in paused.symmetric_difference(&self.paused) {
+                links.command(LinkCommand::Pause(*link, paused.contains(link)));
+            }
+            self.paused = paused;
         }
-        self.paused = paused;
         links.take_commands(&mut output.links);
         self.services.runtime().take_jobs(&mut output.jobs);
         output.wake_at = Some(

@@ -171,6 +171,11 @@ impl Tasks {
         }
     }
 
+    /// Returns whether [`links_to_pause`](Self::links_to_pause) can find any.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.loaded.is_empty()
+    }
+
     /// Returns the links of the streams that are behind.
     pub(super) fn links_to_pause(&self) -> BTreeSet<LinkId> {
         let tasks = self.loaded.iter().filter_map(|id| self.tasks.get(id));

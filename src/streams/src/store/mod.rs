@@ -259,7 +259,7 @@ impl Store {
     /// Appends a message whose sequence is above the last one.
     pub(crate) fn append(&mut self, record: Record) -> Entry {
         assert!(record.sequence > self.last, "a sequence is used again");
-        self.skip_to(record.sequence - 1, record.time);
+        self.skip_to(record.sequence - 1, 0);
         if self.segments.back().is_none_or(|segment| segment.is_sealed) {
             let name = self.next_name(record.sequence);
             self.segments.push_back(self.new_segment(name));

@@ -187,3 +187,39 @@ fn check_effects(contents: &Contents, fields: &PublishHeaders) -> Result<(), Api
     }
     Ttl::parse(fields.ttl).map(drop)
 }
+
+/// Checks that a stream that discards new messages has room for one, or replaces an older one.
+pub(super) async fn check_discard_new(
+    contents: &mut Contents,
+    record: &Record<'_>,
+) -> Result<(), Failure> {
+    let config = contents.config();
+    let limits = contents.limits();
+    let store = contents.store();
+    let size = store.size(record.length(), !record.headers.is_empty());
+    let is_full = store.messages() >= limits.messages;
+    let is_too_large = store.bytes() + size > limits.bytes;
+    if !(is_full || is_too_large || config.discard_new_per_subject) {
+        return Ok(());
+    }
+    let subjects = store.subjects();
+    let replaced = subjects
+        .find(record.subject)
+        .filter(|id| subjects.get(*id).count >= limits.messages_per_subject);
+    let reason = match replaced {
+        Some(_) if config.discard_new_per_subject && !record.flags.has(Flags::REMOVES) => {
+            "maximum messages per subject exceeded"
+        }
+        None if is_full => "maximum messages exceeded",
+        _ if !is_too_large => return Ok(()),
+        Some(id) => {
+            let old = contents.search().first_of(id).await?;
+            if contents.store().size_of(&old) >= size {
+                return Ok(());
+            }
+            "maximum bytes exceeded"
+        }
+        None => "maximum bytes exceeded",
+    };
+    Err(ApiError::store_failed(reason).into())
+}

@@ -4,7 +4,7 @@ use std::io;
 use std::rc::Rc;
 
 use super::batch_checks::CheckedBatch;
-use super::checks::{check_headers, check_size};
+use super::checks::{check_discard_new, check_headers, check_size};
 use super::counters::{self, Counter};
 use super::failure::{Failure, refuse_if};
 use super::get::describe;
@@ -168,7 +168,9 @@ impl Intake {
         if contents.config().allow_msg_counter {
             return Box::pin(self.count(contents, committer, record)).await;
         }
-        self.check_limits(contents, &record).await?;
+        if self.check_limits(contents, &record)? {
+            check_discard_new(contents, &record).await?;
+        }
         self.store(contents, committer, record).await?;
         Ok(Accepted::Stored(record.sequence))
     }
@@ -188,7 +190,7 @@ impl Intake {
             ..record
         };
         check_size(contents, &record)?;
-        self.check_limits(contents, &record).await?;
+        self.check_limits(contents, &record)?;
         chain_total(contents, committer, &mut record);
         self.store(contents, committer, record).await?;
         Ok(Accepted::Described(
@@ -284,7 +286,9 @@ impl Intake {
                 .await
                 .map(drop);
         }
-        self.check_limits(contents, &record).await?;
+        if self.check_limits(contents, &record)? {
+            check_discard_new(contents, &record).await?;
+        }
         Ok(self.store(contents, committer, record).await?)
     }
 
@@ -328,7 +332,7 @@ impl Intake {
     }
 
     /// Checks that the stream takes new messages.
-    #[inline]
+    #[inline(always)]
     pub(super) fn check_accepting(
         &self,
         contents: &Contents,
@@ -352,7 +356,7 @@ impl Intake {
     }
 
     /// Checks that the server is within its limit, and that the account has room for `size` bytes.
-    #[inline]
+    #[inline(always)]
     fn check_storage(&self, contents: &Contents, size: u64) -> Result<(), ApiError> {
         let storage = contents.config().storage;
         let bytes = contents.store().bytes();
@@ -364,48 +368,18 @@ impl Intake {
         Ok(())
     }
 
-    /// Checks the limits of the server and the account, and those of a stream that discards new
-    /// messages.
-    async fn check_limits(
-        &self,
-        contents: &mut Contents,
-        record: &Record<'_>,
-    ) -> Result<(), Failure> {
-        if contents.lacks_interest(record.subject) {
-            return Ok(self.check_storage(contents, 0)?);
-        }
-        let config = contents.config();
-        let limits = contents.limits();
-        let store = contents.store();
-        let size = store.size(record.length(), !record.headers.is_empty());
-        self.check_storage(contents, size)?;
-        let is_full = store.messages() >= limits.messages;
-        let is_too_large = store.bytes() + size > limits.bytes;
-        if config.discard == Discard::Old
-            || !(is_full || is_too_large || config.discard_new_per_subject)
-        {
-            return Ok(());
-        }
-        let subjects = store.subjects();
-        let replaced = subjects
-            .find(record.subject)
-            .filter(|id| subjects.get(*id).count >= limits.messages_per_subject);
-        let reason = match replaced {
-            Some(_) if config.discard_new_per_subject && !record.flags.has(Flags::REMOVES) => {
-                "maximum messages per subject exceeded"
-            }
-            None if is_full => "maximum messages exceeded",
-            _ if !is_too_large => return Ok(()),
-            Some(id) => {
-                let old = contents.search().first_of(id).await?;
-                if contents.store().size_of(&old) >= size {
-                    return Ok(());
-                }
-                "maximum bytes exceeded"
-            }
-            None => "maximum bytes exceeded",
+    /// Checks the limits of the server and the account. Returns whether the message must also pass
+    /// [`check_discard_new`].
+    #[inline(always)]
+    fn check_limits(&self, contents: &mut Contents, record: &Record) -> Result<bool, ApiError> {
+        let size = match contents.lacks_interest(record.subject) {
+            true => 0,
+            false => contents
+                .store()
+                .size(record.length(), !record.headers.is_empty()),
         };
-        Err(ApiError::store_failed(reason).into())
+        self.check_storage(contents, size)?;
+        Ok(size > 0 && contents.config().discard == Discard::New)
     }
 
     /// Stores a message that has passed its checks, and removes what it displaces.
