@@ -453,7 +453,7 @@ fn a_reload_is_refused_only_for_options_that_need_a_restart() {
     for table in tables() {
         let default = match table.path {
             "cluster" => read_options("cluster { port: 1 }"),
-            "jetstream" | "jetstream.limits" => read_options("jetstream {}"),
+            path if path.starts_with("jetstream") => read_options("jetstream {}"),
             _ => Options::default(),
         };
         let rows = table
@@ -492,6 +492,7 @@ fn defaults_are_those_of_the_options() {
     for table in tables() {
         let wrap = |text: &str| match table.path {
             "tls" | "authorization" | "jetstream" => format!("{} {{ {text} }}", table.path),
+            "jetstream.limits.batch" => format!("jetstream {{ limits {{ batch {{ {text} }} }} }}"),
             "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
             path if path.starts_with("accounts") => mistakes::file(path, text),
             _ => text.to_owned(),

@@ -271,7 +271,7 @@ fn reload_neither_lifts_a_jwt_nor_keeps_a_removed_user() {
     admitted.expect("PONG\r\n");
     reload(&server, &(with_user("new") + "no_auth_user: new"));
     assert!(!may_publish(&mut admitted, "x"));
-    removed.expect_closed();
+    removed.expect_last(VIOLATION);
     assert!(service.0.messages_until_pong().is_empty());
 }
 

@@ -212,6 +212,8 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
         keys: &["limits"],
         is_unset: values::is_zero_value,
         about: "Limits for each stream and consumer.",
+        example: "{\n  batch: {\n    max_msgs: 1000\n    max_inflight_per_stream: 50\n    \
+                  max_inflight_total: 1000\n    timeout: \"10s\"\n  }\n}",
         change: Change::Live,
         effect: Effect::Read(|jetstream, entry, findings| {
             if let Some(map) = findings.take(&entry.value.position, values::map(&entry.value.value))

@@ -214,20 +214,6 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         },
     },
     Kind {
-        name: "callout_failing",
-        // Some services refuse a wrong password by silence, so a stranger can cause this.
-        gravity: Gravity::Warning,
-        title: "the auth service gives no valid answer",
-        remedy: "The log has the reason. Start or repair the service. Its next answer ends this.",
-        log_after: A_WHILE,
-        alert: Some(("GnatsdCalloutFailing", "1m")),
-        find: |facts, found| {
-            let text = "The auth service gives no valid answer, so logins are refused.";
-            found.add_if(facts.is_callout_failing, text);
-        },
-        ..Kind::NEW
-    },
-    Kind {
         name: "certificate_expired",
         gravity: Gravity::Critical,
         title: "a certificate has expired",
@@ -311,6 +297,20 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         find: |facts, found| {
             let faults = &facts.report.dead_letter_errors;
             add_streams(facts, faults, "has waiting dead letters", found);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "callout_failing",
+        // Some services refuse a wrong password by silence, so a stranger can cause this.
+        gravity: Gravity::Warning,
+        title: "the auth service gives no valid answer",
+        remedy: "The log has the reason. Start or repair the service. Its next answer ends this.",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdCalloutFailing", "1m")),
+        find: |facts, found| {
+            let text = "The auth service gives no valid answer, so logins are refused.";
+            found.add_if(facts.is_callout_failing, text);
         },
         ..Kind::NEW
     },

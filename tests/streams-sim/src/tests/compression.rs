@@ -172,8 +172,21 @@ fn erased_message_leaves_the_dictionary_or_stays_whole() {
 fn version_changes_only_with_new_data_and_compression_can_be_switched() {
     let mut server = with_lines(400, "none");
     server.restart();
+    let plain = server.disk().clone();
+    let (path, old_journal) = files(&server, "journal").remove(0);
     server.update(json!({"compression": "s2"}));
-    server.restart();
+    server.advance(10 * SECOND);
+    assert_eq!((version(&server), packed(&server).len()), (2, 2));
+
+    // An older server leaves the same configuration with plain segments and version 1.
+    let (_, journal) = files(&server, "journal").remove(0);
+    plain.put(&path, &[&old_journal[..16], &journal[16..]].concat());
+    let settings = Settings {
+        size_divisor: 256,
+        start: server.now(),
+        ..Settings::default()
+    };
+    let mut server = Server::on_disk(plain, settings);
     log(&mut server, [401]);
     server.advance(60 * SECOND);
     assert_eq!((version(&server), packed(&server).len()), (1, 0));
