@@ -109,14 +109,6 @@ groups:
           summary: "{{ $labels.server_id }}: A configured route is down{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Start that server, or correct the routes in the configuration."
 
-      - alert: GnatsdCalloutFailing
-        expr: gnatsd_health_cause{cause="callout_failing"} == 1
-        for: 1m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.server_id }}: The auth service gives no valid answer{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "The log has the reason. Start or repair the service. Its next answer ends this."
-
       - alert: GnatsdCertificateExpired
         expr: gnatsd_health_cause{cause="certificate_expired"} == 1
         for: 0m
@@ -172,6 +164,14 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: Dead letters wait for a stream{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Add a stream for their subject, or make room in it."
+
+      - alert: GnatsdCalloutFailing
+        expr: gnatsd_health_cause{cause="callout_failing"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The auth service gives no valid answer{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log has the reason. Start or repair the service. Its next answer ends this."
 
       - alert: GnatsdReloadFailed
         expr: gnatsd_health_cause{cause="reload_failed"} == 1
