@@ -81,6 +81,14 @@ impl<'a> PublishHeaders<'a> {
             .find_map(|(name, value)| (name == b"Batch-Id" && !value.is_empty()).then_some(value))
     }
 
+    /// Returns whether a header block marks its subject as expired, or its key as purged.
+    pub(crate) fn is_marker(headers: &'a [u8]) -> bool {
+        let operation =
+            protocol::lines(headers).find_map(|line| line.strip_prefix(b"KV-Operation:"));
+        let is_purge = operation.is_some_and(|value| value.trim_ascii() == b"PURGE");
+        is_purge || !Self::parse(headers).marker_reason.is_empty()
+    }
+
     /// Returns the pattern whose last sequence a message with this `subject` expects.
     pub(crate) fn expected_subject_or(&self, subject: &'a [u8]) -> &'a [u8] {
         match self.expected_subject {

@@ -244,3 +244,20 @@ proptest! {
         prop_assert_eq!(names::find_overlap(&list, &mut Default::default(), |_, _| true).unwrap().is_some(), expected);
     }
 }
+
+/// nats.java writes no blank after the colon of a header field.
+#[test]
+fn marker_is_recognized_with_and_without_a_blank() {
+    for (field, expected) in [
+        ("KV-Operation: PURGE", true),
+        ("KV-Operation:PURGE", true),
+        ("Nats-Marker-Reason: MaxAge", true),
+        ("Nats-Marker-Reason:MaxAge", true),
+        ("KV-Operation:DEL", false),
+        ("Old-KV-Operation: PURGE", false),
+    ] {
+        let headers = format!("NATS/1.0\r\nNats-TTL:1s\r\n{field}\r\n\r\n");
+        let is_marker = PublishHeaders::is_marker(headers.as_bytes());
+        assert_eq!(is_marker, expected, "{field}");
+    }
+}

@@ -368,13 +368,7 @@ impl Contents {
         let ttl = self.config.subject_delete_marker_ttl / SECOND * SECOND;
         if ttl > 0 && may_append && self.store.subjects().get(entry.subject).count == 1 {
             let record = self.store.read(entry).await?;
-            let is_purge =
-                memchr::memmem::find(record.headers, b"\nKV-Operation: PURGE\r").is_some();
-            if !is_purge
-                && PublishHeaders::parse(record.headers)
-                    .marker_reason
-                    .is_empty()
-            {
+            if !PublishHeaders::is_marker(record.headers) {
                 let mut buffer = Vec::new();
                 let headers = Headers::copy(&mut buffer, b"", &[])
                     .text("Marker-Reason", "MaxAge")
