@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gnatsd_core::accounts::{Accounts, DEFAULT_ACCOUNT};
-use gnatsd_core::auth::{CALLOUT_INBOX, CALLOUT_SUBJECT, Terms, User};
-use gnatsd_core::permissions::{Entry, Permissions, Rules};
+use gnatsd_core::auth::User;
+use gnatsd_core::permissions::Rules;
 use gnatsd_core::time::Time;
 
 use super::jwt::{Admission, Denial};
+use super::permissions::{compile, protect_requests, with_rules};
 
 /// Content of the `auth_callout` block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,42 +50,25 @@ impl Callout {
         self.is_auth_user(&user.name) || user.account.as_deref().is_some_and(is_unlisted)
     }
 
-    /// Adds the denials for a user in the account of the requests, which contain passwords. Nobody
-    /// may send a request, and only auth users may receive or answer one.
+    /// Protects the requests from a user, if it is in their account.
     pub(super) fn protect(
         &self,
         account: Option<&str>,
         is_auth_user: bool,
         rules: &mut Option<Rules>,
     ) {
-        if account.unwrap_or(DEFAULT_ACCOUNT) != self.account {
-            return;
-        }
-        let rules = rules.get_or_insert_default();
-        let entry = |subject: &str| Entry {
-            subject: subject.into(),
-            queue: None,
-        };
-        rules.publish.deny.push(entry(CALLOUT_SUBJECT));
-        if !is_auth_user {
-            let inboxes = entry(&format!("{CALLOUT_INBOX}>"));
-            rules.publish.deny.push(inboxes.clone());
-            rules
-                .subscribe
-                .deny
-                .extend([entry(CALLOUT_SUBJECT), inboxes]);
+        if account.unwrap_or(DEFAULT_ACCOUNT) == self.account {
+            protect_requests(rules, is_auth_user);
         }
     }
 
-    /// Returns the user for a client that the service has admitted at the time `now`. It gets
-    /// `own_name` if the service has chosen none.
+    /// Returns the user for a client that the service has admitted at the time `now`.
     ///
     /// # Errors
     /// Returns an error if the account is not among `accounts`.
     pub fn new_user(
         &self,
         admission: Admission,
-        own_name: &str,
         accounts: &Accounts,
         now: Time,
     ) -> Result<User, Denial> {
@@ -104,13 +88,8 @@ impl Callout {
             found.ok_or_else(|| Denial::fault("user JWT: aud is no account").quoting(&account))?;
         let account = (account != DEFAULT_ACCOUNT).then(|| Arc::clone(found.name()));
         Ok(User {
-            name: if name.is_empty() { own_name } else { &name }.into(),
-            terms: Some(Box::new(Terms {
-                expires: now + rights.lifetime,
-                subscriptions_max: rights.subscriptions_max,
-                payload_bytes_max: rights.payload_bytes_max,
-                uses_default_permissions: rights.rules.is_none(),
-            })),
+            name: name.into(),
+            terms: Some(rights.terms(None, now)),
             permissions: self.rules(account.as_deref(), rights.rules).map(compile),
             account,
         })
@@ -123,13 +102,7 @@ impl Callout {
             .as_ref()
             .is_some_and(|it| it.uses_default_permissions)
         {
-            let rules = self.rules(user.account.as_deref(), None);
-            if rules.as_ref() != user.permissions.as_ref().map(|it| it.rules()) {
-                return Arc::new(User {
-                    permissions: rules.map(compile),
-                    ..User::clone(user)
-                });
-            }
+            return with_rules(user, self.rules(user.account.as_deref(), None));
         }
         Arc::clone(user)
     }
@@ -143,8 +116,4 @@ impl Callout {
         self.protect(account, false, &mut rules);
         rules
     }
-}
-
-fn compile(rules: Rules) -> Arc<Permissions> {
-    Arc::new(Permissions::new(rules))
 }

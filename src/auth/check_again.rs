@@ -2,15 +2,33 @@
 
 use std::sync::Arc;
 
+use gnatsd_core::accounts::Accounts;
 use gnatsd_core::auth::{Credentials, Nonce, User};
 
 use super::bcrypt_hash::Hash;
 use super::users::Users;
 use super::verifier::Verifier;
-use super::{Authenticator, Check, Entry, Method};
+use super::{Authenticator, Check, Entry, Method, jwt};
 use crate::tls::PeerNames;
 
 impl Authenticator {
+    /// Applies new options or `accounts` to a user from a JWT. Returns `None` for any other user.
+    pub fn renew(&self, user: &Arc<User>, accounts: &Accounts) -> Option<Check> {
+        user.terms.as_ref()?;
+        if let Some(callout) = &self.callout {
+            // The decision of the auth service holds until its JWT expires.
+            return Some(Check::Granted(callout.renew(user)));
+        }
+        let account = user
+            .account
+            .as_ref()
+            .and_then(|it| accounts.named(it.as_bytes())?.terms());
+        Some(
+            jwt::check_again(user, account.map(Arc::as_ref))
+                .map_or_else(Check::Refused, Check::Granted),
+        )
+    }
+
     /// Re-authenticates a client that is logged in as `user` after a configuration reload.
     ///
     /// `previous` is the authenticator that was in use before the reload. See
@@ -27,10 +45,6 @@ impl Authenticator {
         nonce: Option<&Nonce>,
         certificate: Option<&PeerNames>,
     ) -> Check {
-        if let Some(callout) = self.callout.as_ref().filter(|_| user.terms.is_some()) {
-            // The decision of the auth service holds until its JWT expires.
-            return Check::Granted(callout.renew(user));
-        }
         if self.has_granted(user) {
             // The users have not been replaced since the login.
             return Check::Granted(Arc::clone(user));
@@ -93,7 +107,7 @@ impl Authenticator {
     /// another authenticator.
     fn entry_of(&self, user: &Arc<User>) -> Option<&Entry> {
         let entry = match &self.method {
-            Method::Open(_) => None,
+            Method::Open(_) | Method::Operator => None,
             Method::Token(entry) => Some(entry),
             Method::Route(login) => Some(&login.entry),
             Method::Users(users) => users.by_name(&user.name),

@@ -2,18 +2,19 @@
 //! 2.15. This module does not depend on connections.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use gnatsd_core::auth::{Nonce, Secret};
+use gnatsd_core::auth::{AccountTerms, Nonce, Secret};
 use gnatsd_core::client::Client;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::info::ServerInfo;
-use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, Zoned};
 use serde_json::{Value, json};
 
-use super::callout::Callout;
-use super::jwt::{self, Admission, Circumstances, Denial, Expected};
+use super::jwt::{self, Admission, Applicant, Circumstances, Denial, Expected};
 use super::nkey::{self, KeyPair};
 use super::random::random_bytes;
 use super::xkey::Sealer;
@@ -22,9 +23,9 @@ use crate::tls::SessionSummary;
 /// Number of bytes of a certificate in one line of PEM.
 const PEM_LINE_BYTES: usize = 48;
 
-/// What the auth service learns about a client.
+/// Client whose login is decided on another thread, and what an auth service learns about it.
 #[derive(Debug)]
-pub struct CalloutClient {
+pub struct PendingClient {
     /// Id of the connection.
     pub cid: u64,
     /// Address of the client.
@@ -39,7 +40,7 @@ pub struct CalloutClient {
     pub tls: Option<SessionSummary>,
 }
 
-impl CalloutClient {
+impl PendingClient {
     /// Returns the size of the client's texts and certificates in bytes.
     pub fn sent_bytes(&self) -> usize {
         let texts: usize = self.texts().iter().map(|(_, text)| text.len()).sum();
@@ -67,14 +68,25 @@ impl CalloutClient {
         }
     }
 
+    /// Returns the facts of a login at this moment.
+    pub fn circumstances(&self) -> Circumstances {
+        Circumstances {
+            now: Zoned::now(),
+            ip: self.ip,
+            kind: self.kind,
+            find_zone: |name| TimeZone::get(name).ok(),
+        }
+    }
+
     /// Returns the texts of CONNECT with their names.
-    fn texts(&self) -> [(&'static str, &str); 8] {
+    fn texts(&self) -> [(&'static str, &str); 9] {
         let shown = self.connect.credentials();
         let texts = self.connect.texts.as_deref();
         [
             ("user", shown.user.as_deref()),
             ("pass", shown.password.as_ref().map(Secret::reveal)),
             ("auth_token", shown.token.as_ref().map(Secret::reveal)),
+            ("jwt", shown.jwt.as_ref().map(Secret::reveal)),
             ("nkey", shown.nkey.as_deref()),
             ("sig", shown.signature.as_ref().map(Secret::reveal)),
             ("name", texts.map(|it| &*it.name)),
@@ -87,7 +99,7 @@ impl CalloutClient {
 
 /// The keys with which a server talks to its auth service.
 pub struct Exchange {
-    pub(super) key: KeyPair,
+    pub(super) key: Arc<KeyPair>,
     pub(super) issuer: String,
     /// `None` if the service has no xkey.
     pub(super) sealer: Option<Sealer>,
@@ -95,11 +107,11 @@ pub struct Exchange {
 
 impl Exchange {
     /// Takes the `key` of the server, and creates an xkey if the service has one.
-    pub fn new(key: KeyPair, callout: &Callout) -> Self {
+    pub fn new(key: Arc<KeyPair>, issuer: &str, xkey: Option<[u8; 32]>) -> Self {
         Exchange {
             key,
-            issuer: callout.issuer.clone(),
-            sealer: callout.xkey.map(|peer| Sealer::new(random_bytes(), peer)),
+            issuer: issuer.to_owned(),
+            sealer: xkey.map(|peer| Sealer::new(random_bytes(), peer)),
         }
     }
 
@@ -116,7 +128,7 @@ impl Exchange {
     pub fn request(
         &self,
         (server, tags): (&ServerInfo, &[String]),
-        client: &CalloutClient,
+        client: &PendingClient,
         user_nkey: &str,
         now: Timestamp,
         timeout: Duration,
@@ -171,8 +183,47 @@ impl Exchange {
         &self,
         answer: &[u8],
         user_nkey: &str,
+        client: &PendingClient,
         login: &Circumstances,
     ) -> Result<Admission, Denial> {
+        let (jwt, expected) = self.open(answer, user_nkey, None, login.now.timestamp())?;
+        let mut user =
+            jwt::admission(&jwt, &expected, login).map_err(|it| it.within("user JWT"))?;
+        user.name = jwt::public_name(
+            &user.name,
+            client.connect.credentials(),
+            client.public_name(),
+        )
+        .to_owned();
+        Ok(user)
+    }
+
+    /// Like [`check_answer`](Self::check_answer), for the service of an `account` of an operator.
+    ///
+    /// # Errors
+    /// Returns the first check that fails, or the refusal of the service.
+    pub fn check_answer_of(
+        &self,
+        account: &AccountTerms,
+        answer: &[u8],
+        user_nkey: &str,
+        client: &PendingClient,
+        now: Timestamp,
+    ) -> Result<Applicant, Denial> {
+        let (jwt, _) = self.open(answer, user_nkey, Some(account), now)?;
+        let mut user = Applicant::of_service(&jwt, user_nkey, (&self.issuer, account), now)?;
+        user.choose_name(client.connect.credentials(), client.public_name());
+        Ok(user)
+    }
+
+    /// Checks the outer JWT of an answer. Returns the inner one, and the keys that it must name.
+    fn open<'a>(
+        &'a self,
+        answer: &[u8],
+        user_nkey: &'a str,
+        account: Option<&'a AccountTerms>,
+        now: Timestamp,
+    ) -> Result<(String, Expected<'a>), Denial> {
         let sealer = self
             .sealer
             .as_ref()
@@ -183,11 +234,13 @@ impl Exchange {
             .transpose()?;
         let expected = Expected {
             issuer: &self.issuer,
+            account,
             server_id: self.key.public(),
             user_nkey,
             is_sealed: opened.is_some(),
         };
-        jwt::check_answer(opened.as_deref().unwrap_or(answer), &expected, login)
+        let jwt = jwt::check_answer(opened.as_deref().unwrap_or(answer), &expected, now)?;
+        Ok((jwt, expected))
     }
 }
 

@@ -1,7 +1,9 @@
-//! Entry point of the fuzz target for the answers of an auth service. The tests share its keys.
+//! Entry points of the fuzz targets for JWTs. The tests share their keys.
+
+pub mod chain;
 
 use std::net::Ipv4Addr;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use gnatsd_core::accounts::Accounts;
 use gnatsd_core::auth::Credentials;
@@ -13,7 +15,7 @@ use jiff::tz::TimeZone;
 use super::jwt::{Admission, Circumstances, Denial, HEADER, sign};
 use super::nkey::{self, KeyKind, KeyPair};
 use super::xkey::Sealer;
-use super::{Callout, Exchange};
+use super::{Callout, Exchange, PendingClient};
 
 /// Unix time of all logins, which is 08:00 in UTC.
 pub(super) const NOW: i64 = 1_800_000_000;
@@ -31,7 +33,7 @@ pub(super) static PARTIES: LazyLock<Parties> = LazyLock::new(|| {
     let issuer = KeyPair::from_seed(KeyKind::Account, &[1; 32]);
     Parties {
         server: Exchange {
-            key: KeyPair::from_seed(KeyKind::Server, &[2; 32]),
+            key: Arc::new(KeyPair::from_seed(KeyKind::Server, &[2; 32])),
             issuer: issuer.public().to_owned(),
             sealer: Some(sealer(4, 5)),
         },
@@ -48,9 +50,9 @@ pub(super) fn sealer(own: u8, peer: u8) -> Sealer {
     Sealer::new([own; 32], peer.expect("an xkey"))
 }
 
-/// Checks an answer about a TCP client at 192.0.2.7.
-pub(super) fn check(answer: &[u8]) -> Result<Admission, Denial> {
-    let login = Circumstances {
+/// Returns the login of a TCP client at 192.0.2.7.
+pub(super) fn circumstances() -> Circumstances {
+    Circumstances {
         now: Timestamp::constant(NOW, 0).to_zoned(TimeZone::UTC),
         ip: Ipv4Addr::new(192, 0, 2, 7).into(),
         kind: PortKind::Client,
@@ -59,10 +61,23 @@ pub(super) fn check(answer: &[u8]) -> Result<Admission, Denial> {
                 .ok()
                 .filter(|_| name == "Europe/Berlin")
         },
+    }
+}
+
+/// Checks an answer about that client.
+pub(super) fn check(answer: &[u8]) -> Result<Admission, Denial> {
+    let login = circumstances();
+    let client = PendingClient {
+        cid: 1,
+        ip: login.ip,
+        kind: login.kind,
+        connect: Default::default(),
+        nonce: None,
+        tls: None,
     };
     PARTIES
         .server
-        .check_answer(answer, PARTIES.user.public(), &login)
+        .check_answer(answer, PARTIES.user.public(), &client, &login)
 }
 
 /// Checks `input` as an answer. Then signs its first line as the claims of an answer, and the rest
@@ -90,7 +105,7 @@ pub fn answer(input: &[u8]) -> bool {
     let forged = with_user_from(&keys.stranger);
     assert!(check(&keys.service.seal(forged.as_bytes(), [0; 24])).is_err());
     let result = check(with_user_from(&keys.issuer).as_bytes()).and_then(|admission| {
-        Callout::default().new_user(admission, "", &Accounts::default(), Time::ZERO)
+        Callout::default().new_user(admission, &Accounts::default(), Time::ZERO)
     });
     if let Err(denial) = &result {
         assert!(denial.text(&Credentials::default()).chars().count() < 400);

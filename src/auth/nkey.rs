@@ -22,6 +22,8 @@ pub enum KeyKind {
     Account = 0,
     /// Ed25519 key of a server, which begins with `N`.
     Server = 13 << 3,
+    /// Ed25519 key of an operator, which begins with `O`.
+    Operator = 14 << 3,
     /// Ed25519 key of a user, which begins with `U`.
     User = 20 << 3,
     /// X25519 key for encryption, an *xkey*, which begins with `X`.

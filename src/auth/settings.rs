@@ -8,6 +8,7 @@ use gnatsd_core::permissions::Rules;
 use gnatsd_core::port::PortKind;
 
 use super::callout::Callout;
+use super::jwt::Trust;
 use super::verifier::fingerprint;
 
 /// Default timeout for a client to send CONNECT. Source: nats-server 2.x.
@@ -42,6 +43,8 @@ pub struct Authorization {
     pub admits_anonymous: bool,
     /// Auth service that decides about the logins of all clients that it does not exempt.
     pub callout: Option<Arc<Callout>>,
+    /// Operators whose accounts sign all users. No other way to log in exists beside them.
+    pub trust: Option<Arc<Trust>>,
 }
 
 impl Default for Authorization {
@@ -55,6 +58,7 @@ impl Default for Authorization {
             no_auth_user: None,
             admits_anonymous: false,
             callout: None,
+            trust: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 mod answers;
 mod callout;
 mod certificates;
+mod chains;
 mod changes;
 mod go_library;
 mod nkeys;
@@ -34,6 +35,7 @@ fn nothing() -> Authorization {
         no_auth_user: None,
         admits_anonymous: false,
         callout: None,
+        trust: None,
     }
 }
 
@@ -111,7 +113,8 @@ fn outcome(check: Check) -> Result<String, Option<&'static str>> {
         Check::Granted(user) => Login::Granted(user),
         Check::Refused(refusal) => Login::Refused(refusal),
         Check::Hash(job) => job.finish(),
-        Check::Callout(_) => return Err(Some("callout")),
+        Check::Jwt => Err(Some("JWT")),
+        Check::Callout => return Err(Some("callout")),
     };
     match login {
         Login::Granted(user) => Ok(user.name.to_string()),

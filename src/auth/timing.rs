@@ -111,6 +111,7 @@ fn authenticator(users: bool) -> Authenticator {
         no_auth_user: None,
         admits_anonymous: false,
         callout: None,
+        trust: None,
     };
     Authenticator::new(&authorization, false).unwrap()
 }

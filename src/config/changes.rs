@@ -11,7 +11,7 @@ use gnatsd_core::engine::Limits;
 
 use super::settings::{
     Advertise, Authorization, ClusterOptions, JetStreamOptions, MonitoringOptions, Options,
-    TlsOptions,
+    ResolverOptions, TlsOptions,
 };
 use super::url::Url;
 use crate::text::{duration_text, host_port};
@@ -81,6 +81,7 @@ impl Changes {
             max_connections,
             authorization,
             accounts,
+            resolver,
             cluster,
             jetstream,
             // These are compared by `compare_monitoring_port` and `compare_transports`.
@@ -103,6 +104,7 @@ impl Changes {
         self.value("max_connections", &old.max_connections, max_connections);
         self.compare_logins(&old.authorization, authorization);
         self.compare_accounts(&old.accounts, accounts);
+        self.compare_resolvers(old.resolver.as_deref(), resolver.as_deref());
         self.compare_limits(old, new);
         self.compare_monitoring_port(old, new);
         self.compare_monitoring(&old.monitoring, monitoring);
@@ -212,7 +214,13 @@ impl Changes {
             no_auth_user,
             admits_anonymous,
             callout,
+            trust,
         } = new;
+        if old.trust.as_ref().map(|it| &it.operators) != trust.as_ref().map(|it| &it.operators) {
+            self.errors
+                .push("Config reload not supported for operator".to_owned());
+        }
+        self.secret("default_sentinel", &old.trust, trust);
         match (&old.callout, callout) {
             (None, None) => {}
             (Some(old), Some(new)) if old.has_same_block(new) => {
@@ -242,6 +250,12 @@ impl Changes {
         self.secret("accounts", &old.accounts, &new.accounts);
         let domain = |accounts: &AccountsSpec| set(&accounts.jetstream_domain);
         self.value("jetstream domain", &domain(old), &domain(new));
+    }
+
+    fn compare_resolvers(&mut self, old: Option<&ResolverOptions>, new: Option<&ResolverOptions>) {
+        let [old_dir, dir] = [old, new].map(|it| Some(it?.directory.as_ref()?.display()));
+        self.refuse("resolver dir", &set(&old_dir), &set(&dir));
+        self.secret("resolver", &old, &new);
     }
 
     fn compare_streams(&mut self, old: Option<&JetStreamOptions>, new: Option<&JetStreamOptions>) {

@@ -4,6 +4,7 @@ pub(super) mod accounts;
 pub(super) mod cluster;
 pub(super) mod jetstream;
 pub(super) mod logins;
+mod operator;
 pub(super) mod permissions;
 mod tls_flags;
 
@@ -17,6 +18,7 @@ use accounts::AccountsDraft;
 use cluster::ClusterDraft;
 use jetstream::JetStreamDraft;
 use logins::Logins;
+use operator::OperatorDraft;
 use tls_flags::TlsFlags;
 
 /// Partially parsed server options. `load.rs` turns them into the final options.
@@ -34,6 +36,7 @@ pub(super) struct Draft {
     /// Name of the user assigned to clients that send no credentials.
     pub(super) no_auth_user: Option<String>,
     pub(super) accounts: AccountsDraft,
+    pub(super) operator: OperatorDraft,
     pub(super) tls_flags: TlsFlags,
     pub(super) cluster: ClusterDraft,
     pub(super) jetstream: JetStreamDraft,

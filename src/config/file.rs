@@ -82,6 +82,7 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         &mut draft,
         &mut findings,
     );
+    draft.finish_operator(&mut findings);
     let mut listed = std::mem::take(&mut draft.accounts);
     listed.move_users(&mut draft.logins, &mut findings);
     listed.move_default_permissions(&mut draft.logins);

@@ -296,6 +296,7 @@ pub(super) fn finish(
     // Flags may have disabled the certificates that identify users without a password.
     let mut errors = logins::check_passwords(&draft);
     errors.extend(logins::check_name(&draft));
+    errors.extend(draft.operator_conflicts());
     errors.extend(callout::check_names(&draft));
     if !errors.is_empty() {
         return Err(FinishError::File(errors));

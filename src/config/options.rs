@@ -13,6 +13,7 @@ pub(super) mod listen;
 pub(super) mod logging;
 pub(super) mod logins;
 pub(super) mod monitor;
+pub(super) mod operator;
 pub(super) mod permissions;
 pub(super) mod runtime;
 pub(super) mod services;

@@ -7,6 +7,7 @@ mod advertise;
 mod cluster;
 mod jetstream;
 pub(super) mod monitoring;
+mod resolver;
 mod websocket;
 
 use std::path::PathBuf;
@@ -25,6 +26,7 @@ pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
 pub use monitoring::MonitoringOptions;
+pub use resolver::ResolverOptions;
 pub use websocket::WebSocketOptions;
 
 /// Version of the server, as sent in INFO.
@@ -158,6 +160,8 @@ with_defaults! {
             system: Some(DEFAULT_SYSTEM_ACCOUNT.into()),
             ..AccountsSpec::default()
         }),
+        /// Source of the accounts, or `None` if the server has no operator.
+        pub resolver: Option<Arc<ResolverOptions>>,
         /// TLS settings for client connections. `None` disables TLS.
         pub tls: Option<TlsOptions>,
         /// Whether to accept plaintext clients even when TLS is enabled.

@@ -6,8 +6,8 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag};
 use super::options::{
-    accounts, cluster, commands, jetstream, limits, listen, logging, logins, monitor, runtime,
-    services, tls, websocket,
+    accounts, cluster, commands, jetstream, limits, listen, logging, logins, monitor, operator,
+    runtime, services, tls, websocket,
 };
 
 /// Top-level configuration options, grouped by topic.
@@ -16,6 +16,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     monitor::OPTIONS,
     logins::OPTIONS,
     accounts::OPTIONS,
+    operator::OPTIONS,
     jetstream::OPTIONS,
     tls::OPTIONS,
     logging::OPTIONS,

@@ -7,7 +7,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use gnatsd_streams::interface::{Input, Options, Report, ReportRequest};
+use gnatsd_streams::interface::{Input, Options, Quota, Report, ReportRequest};
 
 use super::disk::{RealDisk, SyncStats};
 use super::gauges::{FreeSpace, JobTimes};
@@ -15,6 +15,8 @@ use crate::published::Published;
 
 /// Longest wait for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest wait for the subscriptions of the accounts that the resolver loads at the start.
+const SUBSCRIPTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most requests for reports that wait.
 const QUERIES_MAX: usize = 32;
 /// Most streams and consumers that the stream thread lists at a time. It spends 1 to 2 µs on each.
@@ -71,6 +73,36 @@ impl StreamsHandle {
     pub(super) fn set_options(&self, options: Options) {
         self.options.replace(options.clone());
         self.send(Input::Options(Box::new(options)));
+    }
+
+    /// Gives JetStream to an account from the resolver, or takes it away. The shards must have the
+    /// account.
+    pub fn set_quota(&self, account: &str, quota: Option<Quota>) {
+        self.send(Input::Quota(account.to_owned(), quota.map(Box::new)));
+    }
+
+    /// Returns the accounts that have streams, but no JetStream. This waits for the stream thread.
+    pub fn unserved_accounts(&self) -> Vec<String> {
+        let report = self.probe().recv().unwrap_or_default();
+        report
+            .unserved_accounts
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect()
+    }
+
+    /// Waits until all served streams receive their messages. Mirrors and sources can keep the
+    /// streams busy, so the wait has a limit.
+    pub fn await_subscriptions(&self) {
+        let deadline = Instant::now() + SUBSCRIPTIONS_TIMEOUT;
+        while self
+            .probe()
+            .recv_deadline(deadline)
+            .is_ok_and(|it| !it.is_subscribed)
+            && Instant::now() < deadline
+        {
+            std::thread::sleep(RETRY_PAUSES[0]);
+        }
     }
 
     /// Returns the options in use.

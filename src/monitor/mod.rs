@@ -36,7 +36,7 @@ use gnatsd_core::time::Time;
 use crate::auth::Authenticator;
 use crate::config::Options;
 use crate::tls::TlsServer;
-pub use health::Health;
+pub use health::{Health, ResolverFacts};
 pub use http::Port;
 pub use pages::{AccountStats, Messages, Pages, type_name};
 pub use query::Query;

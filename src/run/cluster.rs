@@ -113,7 +113,7 @@ impl Server {
         let differs = |kind| config.engine.info_for(kind) != self.config.engine.info_for(kind);
         if PortKind::ALL.into_iter().any(differs) {
             self.config = Arc::new(config);
-            self.monitor.set_info(&self.config.engine);
+            self.monitor.follow(&self.config.engine);
             self.other_servers.rollout = Some(roll_out(self.runtime.handles(), &self.config));
         }
     }

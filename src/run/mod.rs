@@ -1,6 +1,7 @@
 //! Starts, runs and stops the server: its log, signals, ports and shards.
 
 mod acceptors;
+mod accounts;
 mod arguments;
 mod cluster;
 mod forced_moves;
@@ -46,7 +47,8 @@ use crate::shard::ShardConfig;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
-use crate::system::{System, callout};
+use crate::system::System;
+use crate::system::resolver::{NewAccounts, Resolver};
 use crate::text::{SyslogAddress, error_text, log_error_line};
 use crate::tls::WatchThread;
 use acceptors::Acceptors;
@@ -98,13 +100,16 @@ pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &Early
         .and_then(|signals| Server::start(prepared, signals, reloads));
     let code = match server.and_then(|server| server.run(prepared, &log)) {
         Ok(code) => code,
-        Err(text) => {
-            error!(target: FATAL, "{text}");
-            1
-        }
+        Err(text) => fail(&text),
     };
     log.flush();
     code
+}
+
+/// Logs a fatal error, and returns the process exit code.
+fn fail(text: &str) -> u8 {
+    error!(target: FATAL, "{text}");
+    1
 }
 
 /// Returns the logging options. A log file takes precedence over remote syslog, which takes
@@ -142,6 +147,12 @@ struct Server {
     monitor: Monitor,
     health_thread: HealthThread,
     system: System,
+    /// Key whose public part is the server id.
+    key: Arc<KeyPair>,
+    logins: Arc<LoginService>,
+    /// `None` if the server has no operator.
+    resolver: Option<Resolver>,
+    new_accounts: Receiver<NewAccounts>,
     /// `None` if the server stores no streams.
     jetstream: Option<JetStream>,
     /// Number of open client connections, and their limit.
@@ -188,8 +199,6 @@ impl Server {
         let monitor = Monitor::new(active, &clock, runtime.handles());
         let acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
         let system = start_system(&monitor, runtime.handles())?;
-        callout::start(&monitor.pages, runtime.handles(), &logins, key)
-            .map_err(|e| format!("cannot start the auth callout: {}", error_text(&e)))?;
         let other_servers = OtherServers::start(None, acceptors.ids(), &info.cluster);
         Ok(Server {
             reloads,
@@ -198,6 +207,10 @@ impl Server {
             health_thread: HealthThread::start(monitor.health())?,
             monitor,
             system,
+            key: Arc::new(key),
+            logins,
+            resolver: None,
+            new_accounts: never(),
             counts,
             shards,
             clock,
@@ -222,6 +235,7 @@ impl Server {
             info!("Server Exiting..");
             return Ok(0);
         };
+        self.start_jwt_logins()?;
         self.open_ports(prepared)?;
         self.notify_with_status("READY=1");
         self.service_manager.start_watchdog(self.monitor.health());
@@ -262,8 +276,7 @@ impl Server {
             select! {
                 recv(self.signals) -> signal => {
                     let Ok(signal) = signal else {
-                        error!(target: FATAL, "the thread for signals has ended");
-                        return 1;
+                        return fail("the thread for signals has ended");
                     };
                     debug!("Trapped \"{}\" signal", signal.name());
                     match signal {
@@ -296,6 +309,10 @@ impl Server {
                     self.abandon_reload();
                     self.notify_reload_end();
                 }
+                recv(self.new_accounts) -> new => match new {
+                    Ok(new) => self.set_accounts(new),
+                    Err(_) => return fail(accounts::FAILED),
+                },
                 recv(self.health_thread.checked) -> _ => self.notify_new_status(),
                 recv(announced) -> _ => self.other_servers.finish_rollout(),
                 recv(changes) -> change => {
@@ -305,17 +322,12 @@ impl Server {
                 }
                 recv(stream_phases) -> phase => {
                     if phase.is_err() {
-                        error!(target: FATAL, "{}", streams::FAILED);
-                        return 1;
+                        return fail(streams::FAILED);
                     }
                 }
                 recv(self.runtime.failures()) -> failure => {
                     // The server does not continue without one of its shards.
-                    match failure {
-                        Ok(failure) => error!(target: FATAL, "{failure}"),
-                        Err(_) => error!(target: FATAL, "a shard has ended"),
-                    }
-                    return 1;
+                    return fail(&failure.map_or("a shard has ended".into(), |it| it.to_string()));
                 }
             }
         }

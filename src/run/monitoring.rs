@@ -76,9 +76,10 @@ impl Monitor {
         }
     }
 
-    /// Takes over the INFO for clients after it has changed without a reload.
-    pub(super) fn set_info(&self, engine: &EngineConfig) {
+    /// Takes over the INFO for clients and the accounts after they have changed without a reload.
+    pub(super) fn follow(&self, engine: &EngineConfig) {
         let mut active = (*self.config.read()).clone();
+        active.accounts = Arc::clone(&engine.accounts);
         active.info = engine.info.clone();
         for kind in PortKind::ALL {
             if let Some(port) = active.ports.slot(kind) {

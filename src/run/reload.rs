@@ -223,7 +223,10 @@ impl Server {
             self.listeners.addresses(),
             &self.config.engine.info.server_id,
         );
-        let config = shard_config(prepared, id, &bound, self.shards);
+        let mut config = shard_config(prepared, id, &bound, self.shards);
+        if self.resolver.is_some() {
+            Arc::make_mut(&mut config.engine).accounts = Arc::clone(&self.config.engine.accounts);
+        }
         self.config = Arc::new(self.with_other_servers(config));
         let active = active_config(
             prepared,
@@ -239,14 +242,22 @@ impl Server {
         self.serve_new_ports(|kind| kind == PortKind::Monitor);
         self.ports_file = PortsFile::rewrite(self.ports_file.take(), prepared, &bound);
         self.reloads.stream_options = self.jetstream.as_ref().map(|it| it.options(prepared));
+        self.reloads.applied = self.roll_out_reload(&old, prepared);
+    }
+
+    /// Sends the new options to the shards and the resolver. The channel disconnects at the end.
+    fn roll_out_reload(&self, old: &Options, prepared: &Prepared) -> Receiver<Infallible> {
         let shards = self.runtime.handles();
-        let rollout = roll_out(shards, &self.config);
-        self.reloads.applied = match usize::try_from(self.options.max_connections) {
+        let mut rollout = roll_out(shards, &self.config);
+        if let Some(resolver) = &self.resolver {
+            rollout = resolver.reload(&prepared.accounts, rollout);
+        }
+        match usize::try_from(self.options.max_connections) {
             Ok(max) if old.max_connections != self.options.max_connections => {
                 surplus::close_after(rollout, shards, max)
             }
             _ => rollout,
-        };
+        }
     }
 
     /// Abandons a reload that timed out while reading its files. Any late result is ignored.

@@ -114,6 +114,15 @@ fn check_files(options: &Options) -> Result<(), String> {
     {
         check(folder, Access::WRITE_OK)?;
     }
+    if let Some(jwts) = options
+        .resolver
+        .as_ref()
+        .and_then(|it| it.directory.as_deref())
+    {
+        fs::create_dir_all(jwts).map_err(|error| format!("{jwts:?}: {}", error_text(&error)))?;
+        check(jwts, Access::WRITE_OK)?;
+        walk(jwts, &mut |path| check(path, Access::READ_OK))?;
+    }
     let Some(root) = options.jetstream.as_ref().map(|it| it.directory()) else {
         return Ok(());
     };

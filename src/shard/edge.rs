@@ -228,7 +228,10 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         let socket = self.sockets.find(key);
         let previous = socket.and_then(|it| self.services.config.previous_users(it.kind));
         self.check_credentials(key, client, nonce, |authenticator, names| {
-            authenticator.check_again(previous, user, client.credentials(), nonce, names)
+            let accounts = &self.services.config.current().engine.accounts;
+            authenticator.renew(user, accounts).unwrap_or_else(|| {
+                authenticator.check_again(previous, user, client.credentials(), nonce, names)
+            })
         })
     }
 

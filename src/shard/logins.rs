@@ -1,6 +1,6 @@
 //! Login checks for client connections, shared by all shards.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::auth::{Login, Nonce, Refusal};
@@ -8,10 +8,10 @@ use gnatsd_core::client::Client;
 use gnatsd_core::interest::ConnKey;
 use gnatsd_shards::Handle;
 
-use super::callouts::CalloutQueue;
 use super::control::{Control, LoginDecision};
+use super::login_queue::LoginQueue;
 use super::sockets::Socket;
-use crate::auth::{Callout, CalloutClient, Check, HashPool, PeerState};
+use crate::auth::{Check, HashPool, PeerState, PendingClient};
 use crate::config::PortSettings;
 use crate::tls::SessionSummary;
 
@@ -25,8 +25,8 @@ const HASH_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct LoginService {
     pool: HashPool,
-    /// Empty if the server has no auth callout.
-    callouts: OnceLock<CalloutQueue>,
+    /// Empty if the server has neither an operator nor an auth callout.
+    queue: OnceLock<LoginQueue>,
     /// Handles for sending password check results back to the shards. Set once the shards are
     /// running.
     shards: OnceLock<Vec<Handle<Control>>>,
@@ -49,9 +49,9 @@ impl LoginService {
         let _ = self.shards.set(shards.to_vec());
     }
 
-    /// Sets the queue for the logins that the auth service decides.
-    pub fn set_callouts(&self, queue: CalloutQueue) {
-        let _ = self.callouts.set(queue);
+    /// Sets the queue for the logins that JWTs decide.
+    pub fn set_queue(&self, queue: LoginQueue) {
+        let _ = self.queue.set(queue);
     }
 
     /// Returns a function that sends the result of a pending login to its shard.
@@ -71,25 +71,22 @@ impl LoginService {
         }
     }
 
-    /// Queues a login for the auth service.
-    fn call_out(&self, callout: Arc<Callout>, request: &LoginRequest<'_>) -> Login {
+    /// Queues a login that JWTs decide. The JWT of the client counts only if it `has_operator`.
+    fn enqueue(&self, has_operator: bool, request: &LoginRequest<'_>) -> Login {
         let LoginRequest { socket, port, .. } = request;
         // While it waited, the connection would keep rights that a reload may have taken away.
         if request.client.is_connected {
-            return Login::Refused(Refusal {
-                callout_reason: Some("the service decides only about new connections".into()),
-                ..Refusal::default()
-            });
+            return Login::Refused(Refusal::because("a JWT admits only new connections"));
         }
         // A connection that is already broken has no address.
-        let Some((queue, peer)) = self.callouts.get().zip(socket.peer()) else {
+        let Some((queue, peer)) = self.queue.get().zip(socket.peer()) else {
             return Login::Refused(Refusal {
                 is_late: true,
                 ..Refusal::default()
             });
         };
         let tls = port.tls.as_ref().map(|tls| &tls.server);
-        let client = CalloutClient {
+        let mut client = PendingClient {
             cid: socket.cid,
             ip: peer.ip().to_canonical(),
             kind: socket.kind,
@@ -100,19 +97,31 @@ impl LoginService {
                 .tls()
                 .map(|session| SessionSummary::new(session, tls)),
         };
-        let deadline = Instant::now() + port.authenticator.rules().timeout;
-        queue.submit(callout, client, deadline, Box::new(self.decider(request)))
+        if let Some(shown) = client
+            .connect
+            .credentials
+            .as_mut()
+            .filter(|_| !has_operator)
+        {
+            shown.jwt = None;
+        }
+        queue.submit(
+            client,
+            port.authenticator.rules().timeout,
+            Box::new(self.decider(request)),
+        )
     }
 
     /// Turns a credential check into a login result.
     ///
-    /// If a password hash must be computed, or the auth service asked, this starts that and returns
+    /// If a password hash must be computed, or a JWT checked, this starts that and returns
     /// [`Login::Pending`]. The shard then receives the result as [`Control::LoginDecided`].
     pub(super) fn finish(&self, check: Check, request: LoginRequest<'_>) -> Login {
         let job = match check {
             Check::Granted(user) => return Login::Granted(user),
             Check::Refused(refusal) => return Login::Refused(refusal),
-            Check::Callout(callout) => return self.call_out(callout, &request),
+            Check::Callout => return self.enqueue(false, &request),
+            Check::Jwt => return self.enqueue(true, &request),
             Check::Hash(job) => job,
         };
         let decide = self.decider(&request);

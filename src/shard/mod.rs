@@ -1,7 +1,6 @@
 //! Connects the engine of a shard to its sockets and its event loop.
 
 mod batch;
-pub mod callouts;
 pub mod clock;
 mod config;
 pub mod control;
@@ -12,6 +11,7 @@ pub mod lanes;
 mod layers;
 mod link_owners;
 pub mod links;
+pub mod login_queue;
 pub mod logins;
 mod long_turns;
 pub mod memory;
@@ -535,7 +535,7 @@ impl Service for ShardService {
             self.pace.record(now, budget, took);
         }
         // The log line about the end of a reload follows all others of it.
-        if !self.engine.is_reconfiguring() {
+        if self.services.config.is_unfinished() && self.engine.is_configured() {
             self.services.config.finish();
         }
         if self.engine.has_freed_much() | self.handshakes.has_freed_much() {

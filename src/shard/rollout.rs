@@ -103,12 +103,15 @@ impl LiveConfig {
         Some(Arc::clone(&self.current.engine))
     }
 
-    /// Marks the current configuration as applied to all connections.
+    /// Returns whether somebody waits until the current configuration is applied.
     #[inline]
+    pub(super) fn is_unfinished(&self) -> bool {
+        !self.unfinished.is_empty()
+    }
+
+    /// Marks the current configuration as applied to all connections.
     pub(super) fn finish(&mut self) {
-        if !self.unfinished.is_empty() {
-            self.unfinished.clear();
-            self.previous_users = None;
-        }
+        self.unfinished.clear();
+        self.previous_users = None;
     }
 }

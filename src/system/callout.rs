@@ -1,121 +1,159 @@
-//! The thread that asks the auth service about logins.
+//! The thread that asks the auth services about logins.
 //!
 //! ```text
-//!   all shards ──> CalloutQueue ──> this thread <── link on shard 0 ──> service
-//!        ^────── result of the login ────┘
+//!   logins ──> this thread <── one link for each account with a service, on shard 0 ──> service
+//!                   └──> result of the login
 //! ```
 //!
 //! It signs, seals and verifies, so that no shard has to. It never waits for a single answer.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 use std::{io, thread};
 
-use crossbeam_channel::{Receiver, at, never, select_biased};
+use crossbeam_channel::{Receiver, Sender, at, never, select_biased, unbounded};
+use gnatsd_core::accounts::{Account, AccountId};
 use gnatsd_core::auth::{CALLOUT_INBOX, CALLOUT_SUBJECT, Login, Refusal, User};
-use gnatsd_core::link::protocol::{Message, Operation};
+use gnatsd_core::link::protocol::Operation;
 use gnatsd_shards::Handle;
-use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::Timestamp;
 
 use super::envelope::Envelopes;
 use super::events::publish_refused_callout;
-use super::link::{Link, LinkReader, Output};
-use crate::auth::jwt::{Circumstances, Denial};
+use super::link::{HandOver, Link, LinkReader, Output};
+use super::resolver::Resolver;
+use crate::auth::jwt::Denial;
 use crate::auth::nkey::{KeyKind, KeyPair, random_public};
 use crate::auth::{Exchange, new_nonce};
 use crate::monitor::Pages;
-use crate::shard::callouts::{CalloutJob, CalloutQueue};
 use crate::shard::control::Control;
 use crate::shard::links::LinkOwner;
-use crate::shard::logins::LoginService;
+use crate::shard::login_queue::LoginJob;
 
-/// Starts the thread if the server has an auth callout. The public part of `key` is the server id.
-///
-/// # Errors
-/// Returns an error if the process runs out of threads.
-pub fn start(
-    pages: &Arc<Pages>,
-    shards: &[Handle<Control>],
-    logins: &LoginService,
-    key: KeyPair,
-) -> io::Result<()> {
-    let config = pages.config();
-    let Some(callout) = &config.options.authorization.callout else {
-        return Ok(());
-    };
-    let inbox = format!("{CALLOUT_INBOX}{}.", random_token());
-    let (link, reader) = Link::open(
-        shards,
-        LinkOwner::Callout,
-        &callout.account,
-        &[format!("{inbox}*")],
-    );
-    let (queue, jobs) = CalloutQueue::new();
-    logins.set_callouts(queue);
-    let worker = Worker {
-        pages: Arc::clone(pages),
-        link,
-        exchange: Exchange::new(key, callout),
-        envelopes: Envelopes::default(),
-        inbox,
-        waiting: HashMap::new(),
-        deadlines: BTreeSet::new(),
-        answered_at: Instant::now(),
-    };
-    let builder = thread::Builder::new().name("callout".to_owned());
-    builder.spawn(move || worker.run(reader, &jobs)).map(drop)
-}
+/// Reason for a login whose service a new JWT of its account has removed meanwhile.
+const NO_SERVICE: &str = "the account no longer has a service";
+
+/// Login with a valid sentinel, and the account of that sentinel.
+pub(super) type Sentinel = (LoginJob, String);
+
+/// Both ends of a channel.
+type Channel<T> = (Sender<T>, Receiver<T>);
 
 /// Returns a token for a subject that nobody can guess.
 fn random_token() -> String {
     String::from_utf8_lossy(&new_nonce()).into_owned()
 }
 
-/// Request that has no answer yet.
-struct Waiting {
-    job: CalloutJob,
-    /// Random key that the answer must name, so that it cannot be used for another login.
-    user_nkey: String,
-    sent_at: Instant,
-}
-
-struct Worker {
-    pages: Arc<Pages>,
+/// The way to the service of one account.
+struct Service {
     link: Arc<Link>,
-    exchange: Exchange,
-    envelopes: Envelopes,
-    /// Start of all reply subjects.
-    inbox: String,
-    /// The requests by their reply subjects.
-    waiting: HashMap<String, Waiting>,
-    /// Deadline and reply subject of each request in `waiting`.
-    deadlines: BTreeSet<(Instant, String)>,
-    /// Time of the last valid answer, or of the start.
+    reader: LinkReader,
+    /// Whether the link is open. It ends with its account, which may come back.
+    is_open: bool,
+    xkey: Option<[u8; 32]>,
+    exchange: Arc<Exchange>,
+    /// Time of the last valid answer, or of the first request.
     answered_at: Instant,
 }
 
+/// Request that is not decided yet.
+struct Request {
+    job: LoginJob,
+    /// Account of the service.
+    account: AccountId,
+    exchange: Arc<Exchange>,
+    /// Random key that the answer must name, so that it cannot be used for another login.
+    user_nkey: String,
+    sent_at: Instant,
+    deadline: Instant,
+}
+
+/// State of the thread.
+pub(super) struct Worker {
+    pages: Arc<Pages>,
+    shards: Vec<Handle<Control>>,
+    key: Arc<KeyPair>,
+    resolver: Option<Resolver>,
+    hand_overs: Channel<HandOver>,
+    /// Results that needed the JWT of the user's account.
+    results: Channel<(Request, Result<User, Denial>)>,
+    services: HashMap<AccountId, Service>,
+    /// Accounts whose services have given no valid answer since a request that has failed.
+    failing: HashSet<AccountId>,
+    /// Accounts whose links may have no room. No request is made until they have.
+    congested: HashSet<AccountId>,
+    envelopes: Envelopes,
+    /// Start of all reply subjects.
+    inbox: String,
+    /// The unanswered requests by their reply subjects.
+    waiting: HashMap<String, Request>,
+    /// Deadline and reply subject of each request in `waiting`.
+    deadlines: BTreeSet<(Instant, String)>,
+}
+
 impl Worker {
-    /// Works until shard 0 ends.
-    fn run(mut self, mut reader: LinkReader, jobs: &Receiver<CalloutJob>) {
-        let hand_overs = reader.hand_overs();
-        let no_jobs = never();
+    pub(super) fn new(
+        pages: &Arc<Pages>,
+        shards: &[Handle<Control>],
+        key: &Arc<KeyPair>,
+        resolver: Option<&Resolver>,
+    ) -> Self {
+        Worker {
+            pages: Arc::clone(pages),
+            shards: shards.to_vec(),
+            key: Arc::clone(key),
+            resolver: resolver.cloned(),
+            hand_overs: unbounded(),
+            results: unbounded(),
+            services: HashMap::new(),
+            failing: HashSet::new(),
+            congested: HashSet::new(),
+            envelopes: Envelopes::default(),
+            inbox: format!("{CALLOUT_INBOX}{}.", random_token()),
+            waiting: HashMap::new(),
+            deadlines: BTreeSet::new(),
+        }
+    }
+
+    /// Starts the thread. `jobs` are for the service in the configuration.
+    pub(super) fn start(
+        self,
+        jobs: Receiver<LoginJob>,
+        sentinels: Receiver<Sentinel>,
+    ) -> io::Result<()> {
+        let builder = thread::Builder::new().name("callout".to_owned());
+        builder
+            .spawn(move || self.run(&(jobs, sentinels)))
+            .map(drop)
+    }
+
+    /// Works until the shards end.
+    fn run(mut self, inputs: &(Receiver<LoginJob>, Receiver<Sentinel>)) {
+        let no_inputs = (never(), never());
         loop {
             let timer = self.deadlines.first().map_or_else(never, |it| at(it.0));
-            let jobs = if self.link.has_room() { jobs } else { &no_jobs };
+            self.congested
+                .retain(|id| self.services[id].is_open && !self.services[id].link.has_room());
+            let (jobs, sentinels) = if self.congested.is_empty() {
+                inputs
+            } else {
+                &no_inputs
+            };
             // Under overload, the logins that have begun are finished first.
             select_biased! {
-                recv(hand_overs) -> events => {
-                    let Ok(events) = events else { return };
-                    reader.read(events, |operation| {
-                        if let Operation::Message(_, message) = operation {
-                            self.handle_answer(message);
-                        }
-                    });
+                recv(self.results.1) -> result => {
+                    result.into_iter().for_each(|(request, user)| self.decide(request, user));
+                }
+                recv(self.hand_overs.1) -> events => {
+                    events.into_iter().for_each(|events| self.read(events));
                 }
                 recv(jobs) -> job => match job {
-                    Ok(job) => self.ask(job),
+                    Ok(job) => self.ask_configured(job),
+                    Err(_) => return,
+                },
+                recv(sentinels) -> sentinel => match sentinel {
+                    Ok(sentinel) => self.ask_account(sentinel),
                     Err(_) => return,
                 },
                 recv(timer) -> _ => {}
@@ -124,84 +162,205 @@ impl Worker {
         }
     }
 
-    /// Sends the request for a login. The link must have room.
-    fn ask(&mut self, job: CalloutJob) {
-        let sent_at = Instant::now();
-        let Some(left) = job.deadline.checked_duration_since(sent_at) else {
-            return self.refuse(job, "the login timeout has passed before the request");
+    fn ask_configured(&mut self, job: LoginJob) {
+        let config = self.pages.config();
+        if let Some(callout) = &config.options.authorization.callout
+            && let Some(account) = config.accounts.named(callout.account.as_bytes())
+        {
+            let deadline = job.since + job.timeout;
+            let exchange = self.connect(account, &callout.issuer, callout.xkey);
+            return self.ask(job, account.id(), exchange, deadline);
+        }
+        refuse(job, NO_SERVICE);
+    }
+
+    fn ask_account(&mut self, (job, name): Sentinel) {
+        let config = self.pages.config();
+        if let Some(account) = config.accounts.named(name.as_bytes())
+            && let Some(service) = account.terms().and_then(|it| it.service.as_ref())
+        {
+            // The check of the sentinel takes none of the service's time.
+            let deadline = Instant::now() + job.timeout;
+            let exchange = self.connect(account, &name, service.xkey);
+            return self.ask(job, account.id(), exchange, deadline);
+        }
+        refuse(job, NO_SERVICE);
+    }
+
+    /// Makes sure that the link of an account is open, and returns the keys for its service.
+    fn connect(
+        &mut self,
+        account: &Account,
+        issuer: &str,
+        xkey: Option<[u8; 32]>,
+    ) -> Arc<Exchange> {
+        let exchange = || Arc::new(Exchange::new(Arc::clone(&self.key), issuer, xkey));
+        let service = self.services.entry(account.id()).or_insert_with(|| {
+            let (owner, subjects) = (
+                LinkOwner::Callout(account.id()),
+                [format!("{}*", self.inbox)],
+            );
+            let (link, reader) = Link::open(
+                &self.shards,
+                owner,
+                account.name(),
+                &subjects,
+                self.hand_overs.0.clone(),
+            );
+            Service {
+                link,
+                reader,
+                is_open: true,
+                xkey,
+                exchange: exchange(),
+                answered_at: Instant::now(),
+            }
+        });
+        if !std::mem::replace(&mut service.is_open, true) {
+            service.link.replace();
+        }
+        if std::mem::replace(&mut service.xkey, xkey) != xkey {
+            service.exchange = exchange();
+        }
+        Arc::clone(&service.exchange)
+    }
+
+    /// Sends the request for a login.
+    fn ask(
+        &mut self,
+        job: LoginJob,
+        account: AccountId,
+        exchange: Arc<Exchange>,
+        deadline: Instant,
+    ) {
+        let request = Request {
+            job,
+            account,
+            exchange,
+            user_nkey: random_public(KeyKind::User),
+            sent_at: Instant::now(),
+            deadline,
+        };
+        let Some(left) = deadline.checked_duration_since(request.sent_at) else {
+            return self.refuse(request, "the login timeout has passed before the request");
         };
         let config = self.pages.config();
         let server = (&config.info, &config.options.monitoring.tags[..]);
-        let user_nkey = random_public(KeyKind::User);
-        let payload =
-            match self
-                .exchange
-                .request(server, &job.client, &user_nkey, Timestamp::now(), left)
-            {
-                Ok(payload) => payload,
-                Err(reason) => return self.refuse(job, &reason),
-            };
+        let Request {
+            job,
+            exchange,
+            user_nkey,
+            ..
+        } = &request;
+        let payload = match exchange.request(server, &job.client, user_nkey, Timestamp::now(), left)
+        {
+            Ok(payload) => payload,
+            Err(reason) => return self.refuse(request, &reason),
+        };
         let reply = format!("{}{}", self.inbox, random_token());
         let mut output = Output::default();
-        output.request(CALLOUT_SUBJECT, &reply, &self.exchange.headers(), &payload);
-        self.link.send(&mut output);
-        self.deadlines.insert((job.deadline, reply.clone()));
-        self.waiting.insert(
-            reply,
-            Waiting {
-                job,
-                user_nkey,
-                sent_at,
-            },
-        );
+        output.request(CALLOUT_SUBJECT, &reply, &exchange.headers(), &payload);
+        self.send(account, output);
+        self.deadlines.insert((deadline, reply.clone()));
+        self.waiting.insert(reply, request);
     }
 
-    /// Decides a login by the first answer to its request.
-    fn handle_answer(&mut self, message: Message<'_>) {
-        let Some((reply, request)) = self
-            .waiting
-            .remove_entry(&*String::from_utf8_lossy(message.subject))
-        else {
+    /// Sends `output` in an account if its link has room, which it has for each request.
+    fn send(&mut self, account: AccountId, mut output: Output) {
+        let link = &self.services[&account].link;
+        if link.has_room() {
+            link.send(&mut output);
+            self.congested.insert(account);
+        }
+    }
+
+    /// Handles the first answer to each request.
+    fn read(&mut self, (owner, events): HandOver) {
+        let LinkOwner::Callout(account) = owner else {
             return;
         };
-        self.deadlines.remove(&(request.job.deadline, reply));
-        let result = self.check_answer(&request, message.payload);
+        let service = self
+            .services
+            .get_mut(&account)
+            .expect("the owner of a link");
+        let mut answers = Vec::new();
+        let is_open = service.reader.read(events, |operation| {
+            if let Operation::Message(_, message) = operation
+                && let Ok(reply) = str::from_utf8(message.subject)
+                && self
+                    .waiting
+                    .get(reply)
+                    .is_some_and(|it| it.account == account)
+                && let Some((reply, request)) = self.waiting.remove_entry(reply)
+            {
+                self.deadlines.remove(&(request.deadline, reply));
+                answers.push((request, message.payload.to_vec()));
+            }
+        });
+        if !is_open {
+            service.is_open = false;
+            self.set_failing(account, false);
+        }
+        for (request, answer) in answers {
+            self.check_answer(request, &answer);
+        }
+    }
+
+    fn check_answer(&mut self, request: Request, answer: &[u8]) {
+        let (config, clock) = (self.pages.config(), self.pages.clock().clone());
+        let Request {
+            job,
+            exchange,
+            user_nkey,
+            ..
+        } = &request;
+        if let Some(callout) = &config.options.authorization.callout {
+            let admission =
+                exchange.check_answer(answer, user_nkey, &job.client, &job.client.circumstances());
+            let user = admission.and_then(|it| callout.new_user(it, &config.accounts, clock.now()));
+            return self.decide(request, user);
+        }
+        let home = config
+            .accounts
+            .get(request.account)
+            .and_then(|it| it.terms());
+        let (Some(resolver), Some(home)) = (&self.resolver, home.filter(|it| it.service.is_some()))
+        else {
+            return self.refuse(request, NO_SERVICE);
+        };
+        let user = match exchange.check_answer_of(
+            home,
+            answer,
+            user_nkey,
+            &job.client,
+            Timestamp::now(),
+        ) {
+            Ok(user) => user,
+            Err(denial) => return self.decide(request, Err(denial)),
+        };
+        let results = self.results.0.clone();
+        resolver.find(user.account().into(), move |account| {
+            let login = request.job.client.circumstances();
+            let admitted = account.and_then(|it| user.admit(&it, &login, clock.now()));
+            // Sending fails only while the server stops.
+            let _ = results.send((request, admitted.map_err(|it| user.blame(it))));
+        });
+    }
+
+    fn decide(&mut self, request: Request, result: Result<User, Denial>) {
         if result.as_ref().is_err_and(Denial::is_fault) {
             self.report_failure(&request);
-        } else {
-            self.answered_at = Instant::now();
-            self.pages.health().set_callout_failing(false);
+        } else if let Some(service) = self.services.get_mut(&request.account) {
+            service.answered_at = Instant::now();
+            self.set_failing(request.account, false);
         }
         match result {
             Ok(user) => request.job.finish(Login::Granted(Arc::new(user))),
             Err(denial) => {
                 let reason = denial.text(request.job.client.connect.credentials());
-                self.refuse(request.job, &reason);
+                self.refuse(request, &reason);
             }
         }
-    }
-
-    fn check_answer(&self, request: &Waiting, answer: &[u8]) -> Result<User, Denial> {
-        let CalloutJob {
-            callout, client, ..
-        } = &request.job;
-        let circumstances = Circumstances {
-            now: Zoned::now(),
-            ip: client.ip,
-            kind: client.kind,
-            find_zone: |name| TimeZone::get(name).ok(),
-        };
-        let now = self.pages.clock().now();
-        let mut admission =
-            self.exchange
-                .check_answer(answer, &request.user_nkey, &circumstances)?;
-        admission.hide_token(client.connect.credentials());
-        callout.new_user(
-            admission,
-            client.public_name(),
-            &self.pages.config().accounts,
-            now,
-        )
     }
 
     /// Refuses the logins whose deadlines have passed.
@@ -213,35 +372,48 @@ impl Worker {
         {
             self.report_failure(&request);
             self.refuse(
-                request.job,
+                request,
                 "the service has not answered within the login timeout",
             );
         }
     }
 
-    /// Reports that the service fails, unless it has answered another request meanwhile.
-    fn report_failure(&self, request: &Waiting) {
-        if self.answered_at <= request.sent_at {
-            self.pages.health().set_callout_failing(true);
+    /// Reports that a service fails, unless it has answered another request meanwhile.
+    fn report_failure(&mut self, request: &Request) {
+        if self.services[&request.account].answered_at <= request.sent_at {
+            self.set_failing(request.account, true);
+        }
+    }
+
+    fn set_failing(&mut self, account: AccountId, is_failing: bool) {
+        let has_changed = match is_failing {
+            true => self.failing.insert(account),
+            false => self.failing.remove(&account),
+        };
+        if has_changed {
+            self.pages
+                .health()
+                .set_failing_callouts(self.failing.iter().copied().collect());
         }
     }
 
     /// Refuses a login. The log and the account of the service learn the reason.
-    fn refuse(&mut self, job: CalloutJob, reason: &str) {
-        if self.link.has_room() {
-            let mut output = Output::default();
-            publish_refused_callout(
-                &mut output,
-                &mut self.envelopes,
-                &self.pages,
-                &job.client,
-                reason,
-            );
-            self.link.send(&mut output);
-        }
-        job.finish(Login::Refused(Refusal {
-            callout_reason: Some(reason.into()),
-            ..Refusal::default()
-        }));
+    fn refuse(&mut self, request: Request, reason: &str) {
+        let mut output = Output::default();
+        publish_refused_callout(
+            &mut output,
+            &mut self.envelopes,
+            &self.pages,
+            &request.job.client,
+            reason,
+        );
+        self.send(request.account, output);
+        refuse(request.job, reason);
     }
+}
+
+fn refuse(job: LoginJob, reason: &str) {
+    job.finish(Login::Refused(Refusal::because(format_args!(
+        "Auth callout: {reason}"
+    ))));
 }

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::envelope::Envelopes;
 use super::link::Output;
-use crate::auth::CalloutClient;
+use crate::auth::PendingClient;
 use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, type_name};
 use crate::shard::clock::Clock;
 
@@ -116,7 +116,7 @@ pub(super) fn publish_refused_callout(
     output: &mut Output,
     envelopes: &mut Envelopes,
     pages: &Pages,
-    client: &CalloutClient,
+    client: &PendingClient,
     reason: &str,
 ) {
     let texts = client.connect.texts.as_deref().cloned().unwrap_or_default();

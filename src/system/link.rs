@@ -1,10 +1,10 @@
-//! The owner's side of a single [link](gnatsd_core::link), for the system account and the callout.
+//! The owner's side of a single [link](gnatsd_core::link).
 
+use std::mem;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{mem, thread};
 
-use crossbeam_channel::{Receiver, unbounded};
+use crossbeam_channel::Sender;
 use gnatsd_core::link::protocol::{self, Message, Operation, Unread};
 use gnatsd_core::link::{LinkCommand, LinkEvent, LinkId, TAKEN_BYTES_UNREPORTED_MAX};
 use gnatsd_shards::Handle;
@@ -15,9 +15,12 @@ use crate::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 /// Number of bytes that wait for the shard, from which the owner sends no more.
 const UNTAKEN_BYTES_MAX: usize = 4 * TAKEN_BYTES_UNREPORTED_MAX;
 /// Pause before a link is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 
-/// Sending side of a link. The link is opened again if the engine closes it.
+/// The events of one turn for the link of an owner. They must be passed to [`LinkReader::read`].
+pub(super) type HandOver = (LinkOwner, Vec<LinkEvent>);
+
+/// Sending side of a link.
 #[derive(Debug)]
 pub(super) struct Link {
     shard: Handle<Control>,
@@ -39,12 +42,13 @@ struct State {
 
 impl Link {
     /// Opens a link on the first of `shards`, and subscribes to `subjects`. A PONG follows when
-    /// they are in effect.
+    /// they are in effect. `to_reader` is dropped when the shard ends.
     pub(super) fn open(
         shards: &[Handle<Control>],
         owner: LinkOwner,
         account: &str,
         subjects: &[String],
+        to_reader: Sender<HandOver>,
     ) -> (Arc<Link>, LinkReader) {
         let lines = subjects.iter().enumerate();
         let lines = lines.map(|(sid, subject)| format!("SUB {subject} {sid}\r\n"));
@@ -59,17 +63,15 @@ impl Link {
             }),
             taken: Condvar::new(),
         });
-        let (to_reader, hand_overs) = unbounded();
         let waiting = WaitingBytes::default();
         let port = LinkPort::new(owner, waiting.clone(), move |events, _| {
-            drop(to_reader.send(events))
+            drop(to_reader.send((owner, events)))
         });
         // Sending fails only if the shard has ended, and then the process ends, too.
         let _ = link.shard.send(Control::StartLinks(port, shards.to_vec()));
         link.replace();
         let reader = LinkReader {
             link: Arc::clone(&link),
-            hand_overs,
             waiting,
             unread: Vec::new(),
         };
@@ -77,7 +79,7 @@ impl Link {
     }
 
     /// Closes the current link, if there is one, and opens the next.
-    fn replace(&self) {
+    pub(super) fn replace(&self) {
         let mut state = self.state();
         let old = state.id;
         state.id.0 += 1;
@@ -130,21 +132,14 @@ impl Link {
 #[derive(Debug)]
 pub(super) struct LinkReader {
     link: Arc<Link>,
-    hand_overs: Receiver<Vec<LinkEvent>>,
     waiting: WaitingBytes,
     /// Start of an incomplete operation.
     unread: Vec<u8>,
 }
 
 impl LinkReader {
-    /// Returns the channel whose items must be passed to [`read`](Self::read). It disconnects when
-    /// the shard ends.
-    pub(super) fn hand_overs(&self) -> Receiver<Vec<LinkEvent>> {
-        self.hand_overs.clone()
-    }
-
     /// Calls `handle` for each operation that a hand-over completes. Returns `false` if the link
-    /// had to be replaced, so that messages may be lost.
+    /// has ended, and must be [replaced](Link::replace).
     pub(super) fn read(
         &mut self,
         events: Vec<LinkEvent>,
@@ -176,8 +171,6 @@ impl LinkReader {
         }
         if !is_open {
             self.unread = Vec::new();
-            thread::sleep(REOPEN_PAUSE);
-            self.link.replace();
         }
         is_open
     }
@@ -207,6 +200,10 @@ fn take_operations(input: &mut Vec<u8>, mut handle: impl FnMut(Operation<'_>)) -
 pub(super) struct Output(Vec<u8>);
 
 impl Output {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn publish(&mut self, subject: &[u8], payload: &[u8]) {
         protocol::publish(&mut self.0, subject, payload);
     }

@@ -4,15 +4,16 @@
 //! other servers at once, and queues the requests.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::Instant;
 
-use crossbeam_channel::Sender;
+use crossbeam_channel::{Receiver, Sender};
 use gnatsd_core::link::protocol::{Message, Operation};
 use gnatsd_shards::Handle;
 
 use super::answers::{Request, limited_payload};
 use super::endpoints::{self, Endpoint, PeerEvent};
-use super::link::LinkReader;
+use super::link::{HandOver, LinkReader, REOPEN_PAUSE};
 use super::peers::leaving_server;
 use super::worker::{Command, Shared};
 use crate::shard::control::Control;
@@ -40,13 +41,15 @@ impl Listener {
     }
 
     /// Reads until the shard ends.
-    pub(super) fn run(self, mut reader: LinkReader) {
-        for events in reader.hand_overs() {
+    pub(super) fn run(self, mut reader: LinkReader, hand_overs: &Receiver<HandOver>) {
+        for (_, events) in hand_overs {
             let is_intact = reader.read(events, |operation| match operation {
                 Operation::Message(_, message) => self.handle(message),
                 Operation::Pong => drop(self.pongs.try_send(())),
             });
             if !is_intact {
+                thread::sleep(REOPEN_PAUSE);
+                self.shared.link.replace();
                 self.shared.send(Command::Reconfigure);
             }
         }

@@ -14,18 +14,22 @@
 //! - `endpoints` lists the subjects, `options` decodes a request, and `answers` answers it.
 //! - `events` formats the events, and `envelope` adds what every message says about the server.
 //! - `peers` counts the other servers and their connections. `worker` decides what comes next.
-//! - [`callout`] asks the auth service about logins, with a link and a thread of its own.
+//!
+//! Three parts have threads of their own. [`logins`] checks the JWTs of users, `callout` asks the
+//! auth services, and [`resolver`] keeps the accounts of an operator.
 
 mod answers;
-pub mod callout;
+mod callout;
 mod endpoints;
 mod envelope;
 mod events;
 mod link;
 mod listener;
+pub mod logins;
 mod options;
 mod peers;
 mod queue;
+pub mod resolver;
 mod worker;
 
 use std::sync::Arc;
@@ -33,6 +37,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded, never, unbounded};
+use gnatsd_core::interest::AccountId;
 use gnatsd_shards::Handle;
 
 use crate::monitor::Pages;
@@ -87,14 +92,21 @@ impl System {
             let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
         }
         let subjects = endpoints::subjects(&config.info.server_id, config.route_port().is_some());
-        let (link, reader) = Link::open(shards, LinkOwner::System, account.name(), &subjects);
+        let (to_reader, hand_overs) = unbounded();
+        let (link, reader) = Link::open(
+            shards,
+            LinkOwner::System,
+            account.name(),
+            &subjects,
+            to_reader,
+        );
         let ((to_worker, commands), (to_main, reloads)) = (unbounded(), unbounded());
         let shared = Arc::new(Shared::new(Arc::clone(pages), link, to_worker));
         let (to_waiter, pongs): (Sender<()>, _) = bounded(1);
         let listener = Listener::new(Arc::clone(&shared), to_waiter, last.clone());
         let worker = Worker::new(Arc::clone(&shared), shards, to_main);
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
-        named("system-in").spawn(move || listener.run(reader))?;
+        named("system-in").spawn(move || listener.run(reader, &hand_overs))?;
         named("system").spawn(move || worker.run(&commands, &events))?;
         let _ = pongs.recv_timeout(START_TIMEOUT);
         Ok(System {
@@ -107,6 +119,16 @@ impl System {
     /// Tells the services that a reload has been applied.
     pub fn reconfigure(&self) {
         self.send(Command::Reconfigure);
+    }
+
+    /// Lets the services pass the accounts that other servers announce to the `resolver`.
+    pub fn set_resolver(&self, resolver: &resolver::Resolver) {
+        self.send(Command::Resolver(resolver.clone()));
+    }
+
+    /// Tells the services that the resolver has loaded or changed these accounts.
+    pub fn update_accounts(&self, changed: Vec<AccountId>) {
+        self.send(Command::Accounts(changed));
     }
 
     /// Sends the event that the server has entered lame duck mode.

@@ -18,6 +18,7 @@ use super::events::publish_client_event;
 use super::link::{Link, Output};
 use super::peers::Peers;
 use super::queue::FairQueue;
+use super::resolver::Resolver;
 use crate::monitor::Pages;
 use crate::shard::control::Control;
 use crate::shard::system::EventReceiver;
@@ -40,6 +41,10 @@ pub(super) enum Command {
     Greet,
     /// The accounts may have changed, or events of other servers may have been lost.
     Reconfigure,
+    /// The resolver has started.
+    Resolver(Resolver),
+    /// The resolver has loaded or changed these accounts.
+    Accounts(Vec<AccountId>),
     /// The reload for the request with this reply subject has ended.
     Reloaded(Vec<u8>, Result<(), String>),
     LameDuck,
@@ -99,6 +104,7 @@ pub(super) struct Worker {
     shared: Arc<Shared>,
     answers: Answers,
     output: Output,
+    resolver: Option<Resolver>,
     /// Time of the next heartbeat, and the pause before it. `None` while there is no audience.
     heartbeat: Option<(Instant, Duration)>,
     /// Accounts whose last event had connections, with their number and the time of that event.
@@ -117,6 +123,7 @@ impl Worker {
             answers: Answers::new(Arc::clone(&shared.pages), shards, reloads, Arc::new(done)),
             shared,
             output: Output::default(),
+            resolver: None,
             heartbeat: None,
             announced: BTreeMap::new(),
         }
@@ -164,12 +171,17 @@ impl Worker {
             Command::Answer => {}
             Command::Greet => {
                 self.publish_statistics();
-                self.request_counts();
+                self.request_counts(self.shared.pages.config().accounts.iter());
             }
             Command::Reconfigure => {
                 let accounts = &self.shared.pages.config().accounts;
                 self.shared.peers().count_all(accounts);
-                self.request_counts();
+                self.request_counts(accounts.iter());
+            }
+            Command::Resolver(resolver) => self.resolver = Some(resolver),
+            Command::Accounts(changed) => {
+                let accounts = &self.shared.pages.config().accounts;
+                self.request_counts(changed.into_iter().filter_map(|id| accounts.get(id)));
             }
             Command::Reloaded(reply, result) => {
                 if let Some(answer) = self.answers.reloaded(result) {
@@ -196,6 +208,9 @@ impl Worker {
                 SystemEvent::Seats(account) => drop(changed.insert(account)),
                 // The next step of the loop starts the heartbeat.
                 SystemEvent::SystemLogin => {}
+                SystemEvent::WantedAccount(name) => {
+                    self.resolver.iter().for_each(|it| it.suggest(&name))
+                }
                 SystemEvent::Members => {
                     self.forget_lost_peers();
                     self.heartbeat = None;
@@ -288,13 +303,12 @@ impl Worker {
     }
 
     /// Asks the other servers for their connections in each account with a limit.
-    fn request_counts(&mut self) {
+    fn request_counts<'a>(&mut self, accounts: impl Iterator<Item = &'a Arc<Account>>) {
         if self.shared.peers().active_servers() == 1 {
             return;
         }
         let config = self.shared.pages.config();
         let reply = inbox(&config.info.server_id);
-        let accounts = config.accounts.iter();
         for account in accounts.filter(|account| account.limits().connections_max.is_some()) {
             let (name, server) = (&**account.name(), self.answers.envelopes.server(&config));
             let subject = format!("$SYS.REQ.ACCOUNT.{name}.CONNS");

@@ -90,6 +90,7 @@ pub(super) fn code_of(reason: CloseReason) -> u16 {
         | CloseReason::BadClientProtocol => PROTOCOL_ERROR,
         CloseReason::AuthenticationTimeout
         | CloseReason::AuthenticationExpired
+        | CloseReason::Revoked
         | CloseReason::AuthenticationFailure
         | CloseReason::MaxConnectionsExceeded
         | CloseReason::MaxControlLineExceeded => POLICY_VIOLATION,

@@ -38,6 +38,8 @@ pub struct UpgradeRules {
     pub password_cookie: String,
     /// Name of the cookie with the token. Empty if there is none.
     pub token_cookie: String,
+    /// Name of the cookie with the JWT. Empty if there is none.
+    pub jwt_cookie: String,
     /// Further header fields of the response. Each must pass [`check_field`].
     pub headers: Vec<(String, String)>,
 }
@@ -111,9 +113,14 @@ impl From<HeadError> for Refusal {
 impl UpgradeRules {
     /// Returns whether a cookie can hold credentials.
     pub fn has_cookies(&self) -> bool {
-        [&self.user_cookie, &self.password_cookie, &self.token_cookie]
-            .iter()
-            .any(|name| !name.is_empty())
+        [
+            &self.user_cookie,
+            &self.password_cookie,
+            &self.token_cookie,
+            &self.jwt_cookie,
+        ]
+        .iter()
+        .any(|name| !name.is_empty())
     }
 
     /// Answers the complete head of a request. `is_tls` tells whether it has arrived over TLS.
@@ -186,9 +193,10 @@ impl UpgradeRules {
             user: find(&self.user_cookie).map(Into::into),
             password: find(&self.password_cookie).map(Secret::from),
             token: find(&self.token_cookie).map(Secret::from),
+            jwt: find(&self.jwt_cookie).map(Secret::from),
             ..Credentials::default()
         };
-        (!credentials.is_empty()).then(|| Box::new(credentials))
+        (!credentials.is_empty() || credentials.jwt.is_some()).then(|| Box::new(credentials))
     }
 }
 

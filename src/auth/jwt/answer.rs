@@ -1,6 +1,6 @@
 //! Checks the answer of an auth service, which is a JWT with the JWT of a user in it.
 
-use gnatsd_core::auth::Credentials;
+use gnatsd_core::auth::AccountTerms;
 use jiff::Timestamp;
 
 use super::denial::Denial;
@@ -13,6 +13,8 @@ use crate::auth::nkey::KeyKind;
 /// The public keys that an answer must name.
 pub(in crate::auth) struct Expected<'a> {
     pub(in crate::auth) issuer: &'a str,
+    /// The issuer's account in operator mode. Its signing keys may sign the answer, too.
+    pub(in crate::auth) account: Option<&'a AccountTerms>,
     pub(in crate::auth) server_id: &'a str,
     /// The key that the request has made up for this login.
     pub(in crate::auth) user_nkey: &'a str,
@@ -30,37 +32,22 @@ pub struct Admission {
     pub(in crate::auth) rights: Rights,
 }
 
-impl Admission {
-    /// Drops a name that repeats the client's token, because pages and events show names.
-    pub fn hide_token(&mut self, shown: &Credentials) {
-        if shown
-            .token
-            .as_ref()
-            .is_some_and(|token| token.reveal() == self.name)
-        {
-            self.name.clear();
-        }
-    }
-}
-
-/// Checks an answer that is not sealed, or has been opened.
+/// Checks an answer that is not sealed, or has been opened. Returns the unchecked JWT of the user.
 pub(in crate::auth) fn check_answer(
     answer: &[u8],
     expected: &Expected<'_>,
-    login: &Circumstances,
-) -> Result<Admission, Denial> {
+    now: Timestamp,
+) -> Result<String, Denial> {
     if answer.is_empty() {
         return Err(Denial::intended("the service returned an empty answer"));
     }
-    let jwt = user_jwt(answer, expected, login.now.timestamp());
-    let jwt = jwt.map_err(|it| {
+    user_jwt(answer, expected, now).map_err(|it| {
         if it.is_fault() {
             it.within("answer")
         } else {
             it
         }
-    })?;
-    admission(&jwt, expected, login).map_err(|it| it.within("user JWT"))
+    })
 }
 
 /// Checks the outer JWT, and returns the inner one.
@@ -82,7 +69,8 @@ fn user_jwt(answer: &[u8], expected: &Expected<'_>, now: Timestamp) -> Result<St
     }
 }
 
-fn admission(
+/// Checks the JWT of a user outside of operator mode.
+pub(in crate::auth) fn admission(
     jwt: &str,
     expected: &Expected<'_>,
     login: &Circumstances,
@@ -102,13 +90,19 @@ fn admission(
     Ok(Admission {
         name: fields.text("name")?.to_owned(),
         account: fields.text("aud")?.to_owned(),
-        rights: user::rights(&claims, login)?,
+        rights: user::rights(&claims, None, login)?,
     })
 }
 
 fn check_issuer(fields: Fields<'_>, expected: &Expected<'_>) -> Result<(), Denial> {
     match fields.text("iss")? {
         key if key == expected.issuer => Ok(()),
+        key if expected
+            .account
+            .is_some_and(|it| it.signers.contains_key(key)) =>
+        {
+            Ok(())
+        }
         key => Err(Denial::fault(format!(
             "iss is {key}, and not the issuer {}",
             expected.issuer

@@ -1,12 +1,15 @@
 //! The reason why a JWT admits nobody.
 
+use std::fmt;
+
 use gnatsd_core::auth::{Credentials, Secret};
+use gnatsd_core::quote::Printable;
 
 /// Most characters of a foreign text in a reason.
 const QUOTE_CHARACTERS_MAX: usize = 256;
 
 /// A check that has failed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
     /// Own words, numbers and valid public keys.
     check: String,
@@ -17,7 +20,7 @@ pub struct Denial {
 
 impl Denial {
     /// Returns the denial for a JWT that is malformed, untrusted or out of date.
-    pub(in crate::auth) fn fault(check: impl Into<String>) -> Self {
+    pub fn fault(check: impl Into<String>) -> Self {
         Denial {
             check: check.into(),
             quote: None,
@@ -42,7 +45,7 @@ impl Denial {
     }
 
     /// Names the JWT whose check has failed.
-    pub(super) fn within(self, name: &str) -> Self {
+    pub fn within(self, name: &str) -> Self {
         Denial {
             check: format!("{name}: {}", self.check),
             ..self
@@ -61,7 +64,7 @@ impl Denial {
             return self.check.clone();
         };
         let seed = shown.nkey.as_deref().filter(|it| it.starts_with('S'));
-        let secrets = [&shown.password, &shown.token, &shown.signature];
+        let secrets = [&shown.password, &shown.token, &shown.signature, &shown.jwt];
         let mut secrets = secrets
             .into_iter()
             .flatten()
@@ -74,4 +77,18 @@ impl Denial {
         }
         format!("{}: {quote:.QUOTE_CHARACTERS_MAX$}", self.check)
     }
+}
+
+/// Shows the reason for a JWT that is not part of a login.
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Printable(self.text(&Credentials::default()).as_bytes()).fmt(f)
+    }
+}
+
+/// Returns a [fault](Denial::fault) unless a condition `holds`.
+pub(super) fn demand(holds: bool, check: impl fmt::Display) -> Result<(), Denial> {
+    holds
+        .then_some(())
+        .ok_or_else(|| Denial::fault(check.to_string()))
 }

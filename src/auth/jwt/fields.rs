@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::denial::Denial;
+use crate::auth::nkey::{self, KeyKind};
 
 /// A JSON object, or a missing one. A field of the wrong type is an error.
 #[derive(Clone, Copy)]
@@ -55,6 +56,48 @@ impl<'a> Fields<'a> {
             .map(Fields)
     }
 
+    pub(super) fn to_map(self) -> Map<String, Value> {
+        self.0.cloned().unwrap_or_default()
+    }
+
+    /// Reads an object whose names are data, so that their case matters.
+    pub(super) fn entries<T>(
+        self,
+        name: &str,
+        convert: impl Fn(&'a Value) -> Option<T>,
+    ) -> Result<Vec<(String, T)>, Denial> {
+        self.read(name, |value| {
+            let all = value.as_object()?.iter();
+            all.map(|(key, value)| Some((key.clone(), convert(value)?)))
+                .collect()
+        })
+    }
+
+    pub(super) fn list(self, name: &str) -> Result<&'a [Value], Denial> {
+        self.read(name, |value| value.as_array().map(Vec::as_slice))
+    }
+
+    /// Reads a public key, which must be present.
+    pub(super) fn key(self, name: &str, kind: KeyKind) -> Result<&'a str, Denial> {
+        let text = self.text(name)?;
+        decode_key(name, kind, text).map(|_| text)
+    }
+
+    pub(super) fn keys(self, name: &str, kind: KeyKind) -> Result<Vec<String>, Denial> {
+        let checked = |text: &str| decode_key(name, kind, text).map(|_| text.to_owned());
+        self.texts(name)?.into_iter().map(checked).collect()
+    }
+
+    /// Reads a limit. A missing one is 0, and -1 means none.
+    pub(super) fn limit(self, name: &str) -> Result<Option<usize>, Denial> {
+        match self.number(name)? {
+            -1 => Ok(None),
+            max => usize::try_from(max)
+                .map(Some)
+                .map_err(|_| Denial::fault(format!("{name} is below -1"))),
+        }
+    }
+
     pub(super) fn texts(self, name: &str) -> Result<Vec<&'a str>, Denial> {
         self.read(name, |value| {
             value.as_array()?.iter().map(Value::as_str).collect()
@@ -62,7 +105,19 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn objects(self, name: &str) -> Result<Vec<Fields<'a>>, Denial> {
-        let object = |item: &'a Value| item.as_object().map(Fields::new);
-        self.read(name, |value| value.as_array()?.iter().map(object).collect())
+        self.read(name, as_objects)
     }
+}
+
+pub(super) fn as_object(value: &Value) -> Option<Fields<'_>> {
+    value.as_object().map(Fields::new)
+}
+
+pub(super) fn as_objects(value: &Value) -> Option<Vec<Fields<'_>>> {
+    value.as_array()?.iter().map(as_object).collect()
+}
+
+/// Decodes the public key in the field `name`.
+pub(super) fn decode_key(name: &str, kind: KeyKind, text: &str) -> Result<[u8; 32], Denial> {
+    nkey::decode(kind, text).map_err(|error| Denial::fault(format!("{name} is invalid: {error}")))
 }

@@ -2,19 +2,20 @@
 
 use aws_lc_rs::digest::{SHA512_256, digest};
 use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
+use gnatsd_core::auth::{Label, Revocations};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-use super::denial::Denial;
-use super::fields::Fields;
+use super::denial::{Denial, demand};
+use super::fields::{Fields, decode_key};
 use crate::auth::nkey::{self, KeyKind, KeyPair};
 
 /// Maximum size of a JWT in bytes. Source: nats-io/jwt 2.8.
-const TOKEN_BYTES_MAX: usize = 1024 * 1024;
+pub const TOKEN_BYTES_MAX: usize = 1024 * 1024;
 /// Header of the JWTs that the server signs.
 pub(in crate::auth) const HEADER: &str = r#"{"typ":"JWT","alg":"ed25519-nkey"}"#;
 
-/// Claims that are valid now, and that the key in `iss` has signed. That key may be anybody's.
+/// Claims that the key in `iss` has signed. That key may be anybody's.
 pub(super) struct Claims(Map<String, Value>);
 
 impl Claims {
@@ -24,6 +25,17 @@ impl Claims {
         wanted: &str,
         issuer_kind: KeyKind,
         now: Timestamp,
+    ) -> Result<Claims, Denial> {
+        let claims = Claims::signed(token, wanted, issuer_kind)?;
+        claims.check_times(now)?;
+        Ok(claims)
+    }
+
+    /// Like [`verify`](Self::verify), but accepts any times.
+    pub(super) fn signed(
+        token: &[u8],
+        wanted: &str,
+        issuer_kind: KeyKind,
     ) -> Result<Claims, Denial> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Denial::fault("it is larger than 1 MiB"));
@@ -41,24 +53,93 @@ impl Claims {
             return Err(Denial::fault("only version 2 is supported"));
         }
         let issuer = fields.text("iss")?;
-        let key = nkey::decode(issuer_kind, issuer);
-        let key = key.map_err(|error| Denial::fault(format!("iss is invalid: {error}")))?;
+        let key = decode_key("iss", issuer_kind, issuer)?;
         let signature = BASE64URL_NOPAD.decode(signature).unwrap_or_default();
         if !nkey::verify(&key, &token[..header.len() + 1 + body.len()], &signature) {
             return Err(Denial::fault(format!(
                 "the signature is not that of {issuer}"
             )));
         }
-        if nats.text("type")? != wanted {
+        if Some(nats.text("type")?)
+            .filter(|it| !it.is_empty())
+            .unwrap_or("generic")
+            != wanted
+        {
             return Err(Denial::fault(format!("type is not {wanted}")));
         }
-        check_times(fields, now.as_second())?;
         Ok(claims)
     }
 
     pub(super) fn fields(&self) -> Fields<'_> {
         Fields::new(&self.0)
     }
+
+    pub(super) fn check_times(&self, now: Timestamp) -> Result<(), Denial> {
+        let (end, second) = (expiry(self.fields())?, now.as_second());
+        demand(
+            end >= second,
+            format_args!("exp was {} s ago", second.abs_diff(end)),
+        )?;
+        self.check_start(now)
+    }
+
+    pub(super) fn check_start(&self, now: Timestamp) -> Result<(), Denial> {
+        let (start, now) = (self.fields().number("nbf")?, now.as_second());
+        demand(
+            start <= now,
+            format_args!("nbf is {} s ahead", now.abs_diff(start)),
+        )
+    }
+
+    pub(super) fn label(&self) -> Result<Label, Denial> {
+        let fields = self.fields();
+        let tags = fields.object("nats")?.texts("tags")?;
+        Ok(Label {
+            issuer: fields.text("iss")?.to_owned(),
+            issued_at: fields.number("iat")?,
+            name: fields.text("name")?.to_owned(),
+            tags: tags.into_iter().map(str::to_owned).collect(),
+        })
+    }
+
+    /// Returns the account for which the issuer claims to sign.
+    pub(super) fn issuer_account(&self) -> Result<&str, Denial> {
+        let nats = self.fields().object("nats")?;
+        match nats.text("issuer_account")? {
+            "" => self.fields().text("iss"),
+            _ => nats.key("issuer_account", KeyKind::Account),
+        }
+    }
+}
+
+/// Returns `exp`, or `i64::MAX` if the claims have none.
+pub(super) fn expiry(claims: Fields<'_>) -> Result<i64, Denial> {
+    Ok(Some(claims.number("exp")?)
+        .filter(|&it| it != 0)
+        .unwrap_or(i64::MAX))
+}
+
+/// Reads the revocations of an account or an export.
+pub(super) fn revocations(object: Fields<'_>) -> Result<Revocations, Denial> {
+    Ok(object
+        .entries("revocations", Value::as_i64)?
+        .into_iter()
+        .collect())
+}
+
+/// Returns whether the JWT about `key` with this `label` is revoked.
+pub(super) fn is_revoked(revocations: &Revocations, key: &str, label: &Label) -> bool {
+    [key, "*"].iter().any(|key| {
+        revocations
+            .get(*key)
+            .is_some_and(|&until| until >= label.issued_at)
+    })
+}
+
+/// Decodes the claims of a JWT without any check. Returns none if it is malformed.
+pub fn unverified_claims(token: &str) -> Map<String, Value> {
+    let body = token.split('.').nth(1).unwrap_or_default();
+    decode_object(body.as_bytes(), "body").unwrap_or_default()
 }
 
 fn decode_object(part: &[u8], name: &str) -> Result<Map<String, Value>, Denial> {
@@ -76,24 +157,6 @@ fn check_header(header: Fields<'_>) -> Result<(), Denial> {
         "ed25519-nkey" | "ed25519" => Ok(()),
         _ => Err(Denial::fault("alg is not ed25519-nkey")),
     }
-}
-
-fn check_times(fields: Fields<'_>, now: i64) -> Result<(), Denial> {
-    let end = fields.number("exp")?;
-    if end != 0 && end < now {
-        return Err(Denial::fault(format!(
-            "exp was {} s ago",
-            now.abs_diff(end)
-        )));
-    }
-    let start = fields.number("nbf")?;
-    if start > now {
-        return Err(Denial::fault(format!(
-            "nbf is {} s ahead",
-            now.abs_diff(start)
-        )));
-    }
-    Ok(())
 }
 
 /// Adds `iss` and `jti` to `claims`, and returns them as a JWT that `key` has signed.

@@ -1,14 +1,18 @@
 //! The permissions and limits in the JWT of a user.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use gnatsd_core::auth::{Origin, Terms};
 use gnatsd_core::permissions::{AccessLists, Entry, Responses, Rules};
 use gnatsd_core::subject::is_valid_subscription;
+use gnatsd_core::time::Time;
 use jiff::SignedDuration;
 
 use super::denial::Denial;
 use super::fields::Fields;
 use super::restrictions::{self, Circumstances};
+use super::template::Template;
 use super::token::Claims;
 
 /// What a JWT allows to one connection.
@@ -18,13 +22,39 @@ pub(in crate::auth) struct Rights {
     pub(in crate::auth) rules: Option<Rules>,
     pub(in crate::auth) subscriptions_max: Option<usize>,
     pub(in crate::auth) payload_bytes_max: Option<usize>,
+    /// Whether the JWT admits without a signature of the nonce.
+    pub(in crate::auth) is_bearer: bool,
     /// Time until the connection is closed, or [`Duration::MAX`].
     pub(in crate::auth) lifetime: Duration,
 }
 
-/// Returns the rights of a user, if its JWT allows this login.
-pub(super) fn rights(claims: &Claims, login: &Circumstances) -> Result<Rights, Denial> {
-    let nats = claims.fields().object("nats")?;
+impl Rights {
+    /// Returns the terms of a connection that begins at the time `now`.
+    pub(in crate::auth) fn terms(&self, origin: Option<Origin>, now: Time) -> Box<Terms> {
+        Box::new(Terms {
+            expires: now + self.lifetime,
+            subscriptions_max: self.subscriptions_max,
+            payload_bytes_max: self.payload_bytes_max,
+            uses_default_permissions: self.rules.is_none(),
+            origin: origin.map(Arc::new),
+        })
+    }
+}
+
+/// Returns the rights of a user, if its JWT or its `template` allows this login.
+pub(super) fn rights(
+    claims: &Claims,
+    template: Option<&Template<'_>>,
+    login: &Circumstances,
+) -> Result<Rights, Denial> {
+    let nats = match template {
+        Some(template) => template.fields(),
+        None => claims.fields().object("nats")?,
+    };
+    let limit = |name| match template {
+        Some(_) if !nats.has(name) => Ok(None),
+        _ => nats.limit(name),
+    };
     let until_expiry = match claims.fields().number("exp")? {
         0 => Duration::MAX,
         end => {
@@ -35,27 +65,34 @@ pub(super) fn rights(claims: &Claims, login: &Circumstances) -> Result<Rights, D
         }
     };
     Ok(Rights {
-        rules: Some(rules(nats)?).filter(|rules| *rules != Rules::default()),
-        subscriptions_max: limit(nats, "subs")?,
-        payload_bytes_max: limit(nats, "payload")?,
+        rules: rules(nats, template)?,
+        is_bearer: nats.flag("bearer_token")?,
+        subscriptions_max: limit("subs")?,
+        payload_bytes_max: limit("payload")?,
         lifetime: restrictions::check(nats, login)?.min(until_expiry),
     })
 }
 
-/// Reads a limit. A missing one is 0, and -1 means none.
-fn limit(nats: Fields<'_>, name: &str) -> Result<Option<usize>, Denial> {
-    match nats.number(name)? {
-        -1 => Ok(None),
-        max => usize::try_from(max)
-            .map(Some)
-            .map_err(|_| Denial::fault(format!("{name} is below -1"))),
+/// Returns whether the claims `nats` of a user have any permission, limit or restriction.
+pub(super) fn has_own_rights(nats: Fields<'_>) -> Result<bool, Denial> {
+    let mut has_any = rules(nats, None)?.is_some();
+    for name in ["subs", "data", "payload"] {
+        has_any |= nats.number(name)? != 0;
     }
+    for name in ["src", "times", "times_location", "allowed_connection_types"] {
+        has_any |= nats.text(name) != Ok("") && nats.list(name) != Ok(&[]);
+    }
+    Ok(has_any | nats.flag("bearer_token")? | nats.flag("proxy_required")?)
 }
 
-fn rules(nats: Fields<'_>) -> Result<Rules, Denial> {
+/// Reads the permissions in an object, if it has any.
+pub(super) fn rules(
+    nats: Fields<'_>,
+    template: Option<&Template<'_>>,
+) -> Result<Option<Rules>, Denial> {
     let mut rules = Rules {
-        publish: access_lists(nats, "pub")?,
-        subscribe: access_lists(nats, "sub")?,
+        publish: access_lists(nats, "pub", template)?,
+        subscribe: access_lists(nats, "sub", template)?,
         responses: None,
     };
     let responses = nats.object("resp")?;
@@ -73,24 +110,36 @@ fn rules(nats: Fields<'_>) -> Result<Rules, Denial> {
             },
         });
     }
-    Ok(rules)
+    Ok(Some(rules).filter(|rules| *rules != Rules::default()))
 }
 
 /// Reads the object `side`, which is `pub` or `sub`.
-fn access_lists(nats: Fields<'_>, side: &str) -> Result<AccessLists, Denial> {
+fn access_lists(
+    nats: Fields<'_>,
+    side: &str,
+    template: Option<&Template<'_>>,
+) -> Result<AccessLists, Denial> {
     let lists = nats.object(side)?;
     let entries = |name| -> Result<Vec<Entry>, Denial> {
-        let read = |text| {
+        let read = |text: &str| {
             let invalid = || Denial::fault(format!("{side}.{name} has an invalid subject"));
             let entry = entry(text).filter(|entry| entry.queue.is_none() || side == "sub");
             entry.ok_or_else(|| invalid().quoting(text))
         };
-        lists.texts(name)?.into_iter().map(read).collect()
+        let texts = lists.texts(name)?;
+        let Some(template) = template else {
+            return texts.into_iter().map(read).collect();
+        };
+        // Without an entry of `allow`, the user may do less. Without one of `deny`, it may do more.
+        let filled = template.fill(&texts)?.into_iter().map(|text| read(&text?));
+        filled
+            .filter(|entry| entry.is_ok() || name == "deny")
+            .collect()
     };
     let allow = entries("allow")?;
     let deny = entries("deny")?;
     // As in nats-server, an empty list allows nothing beside a denial, and is ignored without one.
-    let has_allow = !allow.is_empty() || !deny.is_empty() && lists.has("allow");
+    let has_allow = !lists.list("allow")?.is_empty() || !deny.is_empty() && lists.has("allow");
     Ok(AccessLists {
         allow: has_allow.then_some(allow),
         deny,

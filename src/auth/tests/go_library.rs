@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::login;
-use crate::auth::CalloutClient;
+use crate::auth::PendingClient;
 use crate::auth::fuzzing::{NOW, PARTIES, check};
 
 fn recorded(name: &str) -> Vec<u8> {
@@ -28,7 +28,7 @@ fn recorded(name: &str) -> Vec<u8> {
 
 #[test]
 fn request_is_the_one_that_go_has_verified_and_sealed() {
-    let client = CalloutClient {
+    let client = PendingClient {
         cid: 7,
         ip: [192, 0, 2, 7].into(),
         kind: PortKind::Client,

@@ -32,6 +32,8 @@ pub(in crate::config) struct AccountsDraft {
     pub(in crate::config) system: Option<(Arc<str>, Position)>,
     /// Value of `no_system_account`.
     pub(in crate::config) omits_system: bool,
+    /// Whether the accounts come from an operator.
+    pub(in crate::config) has_resolver: bool,
     /// Value and position of the JetStream domain.
     pub(in crate::config) domain: Option<(String, Position)>,
 }
@@ -133,6 +135,7 @@ impl AccountsDraft {
             cluster: None,
             stores_streams: false,
             jetstream_domain,
+            has_resolver: self.has_resolver,
         };
         // After an error, an export may be missing that the file does have.
         if !findings.errors.is_empty() {

@@ -58,7 +58,7 @@ impl Logins {
         let Authorization {
             user, token, users, ..
         } = &self.authorization;
-        users.is_none() && user.is_empty() && token.is_empty()
+        users.is_none() && user.is_empty() && token.is_empty() && self.authorization.trust.is_none()
     }
 
     /// Returns the default permissions, or `None` if there are none.

@@ -11,45 +11,6 @@ use crate::config::test_support::{fails, warns};
 /// The rest produce a warning that explains what will not work.
 pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
-        keys: &[
-            "operator",
-            "operators",
-            "roots",
-            "root",
-            "root_operators",
-            "root_operator",
-        ],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[
-            fails(
-                "operator \"eyJ0\"",
-                "1:1: \"operator\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "operators \"eyJ0\"",
-                "1:1: \"operators\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "roots \"eyJ0\"",
-                "1:1: \"roots\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "root \"eyJ0\"",
-                "1:1: \"root\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "root_operators \"eyJ0\"",
-                "1:1: \"root_operators\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "root_operator \"eyJ0\"",
-                "1:1: \"root_operator\" is not supported: remove it, or use nats-server",
-            ),
-        ],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["trusted", "trusted_keys"],
         effect: Effect::Unsupported,
         #[cfg(test)]
@@ -66,26 +27,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["resolver", "account_resolver", "accounts_resolver"],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[
-            fails(
-                "resolver { a: 1 }",
-                "1:1: \"resolver\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "account_resolver { a: 1 }",
-                "1:1: \"account_resolver\" is not supported: remove it, or use nats-server",
-            ),
-            fails(
-                "accounts_resolver { a: 1 }",
-                "1:1: \"accounts_resolver\" is not supported: remove it, or use nats-server",
-            ),
-        ],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["resolver_tls"],
         effect: Effect::Unsupported,
         #[cfg(test)]
@@ -96,32 +37,12 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["resolver_preload"],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[fails(
-            "resolver_preload { a: 1 }",
-            "1:1: \"resolver_preload\" is not supported: remove it, or use nats-server",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["resolver_pinned_accounts"],
         effect: Effect::Unsupported,
         #[cfg(test)]
         tests: &[fails(
             "resolver_pinned_accounts [A]",
             "1:1: \"resolver_pinned_accounts\" is not supported: remove it, or use nats-server",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["default_sentinel"],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[fails(
-            "default_sentinel x",
-            "1:1: \"default_sentinel\" is not supported: remove it, or use nats-server",
         )],
         ..Opt::NEW
     },

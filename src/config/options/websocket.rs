@@ -363,10 +363,17 @@ pub(in crate::config) const BLOCK: &[Opt<WebSocketOptions>] = &[
     },
     Opt {
         keys: &["jwt_cookie"],
+        about: "Name of a cookie with a bearer JWT.",
+        change: Change::NewConnections,
+        is_unset: values::is_zero_value,
+        effect: Effect::Set(|websocket, value| {
+            websocket.upgrade.jwt_cookie = text(value)?.to_owned();
+            Ok(())
+        }),
         #[cfg(test)]
         tests: &[fails(
-            "ws { jwt_cookie: j }",
-            "1:6: \"jwt_cookie\" is not supported: remove it, or use nats-server",
+            "ws { port: 1, no_tls: true, jwt_cookie: j }",
+            "1:1: jwt_cookie needs an operator",
         )],
         ..Opt::NEW
     },

@@ -53,13 +53,15 @@ pub enum CloseReason {
     RouteRemoved,
     /// A user of the system account has asked for the end of the connection.
     Kicked,
-    /// The JWT of the user has expired, or its allowed time of day has ended.
+    /// The JWT of the user or its account has expired, or the allowed time of day has ended.
     AuthenticationExpired,
+    /// The account of the user has revoked its JWT.
+    Revoked,
 }
 
 impl CloseReason {
     /// Every `CloseReason` variant, in the order of their definition.
-    pub const ALL: [CloseReason; 25] = [
+    pub const ALL: [CloseReason; 26] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
         CloseReason::WriteError,
@@ -85,6 +87,7 @@ impl CloseReason {
         CloseReason::RouteRemoved,
         CloseReason::Kicked,
         CloseReason::AuthenticationExpired,
+        CloseReason::Revoked,
     ];
 
     /// Returns whether the peer has not accepted its data fast enough.
@@ -124,6 +127,7 @@ impl CloseReason {
             CloseReason::RouteRemoved => "Route Removed",
             CloseReason::Kicked => "Kicked",
             CloseReason::AuthenticationExpired => "Authentication Expired",
+            CloseReason::Revoked => "Credentials Revoked",
         }
     }
 }

@@ -309,9 +309,47 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         log_after: A_WHILE,
         alert: Some(("GnatsdCalloutFailing", "1m")),
         find: |facts, found| {
-            let text = "The auth service gives no valid answer, so logins are refused.";
-            found.add_if(facts.is_callout_failing, text);
+            let accounts = &facts.config.accounts;
+            for account in facts
+                .failing_callouts
+                .iter()
+                .filter_map(|&id| accounts.get(id))
+            {
+                if account.terms().is_none_or(|it| it.service.is_some()) {
+                    let (name, text) = (
+                        account.name(),
+                        "gives no valid answer, so logins are refused",
+                    );
+                    found.add(
+                        name,
+                        format!("The auth service of account '{}' {text}.", cut(name)),
+                    );
+                }
+            }
         },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "resolver_failing",
+        title: "the resolver cannot take new JWTs",
+        remedy: "Repair its directory and push again, or preload the system account.",
+        alert: Some(("GnatsdResolverFailing", "0m")),
+        find: |facts, found| {
+            if let Some(reason) = &facts.resolver.write_error {
+                found.add("directory", format!("The resolver {reason}."));
+            }
+            let text = "The system account has no valid JWT, so nobody can push here.";
+            found.add_if(facts.resolver.lacks_system_account, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "jwt_expiring",
+        title: "an operator or account has less than a week left",
+        remedy: "Push a new JWT of the account, or restart with one of the operator.",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdJwtExpiring", "5m")),
+        find: expiring_jwts,
         ..Kind::NEW
     },
     Kind {
@@ -406,6 +444,26 @@ fn add_certificates(facts: &Facts<'_>, is_cause: fn(i64) -> bool, what: &str, fo
                 listener,
                 format!("The {listener} certificate {what} at {at}."),
             );
+        }
+    }
+}
+
+fn expiring_jwts(facts: &Facts<'_>, found: &mut Found) {
+    const WEEK_S: i64 = 7 * 24 * 3600;
+    let trust = &facts.config.options.authorization.trust;
+    let operators = trust
+        .iter()
+        .flat_map(|it| &it.operators)
+        .map(|it| ("operator", &*it.key, it.expires));
+    let accounts = facts
+        .resolver
+        .expiries
+        .iter()
+        .map(|(at, key)| ("account", &**key, *at));
+    for (kind, key, expires) in operators.chain(accounts) {
+        if expires <= Timestamp::now().as_second() + WEEK_S {
+            let at = Timestamp::from_second(expires).unwrap_or_default();
+            found.add(key, format!("The JWT of {kind} {key} is valid until {at}."));
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use gnatsd_core::accounts::AccountId;
 use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
 use gnatsd_streams::interface::Report;
@@ -18,8 +19,9 @@ pub(super) struct Facts<'a> {
     pub(super) now: Time,
     pub(super) config: &'a ActiveConfig,
     pub(super) is_stopping: bool,
-    /// Whether the auth service has given no valid answer since a request that has failed.
-    pub(super) is_callout_failing: bool,
+    /// Accounts whose auth services have given no valid answer since a request that has failed.
+    pub(super) failing_callouts: Arc<Vec<AccountId>>,
+    pub(super) resolver: Arc<ResolverFacts>,
     /// Index of a shard that has stopped answering.
     pub(super) silent_shard: Option<usize>,
     /// Whether the stream thread has stopped answering.
@@ -34,6 +36,22 @@ pub(super) struct Facts<'a> {
     pub(super) has_report: bool,
     /// Messages that the stream thread has refused.
     pub(super) refused: Events,
+}
+
+/// What the resolver has reported.
+#[derive(Debug, Default)]
+pub struct ResolverFacts {
+    /// Why a change of its directory has failed, if no JWT has been stored since.
+    pub write_error: Option<String>,
+    /// Whether the system account has no valid JWT.
+    pub lacks_system_account: bool,
+    /// The accounts that expire first, each after its Unix time.
+    pub expiries: Vec<(i64, Arc<str>)>,
+}
+
+impl ResolverFacts {
+    /// Most entries in `expiries`.
+    pub const EXPIRIES_MAX: usize = 16;
 }
 
 /// What the shards have reported.

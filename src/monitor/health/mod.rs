@@ -25,6 +25,7 @@ mod probes;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use gnatsd_core::accounts::AccountId;
 use gnatsd_streams::interface::{Report, ReportRequest};
 
 use super::ActiveConfig;
@@ -35,6 +36,7 @@ use crate::shard::clock::Clock;
 use crate::shard::control::ShardReport;
 use cause_log::CauseLog;
 pub(super) use causes::{KINDS, unexplained_routes};
+pub use facts::ResolverFacts;
 use facts::{Events, Facts, ShardFacts};
 pub(super) use kind::{Cause, Gravity, state};
 use probes::Probes;
@@ -47,7 +49,8 @@ pub struct Health {
     /// Empty if the server stores no streams.
     streams: OnceLock<Arc<StreamsHandle>>,
     is_stopping: AtomicBool,
-    is_callout_failing: AtomicBool,
+    failing_callouts: Published<Vec<AccountId>>,
+    resolver: Published<ResolverFacts>,
     /// The last reports of the shards and streams. The lock is never held during a wait for them.
     answers: Mutex<Answers>,
     log: Mutex<CauseLog>,
@@ -76,7 +79,8 @@ impl Health {
             shards,
             streams: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
-            is_callout_failing: AtomicBool::new(false),
+            failing_callouts: Published::default(),
+            resolver: Published::default(),
             answers: Mutex::default(),
             log: Mutex::default(),
         }
@@ -92,9 +96,14 @@ impl Health {
         self.is_stopping.store(true, Relaxed);
     }
 
-    /// Records whether the auth service has stopped giving valid answers.
-    pub fn set_callout_failing(&self, is_failing: bool) {
-        self.is_callout_failing.store(is_failing, Relaxed);
+    /// Records the accounts whose auth services have stopped giving valid answers.
+    pub fn set_failing_callouts(&self, accounts: Vec<AccountId>) {
+        self.failing_callouts.replace(accounts);
+    }
+
+    /// Records the state of the resolver.
+    pub fn set_resolver(&self, facts: ResolverFacts) {
+        self.resolver.replace(facts);
     }
 
     /// Asks all parts, and logs the causes that have begun or ended. Call this once a second. It
@@ -163,7 +172,8 @@ impl Health {
             now,
             config: &config,
             is_stopping,
-            is_callout_failing: self.is_callout_failing.load(Relaxed),
+            failing_callouts: self.failing_callouts.read(),
+            resolver: self.resolver.read(),
             silent_shard: answers.shard_probes.silent(now).filter(|_| !is_stopping),
             are_streams_silent: answers.stream_probes.silent(now).is_some() && !is_stopping,
             streams: self.streams(),

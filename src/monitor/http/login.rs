@@ -60,7 +60,7 @@ impl Logins {
         };
         let job = match authenticator.check(&credentials, None, None) {
             Check::Granted(_) => return Verdict::Granted(request),
-            Check::Refused(_) | Check::Callout(_) => return Verdict::Wrong,
+            Check::Refused(_) | Check::Callout | Check::Jwt => return Verdict::Wrong,
             Check::Hash(job) => job,
         };
         let is_guess = job.is_guess();

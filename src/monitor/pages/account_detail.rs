@@ -134,7 +134,7 @@ impl<'a> AccountDetail<'a> {
             mappings: mappings.collect(),
             exports: spec.exports.iter().map(Export::new).collect(),
             imports: imports.chain(Import::built_in(accounts, account)).collect(),
-            name_tag: &spec.name,
+            name_tag: account.terms().map_or(&spec.name, |it| &it.label.name),
             sublist_stats: Subsz::of_account(request, Some(account.id()))?,
         })
     }

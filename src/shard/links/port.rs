@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use crossbeam_channel::Sender;
 use gnatsd_core::engine::Address;
+use gnatsd_core::interest::AccountId;
 use gnatsd_core::link::{LinkCommand, LinkEvent};
 
 /// Number of bytes that wait for an owner, from which none of its links is read.
@@ -17,8 +18,10 @@ pub enum LinkOwner {
     Streams,
     /// The services of the system account.
     System,
-    /// The auth callout.
-    Callout,
+    /// The auth callout whose service is in this account.
+    Callout(AccountId),
+    /// The resolver of accounts.
+    Resolver,
 }
 
 /// Message of an owner to the shard that has its links.

@@ -48,6 +48,7 @@ pub(in crate::config) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> 
     let text = match users {
         // The users of the list are checked when the file is read.
         Some(_) => None,
+        None if draft.options.resolver.is_some() => None,
         None if !token.is_empty() => hash_warning("token", token),
         None if !user.is_empty() && password.is_empty() && maps_certificates => None,
         None if !user.is_empty() && password.is_empty() => Some(format!(

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use super::built_in::Role;
+use super::exports::Exports;
 use super::id::AccountId;
 use super::import::{ServiceImport, StreamImport};
 use super::index::PatternIndex;
 use super::mapping::Mapping;
 use super::seats::Seats;
 use super::spec::{AccountLimits, AccountSpec};
+use crate::auth::AccountTerms;
 
 /// Compiled account. A reload replaces it, but keeps its number and its [`Seats`].
 #[derive(Debug)]
@@ -19,6 +21,7 @@ pub struct Account {
     pub(super) role: Role,
     pub(super) answers_imports: bool,
     pub(super) measures_latency: bool,
+    pub(super) exports: Exports,
     pub(super) streams: Box<[Arc<StreamImport>]>,
     pub(super) services: PatternIndex<Arc<ServiceImport>>,
     pub(super) mappings: PatternIndex<Arc<Mapping>>,
@@ -43,6 +46,11 @@ impl Account {
     /// Returns the limits for the clients of the account.
     pub fn limits(&self) -> &AccountLimits {
         &self.spec.limits
+    }
+
+    /// Returns what the JWT of the account demands of its users, if it has a valid one.
+    pub fn terms(&self) -> Option<&Arc<AccountTerms>> {
+        self.spec.terms.as_ref()
     }
 
     /// Returns the count of the account's connections.

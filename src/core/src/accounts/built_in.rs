@@ -29,7 +29,7 @@ pub(super) enum Role {
 }
 
 /// Service imports from the system account. One instance serves all accounts.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct BuiltInImports {
     /// The requests to `$SYS`, and then the API of JetStream.
     all: [Arc<ServiceImport>; 5],
@@ -90,6 +90,7 @@ impl BuiltInImports {
 }
 
 /// Mappings that remove the JetStream domain from requests, with their sources.
+#[derive(Debug)]
 pub(super) struct DomainMappings {
     system: Vec<(String, Arc<Mapping>)>,
     jetstream: Vec<(String, Arc<Mapping>)>,

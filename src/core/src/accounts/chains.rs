@@ -5,6 +5,7 @@
 //! as no subject returns.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use super::id::AccountId;
 use super::import::{ServiceImport, StreamImport};
@@ -66,10 +67,14 @@ impl Link for ServiceImport {
     }
 }
 
+/// Returns the imports of an account.
+type ImportsOf<'a, L> = &'a dyn Fn(AccountId) -> Option<&'a PatternIndex<Arc<L>>>;
+
 /// Search among the imports of one kind.
 pub(super) struct Chains<'a, L> {
-    /// Imports of each account, by its number.
-    imports: &'a [PatternIndex<&'a L>],
+    imports: ImportsOf<'a, L>,
+    /// Number of further imports that the search may visit.
+    steps_left: usize,
     /// Length of the longest chain that begins with a pattern in an account.
     lengths: HashMap<(AccountId, Vec<u8>), usize>,
     /// Imports that lead to the present step.
@@ -77,9 +82,10 @@ pub(super) struct Chains<'a, L> {
 }
 
 impl<'a, L: Link> Chains<'a, L> {
-    pub(super) fn new(imports: &'a [PatternIndex<&'a L>]) -> Self {
+    pub(super) fn new(imports: ImportsOf<'a, L>, steps_max: usize) -> Self {
         Chains {
             imports,
+            steps_left: steps_max,
             lengths: HashMap::new(),
             path: Vec::new(),
         }
@@ -90,6 +96,9 @@ impl<'a, L: Link> Chains<'a, L> {
         self.path.clear();
         if self.longest(import, import.local()).is_some() {
             return Ok(());
+        }
+        if self.steps_left == 0 {
+            return Err("the imports have too many chains to check".into());
         }
         let mut steps: Vec<*const L> = self.path.iter().map(|&link| link as _).collect();
         steps.sort_unstable();
@@ -102,6 +111,7 @@ impl<'a, L: Link> Chains<'a, L> {
     /// Returns the length of the longest chain that `pattern` takes through `import`. Returns
     /// `None`, and keeps the path, if the whole chain is too long.
     fn longest(&mut self, import: &'a L, pattern: &[u8]) -> Option<usize> {
+        self.steps_left = self.steps_left.checked_sub(1)?;
         let Some(next) = import.follow(pattern) else {
             return Some(0);
         };
@@ -110,9 +120,8 @@ impl<'a, L: Link> Chains<'a, L> {
         let mut length = 0;
         if let Some(&known) = self.lengths.get(&next) {
             length = known;
-        } else if !self.imports[next.0.index()].is_empty() {
-            let imports = self.imports;
-            for further in imports[next.0.index()].near(&next.1) {
+        } else if let Some(imports) = (self.imports)(next.0).filter(|it| !it.is_empty()) {
+            for further in imports.near(&next.1) {
                 length = length.max(self.longest(further, &next.1)?);
             }
             self.lengths.insert(next, length);

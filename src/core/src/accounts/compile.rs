@@ -1,6 +1,6 @@
 //! Compilation of the descriptions of accounts, with all checks.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::account::Account;
@@ -13,34 +13,52 @@ use super::import::{ServiceImport, StreamImport};
 use super::index::PatternIndex;
 use super::mapping::Mapping;
 use super::pattern::{is_clean, is_clean_literal};
+use super::slots::Slots;
 use super::spec::{AccountSpec, AccountsSpec, ImportSpec, Kind};
 
 /// Name that stands for all accounts in requests such as `$SYS.REQ.ACCOUNT.PING.STATZ`. The
 /// built-in requests of an account with this name would be answered for all accounts.
 const ALL_ACCOUNTS: &str = "PING";
 
-/// Compiled parts of one account. An import comes with its index in the description.
+/// Most steps of the search for cycles in the imports of one account from a resolver.
+const CHAIN_STEPS_MAX: usize = 1 << 18;
+
+/// The settings of the server that all accounts depend on.
+#[derive(Debug)]
+pub(super) struct Settings {
+    /// The description without its accounts.
+    pub(super) spec: AccountsSpec,
+    domain: Option<DomainMappings>,
+    default_has_jetstream: bool,
+}
+
+/// Compiled imports of one kind, each with its index in the description.
+type Numbered<L> = Vec<(usize, Arc<L>)>;
+
+/// Compiled parts of one account.
 #[derive(Default)]
 struct Parts {
-    streams: Vec<(usize, StreamImport)>,
-    services: Vec<(usize, ServiceImport)>,
+    streams: Numbered<StreamImport>,
+    services: Numbered<ServiceImport>,
     mappings: Vec<(String, Arc<Mapping>)>,
 }
 
 /// State of one compilation.
 struct Compiler<'a> {
-    names: &'a Names,
-    /// Descriptions by account number. `None` is an account that no longer exists.
-    specs: &'a [Option<AccountSpec>],
-    exports: Vec<Exports<'a>>,
-    errors: &'a mut Vec<AccountError>,
+    settings: &'a Settings,
+    names: &'a mut Names,
+    /// The accounts that are finished.
+    slots: &'a mut Slots,
+    /// The exports of the accounts that are not finished.
+    exports: HashMap<AccountId, Exports>,
+    errors: Vec<AccountError>,
 }
 
-/// Returns the accounts by their numbers, and adds new names to `names`.
+/// Compiles all accounts of a configuration, and adds new names to `names`.
 pub(super) fn compile(
     mut spec: AccountsSpec,
     names: &mut Names,
-) -> Result<Vec<Option<Arc<Account>>>, Vec<AccountError>> {
+) -> Result<(Slots, Settings), Vec<AccountError>> {
     let mut errors = Vec::new();
     let specs = number(&mut spec, names, &mut errors);
     let domain = spec.jetstream_domain.as_deref().map(DomainMappings::new);
@@ -48,51 +66,79 @@ pub(super) fn compile(
         errors.push(error(&"".into(), Part::Domain, reason));
         None
     });
-    let parts = Compiler::new(names, &specs, &mut errors).run(spec.cluster.as_deref());
+    let has_jetstream = spec.cluster.is_some() || spec.stores_streams;
+    let settings = Settings {
+        // As in nats-server, `$G` has JetStream only if there is no other account for clients.
+        default_has_jetstream: has_jetstream && specs.len() == 2 && !spec.has_resolver,
+        spec,
+        domain,
+    };
+    let mut slots = Slots::default();
+    let mut compiler = Compiler::new(&settings, names, &mut slots, &specs);
+    let parts: Vec<_> = specs.values().map(|spec| compiler.parts(spec)).collect();
+    errors.append(&mut compiler.errors);
+    errors.extend(first_cycle(&specs, &parts, |parts| &parts.streams));
+    errors.extend(first_cycle(&specs, &parts, |parts| &parts.services));
     if !errors.is_empty() {
         return Err(errors);
     }
     let services = parts.iter().flat_map(|parts| &parts.services);
     let exporters: HashSet<_> = services.map(|(_, import)| import.exporter).collect();
-    // As in nats-server, `$G` has JetStream only if there is no other account for clients.
-    let has_jetstream = spec.cluster.is_some() || spec.stores_streams;
-    let default_has_jetstream = has_jetstream && specs.iter().flatten().count() == 2;
-    let build = |id: AccountId, account: AccountSpec, parts: Parts| {
-        let role = match &spec.system {
-            Some(system) if *system == account.name => Role::System,
-            Some(_) if account.uses_jetstream => Role::JetStream,
-            Some(_) if id == AccountId::DEFAULT && default_has_jetstream => Role::JetStream,
-            Some(_) if spec.stores_streams => Role::Refused,
-            _ => Role::Plain,
-        };
-        let of_domain = domain.iter().flat_map(|domain| domain.of(role)).cloned();
-        let has_services = exporters.contains(&id) || !parts.services.is_empty();
-        let measures_latency = parts.services.iter().any(|(_, it)| it.latency.is_some());
-        let services = parts.services.into_iter().map(|(_, import)| import);
-        Arc::new(Account {
-            id,
-            spec: account,
-            seats: names.seats(id).clone(),
-            role,
-            answers_imports: role == Role::System || has_services,
-            measures_latency,
-            streams: parts.streams.into_iter().map(|s| Arc::new(s.1)).collect(),
-            services: PatternIndex::new(services.map(|i| (i.local().to_vec(), Arc::new(i)))),
-            mappings: PatternIndex::new(parts.mappings.into_iter().chain(of_domain)),
-        })
-    };
-    let numbered = (0..).map(AccountId).zip(specs).zip(parts);
-    let accounts = numbered.map(|((id, spec), parts)| Some(build(id, spec?, parts)));
-    Ok(accounts.collect())
+    for ((id, spec), parts) in specs.into_iter().zip(parts) {
+        compiler.finish(spec, parts, exporters.contains(&id));
+    }
+    Ok((slots, settings))
 }
 
-/// Moves the configured accounts out of `spec`, adds the built-in ones, and sorts them by their
-/// `AccountId`.
+/// Implements [`Accounts::update`](super::Accounts::update).
+pub(super) fn update(
+    specs: Vec<AccountSpec>,
+    settings: &Settings,
+    names: &mut Names,
+    slots: &mut Slots,
+) -> Vec<AccountError> {
+    let specs = BTreeMap::from_iter(specs.into_iter().map(|it| (names.add(&it.name).0, it)));
+    specs.keys().for_each(|&id| slots.set(id, None));
+    let mut compiler = Compiler::new(settings, names, slots, &specs);
+    for (id, mut spec) in specs {
+        let first = compiler.errors.len();
+        let mut parts = compiler.parts(&spec);
+        compiler.break_cycles(id, &spec, &mut parts.services);
+        for error in &compiler.errors[first..] {
+            if let Part::Import(index) = error.part {
+                spec.imports[index].is_off = true;
+            }
+        }
+        // An importer may be loaded later.
+        let serves = spec.exports.iter().any(|it| it.kind == Kind::Service);
+        compiler.finish(spec, parts, serves);
+    }
+    compiler.errors
+}
+
+/// Checks the parts of an account that do not depend on other accounts.
+///
+/// # Errors
+/// Returns the first mistake.
+pub fn check_account(spec: &AccountSpec) -> Result<(), AccountError> {
+    let mut errors = export_errors(spec, |_| true);
+    for (index, import) in spec.imports.iter().enumerate() {
+        let checked = match is_clean(import.subject.as_bytes()) {
+            true => StreamImport::new(import, AccountId::DEFAULT),
+            false => Err("invalid subject".into()),
+        };
+        errors.extend(checked.err().map(|why| import_error(spec, index, &why)));
+    }
+    mappings(spec, None, &mut errors);
+    errors.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Moves the configured accounts out of `spec`, and adds the built-in ones.
 fn number(
     spec: &mut AccountsSpec,
     names: &mut Names,
     errors: &mut Vec<AccountError>,
-) -> Vec<Option<AccountSpec>> {
+) -> BTreeMap<AccountId, AccountSpec> {
     let mut accounts = std::mem::take(&mut spec.accounts);
     let is_missing = |name: &str| accounts.iter().all(|account| *account.name != *name);
     let mut implied = Vec::from_iter(is_missing(DEFAULT_ACCOUNT).then_some(DEFAULT_ACCOUNT));
@@ -104,16 +150,15 @@ fn number(
         match &**system {
             DEFAULT_ACCOUNT => refuse("is the account of ordinary clients"),
             name if !is_missing(name) => {}
-            DEFAULT_SYSTEM_ACCOUNT => implied.push(DEFAULT_SYSTEM_ACCOUNT),
+            name if name == DEFAULT_SYSTEM_ACCOUNT || spec.has_resolver => implied.push(name),
             _ => refuse("is not defined"),
         }
     }
     accounts.extend(implied.into_iter().map(AccountSpec::named));
-    let ids: Vec<_> = accounts.iter().map(|a| names.add(&a.name)).collect();
-    let mut specs = vec![None; names.len()];
-    for (id, account) in ids.into_iter().zip(accounts) {
+    let mut specs = BTreeMap::new();
+    for account in accounts {
         let name = account.name.clone();
-        let mistake = if specs[id.index()].replace(account).is_some() {
+        let mistake = if specs.insert(names.add(&name).0, account).is_some() {
             "is defined twice"
         } else if !is_clean_literal(name.as_bytes()) {
             "needs a name that is a subject without blanks and wildcards"
@@ -130,65 +175,41 @@ fn number(
 
 impl<'a> Compiler<'a> {
     fn new(
-        names: &'a Names,
-        specs: &'a [Option<AccountSpec>],
-        errors: &'a mut Vec<AccountError>,
+        settings: &'a Settings,
+        names: &'a mut Names,
+        slots: &'a mut Slots,
+        specs: &BTreeMap<AccountId, AccountSpec>,
     ) -> Self {
-        let lists = specs.iter().map(|s| s.as_ref().map(|s| &*s.exports));
+        let exports = specs
+            .iter()
+            .map(|(&id, it)| (id, Exports::new(&it.exports)));
         Compiler {
+            settings,
             names,
-            specs,
-            exports: lists.map(|l| Exports::new(l.unwrap_or_default())).collect(),
-            errors,
+            slots,
+            exports: exports.collect(),
+            errors: Vec::new(),
         }
     }
 
-    fn run(mut self, cluster: Option<&str>) -> Vec<Parts> {
-        let specs = self.specs.iter();
-        let parts: Vec<Parts> = specs
-            .map(|spec| spec.as_ref().map(|spec| self.account(spec, cluster)))
-            .map(Option::unwrap_or_default)
-            .collect();
-        self.check_chains(&parts, |parts| &parts.streams);
-        self.check_chains(&parts, |parts| &parts.services);
-        parts
+    fn exporter(&self, name: &str) -> Option<(AccountId, &Exports)> {
+        let id = self.names.id(name.as_bytes())?;
+        let finished = self.slots.get(id).map(|account| &account.exports);
+        Some((id, finished.or(self.exports.get(&id))?))
     }
 
-    fn id_of(&self, name: &str) -> Option<AccountId> {
-        let id = self.names.id(name.as_bytes());
-        id.filter(|id| self.specs[id.index()].is_some())
-    }
-
-    fn account(&mut self, spec: &AccountSpec, cluster: Option<&str>) -> Parts {
+    fn parts(&mut self, spec: &AccountSpec) -> Parts {
         let mut parts = Parts::default();
-        for (index, export) in spec.exports.iter().enumerate() {
-            if let Err(reason) = exports::check(export, |name| self.id_of(name).is_some()) {
-                let (kind, subject) = (export.kind, &export.subject);
-                let reason = format!("Error adding {kind} export {subject:?}: {reason}");
-                (self.errors).push(error(&spec.name, Part::Export(index), reason));
-            }
-        }
+        let errors = export_errors(spec, |name| self.exporter(name).is_some());
+        self.errors.extend(errors);
         let mut seen = HashSet::new();
-        for index in 0..spec.imports.len() {
+        for index in (0..spec.imports.len()).filter(|&index| !spec.imports[index].is_off) {
             if let Err(reason) = self.import(spec, index, &mut seen, &mut parts) {
                 self.errors.push(import_error(spec, index, &reason));
             }
         }
-        let mut sources = HashSet::new();
-        for (index, mapping) in spec.mappings.iter().enumerate() {
-            let source = &mapping.source;
-            let compiled = match sources.insert(source) {
-                true => Mapping::new(mapping, cluster),
-                false => Err("the source has another mapping".into()),
-            };
-            match compiled {
-                Ok(compiled) => parts.mappings.push((source.clone(), Arc::new(compiled))),
-                Err(reason) => {
-                    let reason = format!("Error adding mapping for {source:?}: {reason}");
-                    (self.errors).push(error(&spec.name, Part::Mapping(index), reason));
-                }
-            }
-        }
+        let cluster = self.settings.spec.cluster.as_deref();
+        parts.mappings = mappings(spec, cluster, &mut self.errors);
         parts
     }
 
@@ -205,9 +226,10 @@ impl<'a> Compiler<'a> {
         if !is_clean(spec.subject.as_bytes()) {
             return Err("invalid subject".into());
         }
-        let exporter = self.id_of(account);
-        let exporter = exporter.ok_or_else(|| format!("account {account:?} is not defined"))?;
-        let export = self.exports[exporter.index()].find(&importer.name, spec);
+        let found = self.exporter(account);
+        let (exporter, exports) =
+            found.ok_or_else(|| format!("account {account:?} is not defined"))?;
+        let export = exports.find(&importer.name, spec);
         let export = export.map_err(|why| format!("{kind} import not authorized: {why}"))?;
         let mut check_is_new = |subject: &[u8]| match seen.insert((*kind, exporter, subject.into()))
         {
@@ -218,33 +240,134 @@ impl<'a> Compiler<'a> {
             Kind::Stream => {
                 let import = StreamImport::new(spec, exporter)?;
                 check_is_new(spec.subject.as_bytes())?;
-                parts.streams.push((index, import));
+                parts.streams.push((index, Arc::new(import)));
             }
             Kind::Service => {
                 let import = ServiceImport::new(spec, exporter, export)?;
                 check_is_new(import.local_pattern())?;
-                parts.services.push((index, import));
+                parts.services.push((index, Arc::new(import)));
             }
         }
         Ok(())
     }
 
-    /// Reports the first import of one kind that begins a cycle or too long a chain.
-    fn check_chains<L: Link>(&mut self, parts: &[Parts], of: impl Fn(&Parts) -> &[(usize, L)]) {
-        let index = |(id, parts)| {
-            let links = of(parts).iter().filter(|(_, link)| link.is_link(id));
-            PatternIndex::new(links.map(|(_, link)| (link.local(), link)))
+    /// Removes the service imports that begin a cycle or too long a chain among the finished
+    /// accounts. A cycle of streams does no harm, because a message passes only one of its imports.
+    fn break_cycles(
+        &mut self,
+        id: AccountId,
+        spec: &AccountSpec,
+        services: &mut Numbered<ServiceImport>,
+    ) {
+        let all = std::mem::take(services);
+        let own = links(id, &all);
+        let imports = |other| match other == id {
+            true => Some(&own),
+            false => self.slots.get(other).map(|account| &account.services),
         };
-        let imports: Vec<_> = (0..).map(AccountId).zip(parts).map(index).collect();
-        let mut chains = Chains::new(&imports);
-        for (spec, parts) in self.specs.iter().zip(parts) {
-            for (index, import) in of(parts) {
-                if let (Err(reason), Some(spec)) = (chains.check(import), spec) {
-                    return self.errors.push(import_error(spec, *index, &reason));
-                }
+        let mut chains = Chains::new(&imports, CHAIN_STEPS_MAX);
+        for (index, import) in &all {
+            match chains.check(import) {
+                Ok(()) => services.push((*index, Arc::clone(import))),
+                Err(reason) => self.errors.push(import_error(spec, *index, &reason)),
             }
         }
     }
+
+    /// Adds an account to the table. It `serves` if others may import its services.
+    fn finish(&mut self, spec: AccountSpec, parts: Parts, serves: bool) {
+        let (id, seats) = self.names.add(&spec.name);
+        let settings = self.settings;
+        let role = match &settings.spec.system {
+            Some(system) if *system == spec.name => Role::System,
+            Some(_) if spec.uses_jetstream => Role::JetStream,
+            Some(_) if id == AccountId::DEFAULT && settings.default_has_jetstream => {
+                Role::JetStream
+            }
+            Some(_) if settings.spec.stores_streams => Role::Refused,
+            _ => Role::Plain,
+        };
+        let of_domain = settings.domain.iter().flat_map(|it| it.of(role)).cloned();
+        let account = Account {
+            id,
+            spec,
+            seats,
+            role,
+            answers_imports: role == Role::System || serves || !parts.services.is_empty(),
+            measures_latency: parts.services.iter().any(|(_, it)| it.latency.is_some()),
+            exports: self.exports.remove(&id).expect("an unfinished account"),
+            streams: parts
+                .streams
+                .into_iter()
+                .map(|(_, import)| import)
+                .collect(),
+            services: links(id, &parts.services),
+            mappings: PatternIndex::new(parts.mappings.into_iter().chain(of_domain)),
+        };
+        self.slots.set(id, Some(account));
+    }
+}
+
+fn export_errors(spec: &AccountSpec, exists: impl Fn(&str) -> bool) -> Vec<AccountError> {
+    let errors = spec
+        .exports
+        .iter()
+        .enumerate()
+        .filter_map(|(index, export)| {
+            let reason = exports::check(export, &exists).err()?;
+            let reason = format!(
+                "Error adding {} export {:?}: {reason}",
+                export.kind, export.subject
+            );
+            Some(error(&spec.name, Part::Export(index), reason))
+        });
+    errors.collect()
+}
+
+fn mappings(
+    spec: &AccountSpec,
+    cluster: Option<&str>,
+    errors: &mut Vec<AccountError>,
+) -> Vec<(String, Arc<Mapping>)> {
+    let mut all = Vec::new();
+    let mut sources = HashSet::new();
+    for (index, mapping) in spec.mappings.iter().enumerate() {
+        let source = &mapping.source;
+        let compiled = match sources.insert(source) {
+            true => Mapping::new(mapping, cluster),
+            false => Err("the source has another mapping".into()),
+        };
+        match compiled {
+            Ok(compiled) => all.push((source.clone(), Arc::new(compiled))),
+            Err(reason) => {
+                let reason = format!("Error adding mapping for {source:?}: {reason}");
+                errors.push(error(&spec.name, Part::Mapping(index), reason));
+            }
+        }
+    }
+    all
+}
+
+/// Returns the imports of the account `id` that can be part of a chain, by their local subjects.
+fn links<L: Link>(id: AccountId, imports: &Numbered<L>) -> PatternIndex<Arc<L>> {
+    let links = imports.iter().filter(|(_, link)| link.is_link(id));
+    PatternIndex::new(links.map(|(_, link)| (link.local(), Arc::clone(link))))
+}
+
+/// Returns the error for the first import of one kind that begins a cycle or too long a chain.
+fn first_cycle<L: Link>(
+    specs: &BTreeMap<AccountId, AccountSpec>,
+    parts: &[Parts],
+    of: impl Fn(&Parts) -> &Numbered<L>,
+) -> Option<AccountError> {
+    let all = specs.keys().zip(parts);
+    let all: HashMap<_, _> = all.map(|(&id, it)| (id, links(id, of(it)))).collect();
+    let imports = |id| all.get(&id);
+    let mut chains = Chains::new(&imports, usize::MAX);
+    specs.values().zip(parts).find_map(|(spec, parts)| {
+        let mut own = of(parts).iter();
+        own.find_map(|(index, it)| Some(import_error(spec, *index, &chains.check(it).err()?)))
+    })
 }
 
 fn import_error(importer: &AccountSpec, index: usize, reason: &str) -> AccountError {

@@ -1,6 +1,7 @@
 //! Checks of exports, and of the right to import them.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use super::index::PatternIndex;
 use super::pattern::{is_clean, is_clean_literal};
@@ -8,20 +9,22 @@ use super::spec::{ExportSpec, ImportSpec, ResponseType, Sampling};
 use crate::subject::covers;
 
 /// Exports of one account.
-pub(super) struct Exports<'a>(PatternIndex<Export<'a>>);
+#[derive(Debug)]
+pub(super) struct Exports(PatternIndex<Export>);
 
-struct Export<'a> {
+#[derive(Debug)]
+struct Export {
     /// The export, with the options for responses of all entries for its subject.
     spec: ExportSpec,
     /// Accounts that may import. An empty set allows all.
-    importers: HashSet<&'a str>,
+    importers: HashSet<Arc<str>>,
 }
 
-impl<'a> Export<'a> {
+impl Export {
     /// Returns the export for `spec`, which is one of `all` entries for its subject. As in
     /// nats-server, they count as one export. A public entry beside a private one therefore admits
     /// nobody, and the result is `None`.
-    fn among(spec: &'a ExportSpec, all: &[&ExportSpec]) -> Option<Self> {
+    fn among(spec: &ExportSpec, all: &[&ExportSpec]) -> Option<Self> {
         let is_private =
             |it: &ExportSpec| !it.accounts.is_empty() || it.account_token_position.is_some();
         if !is_private(spec) && all.iter().any(|it| is_private(it)) {
@@ -37,7 +40,7 @@ impl<'a> Export<'a> {
         }
         Some(Export {
             spec: merged,
-            importers: spec.accounts.iter().map(|name| &**name).collect(),
+            importers: spec.accounts.iter().cloned().collect(),
         })
     }
 
@@ -51,8 +54,8 @@ impl<'a> Export<'a> {
     }
 }
 
-impl<'a> Exports<'a> {
-    pub(super) fn new(specs: &'a [ExportSpec]) -> Self {
+impl Exports {
+    pub(super) fn new(specs: &[ExportSpec]) -> Self {
         let mut entries = HashMap::<_, Vec<&ExportSpec>>::new();
         for spec in specs {
             entries

@@ -48,41 +48,49 @@ impl AccountId {
     }
 }
 
-/// Names of all accounts that the process has had, with what a reload keeps of each.
+/// Number of parts of [`Names`]. A new name copies only its own part.
+const NAME_PARTS: usize = 64;
+
+/// What an account keeps when it is replaced or removed.
+type Identity = (AccountId, Arc<Seats>);
+
+/// Names of all accounts that the process has had. Copies share most of their memory.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
-    ids: HashMap<Box<[u8]>, AccountId>,
-    seats: Vec<Arc<Seats>>,
+    parts: Vec<Arc<HashMap<Arc<[u8]>, Identity>>>,
+    len: u32,
 }
 
 impl Names {
     /// Returns a table with only [`DEFAULT_ACCOUNT`].
     pub(super) fn new() -> Self {
+        let empty = Arc::default();
         let mut names = Names {
-            ids: HashMap::new(),
-            seats: Vec::new(),
+            parts: vec![empty; NAME_PARTS],
+            len: 0,
         };
         names.add(DEFAULT_ACCOUNT);
         names
     }
 
-    /// Returns the number of a name. A new name gets the next number.
-    pub(super) fn add(&mut self, name: &str) -> AccountId {
-        *self.ids.entry(name.as_bytes().into()).or_insert_with(|| {
-            self.seats.push(Arc::default());
-            AccountId(self.seats.len() as u32 - 1)
-        })
+    /// Returns the number and the seats of a name. A new name gets the next number.
+    pub(super) fn add(&mut self, name: &str) -> Identity {
+        let name = name.as_bytes();
+        let part = &mut self.parts[part_of(name)];
+        if !part.contains_key(name) {
+            Arc::make_mut(part).insert(name.into(), (AccountId(self.len), Arc::default()));
+            self.len += 1;
+        }
+        part[name].clone()
     }
 
     pub(super) fn id(&self, name: &[u8]) -> Option<AccountId> {
-        self.ids.get(name).copied()
+        Some(self.parts[part_of(name)].get(name)?.0)
     }
+}
 
-    pub(super) fn seats(&self, id: AccountId) -> &Arc<Seats> {
-        &self.seats[id.index()]
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.seats.len()
-    }
+/// Returns the part of [`Names`] for a name. A public key ends with its checksum.
+fn part_of(name: &[u8]) -> usize {
+    let [a, b] = name.last_chunk().map_or([0; 2], |end| end.map(usize::from));
+    (a * 5 + b) % NAME_PARTS
 }

@@ -6,7 +6,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `spec.rs` | accounts as the configuration describes them |
-//! | `table.rs`, `account.rs`, `seats.rs` | compiled accounts, and their counts of connections |
+//! | `table.rs`, `slots.rs`, `account.rs`, `seats.rs` | compiled accounts, and their connections |
 //! | `compile.rs`, `exports.rs`, `chains.rs`, `error.rs` | compilation and its checks |
 //! | `import.rs`, `mapping.rs`, `built_in.rs` | imports and mappings |
 //! | `transform.rs`, `function.rs` | rewriting of one subject |
@@ -25,6 +25,7 @@ mod index;
 mod mapping;
 mod pattern;
 mod seats;
+mod slots;
 mod spec;
 mod table;
 #[cfg(test)]
@@ -34,6 +35,7 @@ mod transform;
 pub use account::Account;
 pub use built_in::check_domain;
 pub use chains::SERVICE_CHAIN_MAX;
+pub use compile::check_account;
 pub use error::{AccountError, Part};
 pub use id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT};
 pub use import::{ServiceImport, StreamImport};

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::auth::AccountTerms;
+
 /// Time for which an imported request waits for a response by default, as in nats-server.
 pub const DEFAULT_RESPONSE_THRESHOLD: Duration = Duration::from_secs(120);
 
@@ -24,6 +26,8 @@ pub struct AccountsSpec {
     pub stores_streams: bool,
     /// JetStream domain of this server, or of the other members of the cluster.
     pub jetstream_domain: Option<String>,
+    /// Whether a resolver [updates](super::Accounts::update) the accounts while the server runs.
+    pub has_resolver: bool,
 }
 
 impl AccountsSpec {
@@ -51,6 +55,8 @@ pub struct AccountSpec {
     pub mappings: Vec<MappingSpec>,
     /// Whether the account uses the JetStream of this server or of other members.
     pub uses_jetstream: bool,
+    /// The rest of the account's JWT. `None` for an account of the configuration.
+    pub terms: Option<Arc<AccountTerms>>,
 }
 
 impl AccountSpec {
@@ -198,6 +204,8 @@ pub struct ImportSpec {
     pub local: LocalSubject,
     /// Whether a service learns the details of the client that sends a request.
     pub share: bool,
+    /// Whether the import has no effect. Only one from a JWT can be off.
+    pub is_off: bool,
 }
 
 impl ImportSpec {

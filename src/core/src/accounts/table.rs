@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use super::account::Account;
 use super::built_in::{BuiltInImports, Role};
-use super::compile::compile;
+use super::compile::{Settings, compile, update};
 use super::error::AccountError;
 use super::id::{AccountId, DEFAULT_ACCOUNT, Names};
 use super::import::ServiceImport;
-use super::spec::AccountsSpec;
+use super::slots::Slots;
+use super::spec::{AccountSpec, AccountsSpec};
 use crate::rng::Rng;
 
-/// Immutable table of the accounts of a server.
+/// Table of the accounts of a server. Its copies share most of their memory.
 ///
 /// The default has only `$G`, and no system account.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Accounts {
-    /// Accounts by their numbers. `None` is an account that a reload has removed.
-    by_id: Vec<Option<Arc<Account>>>,
+    by_id: Slots,
+    settings: Arc<Settings>,
     names: Names,
     system: Option<(AccountId, BuiltInImports)>,
     is_configured: bool,
-    stores_streams: bool,
     reply_prefix: [u8; 11],
 }
 
@@ -57,25 +57,62 @@ impl Accounts {
         mut names: Names,
         reply_prefix: [u8; 11],
     ) -> Result<Self, Vec<AccountError>> {
-        let is_configured = spec.accounts.iter().any(|a| *a.name != *DEFAULT_ACCOUNT);
-        let (system, stores_streams) = (spec.system.clone(), spec.stores_streams);
-        let is_system_hidden = spec.is_system_hidden;
-        let by_id = compile(spec, &mut names)?;
-        let system = system.and_then(|name| names.id(name.as_bytes()));
+        let is_configured =
+            spec.has_resolver || spec.accounts.iter().any(|a| *a.name != *DEFAULT_ACCOUNT);
+        let (by_id, settings) = compile(spec, &mut names)?;
+        let spec = &settings.spec;
+        let system = spec
+            .system
+            .as_ref()
+            .and_then(|name| names.id(name.as_bytes()));
         Ok(Accounts {
             by_id,
             names,
-            system: system.map(|id| (id, BuiltInImports::new(id, is_system_hidden))),
+            system: system.map(|id| (id, BuiltInImports::new(id, spec.is_system_hidden))),
             is_configured,
-            stores_streams,
+            settings: Arc::new(settings),
             reply_prefix,
         })
+    }
+
+    /// Adds or replaces accounts that have passed [`check_account`](super::check_account). If the
+    /// exports of an account have changed, or it is new or removed, `specs` must include its
+    /// importers.
+    ///
+    /// An import with a mistake is off, and the rest of its account works. Returns these mistakes.
+    pub fn update(&mut self, specs: Vec<AccountSpec>) -> Vec<AccountError> {
+        update(specs, &self.settings, &mut self.names, &mut self.by_id)
+    }
+
+    /// Removes an account. Its name keeps its number.
+    pub fn remove(&mut self, name: &str) {
+        if let Some(id) = self.names.id(name.as_bytes()) {
+            self.by_id.set(id, None);
+        }
+    }
+
+    /// Takes the settings of the server from a table with the same system account. Returns whether
+    /// they have changed, so that all accounts need an [update](Self::update).
+    pub fn adopt_settings(&mut self, other: &Accounts) -> bool {
+        std::mem::replace(&mut self.settings, Arc::clone(&other.settings)).spec
+            != other.settings.spec
+    }
+
+    /// Returns the sorted numbers of the accounts that were added, replaced or removed since `old`.
+    pub fn changed_since(&self, old: &Accounts) -> Vec<AccountId> {
+        self.by_id.differences(&old.by_id)
+    }
+
+    /// Returns whether a resolver updates the accounts. A new table then reaches the shards without
+    /// any other change of their options.
+    pub fn has_resolver(&self) -> bool {
+        self.settings.spec.has_resolver
     }
 
     /// Returns the account with a number, unless a reload has removed it.
     #[inline]
     pub fn get(&self, id: AccountId) -> Option<&Arc<Account>> {
-        self.by_id.get(id.index())?.as_ref()
+        self.by_id.get(id)
     }
 
     /// Returns the account with a name.
@@ -95,10 +132,10 @@ impl Accounts {
 
     /// Returns all accounts in the order of their numbers.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Account>> {
-        self.by_id.iter().flatten()
+        self.by_id.iter()
     }
 
-    /// Returns whether the configuration lists an account other than `$G`.
+    /// Returns whether the configuration has a resolver, or lists an account other than `$G`.
     pub fn is_configured(&self) -> bool {
         self.is_configured
     }
@@ -134,7 +171,7 @@ impl Accounts {
     /// account in `Nats-Request-Info`.
     #[inline]
     pub fn api_of_system(&self, account: &Account, subject: &[u8]) -> Option<&Arc<ServiceImport>> {
-        let is_concerned = account.role == Role::System && self.stores_streams;
+        let is_concerned = account.role == Role::System && self.settings.spec.stores_streams;
         self.system
             .as_ref()
             .filter(|_| is_concerned)?

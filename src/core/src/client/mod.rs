@@ -91,7 +91,8 @@ impl Client {
             || connect.password.is_some()
             || connect.token.is_some()
             || connect.nkey.is_some()
-            || connect.signature.is_some();
+            || connect.signature.is_some()
+            || connect.jwt.is_some();
         if has_credentials {
             let credentials = self.credentials.get_or_insert_default();
             if let Some(user) = &connect.user {
@@ -101,6 +102,7 @@ impl Client {
             credentials.token = connect.token.or(credentials.token.take());
             credentials.nkey = connect.nkey.map(Into::into).or(credentials.nkey.take());
             credentials.signature = connect.signature.or(credentials.signature.take());
+            credentials.jwt = connect.jwt.or(credentials.jwt.take());
         }
         if [
             &connect.name,
@@ -124,13 +126,14 @@ impl Client {
         }
     }
 
-    /// Fills in the user, the password and the token that CONNECT has left empty, with the values
-    /// from the cookies of the WebSocket handshake.
+    /// Fills in the credentials that CONNECT has left empty, with the values from the cookies of
+    /// the WebSocket handshake.
     pub fn fill_credentials(&mut self, cookies: Credentials) {
         let own = self.credentials.get_or_insert_default();
         own.user = (own.user.take().filter(|user| !user.is_empty())).or(cookies.user);
         own.password = (own.password.take().filter(|text| !text.is_empty())).or(cookies.password);
         own.token = (own.token.take().filter(|text| !text.is_empty())).or(cookies.token);
+        own.jwt = (own.jwt.take().filter(|text| !text.is_empty())).or(cookies.jwt);
     }
 
     /// Validates the merged CONNECT options and marks the client as connected.
@@ -163,6 +166,7 @@ impl Client {
             token: None,
             nkey: None,
             signature: None,
+            jwt: None,
         };
         self.credentials.as_deref().unwrap_or(&NO_CREDENTIALS)
     }

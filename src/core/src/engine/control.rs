@@ -255,10 +255,9 @@ impl Engine {
             return;
         };
         connection.wake(cx, Wait::Login, Class::Busy);
-        if login.is_from_service() {
+        if login.is_from_jwts() {
             // A token may be valid only once, so new options cause no second request.
-            connections.complete_login(cx, interest, key, login);
-            connections.update_client(cx, interest, edge, key);
+            connections.complete_jwt_login(cx, interest, edge, key, login);
         } else if connections.is_outdated(&connections[key]) {
             // The options have changed since the check began, so its result no longer counts.
             match &mut self.routes {

@@ -38,6 +38,12 @@ impl Engine {
         self.parts.connections.is_reloading()
     }
 
+    /// Returns whether the options are in effect for all connections, and for the interest that
+    /// other servers have announced in new accounts.
+    pub fn is_configured(&self) -> bool {
+        !self.is_reconfiguring() && self.routes.as_ref().is_none_or(|it| !it.is_recalling())
+    }
+
     /// Switches to the options that [`Edge::take_config`] returns, if any.
     ///
     /// The engine does this itself before it handles input and messages. Call it before accepting a

@@ -4,8 +4,8 @@
 //! socket. It sends PUB, HPUB, SUB, UNSUB and PING, and receives MSG, HMSG and PONG. It sends no
 //! CONNECT, and gets no PING and no error. Permissions and the limits for clients do not apply.
 //!
-//! Each link has an *owner*: the streams, the system account or the auth callout. An owner gets the
-//! events of a turn in one *hand-over*. It replaces a link whose output it cannot read.
+//! Each link has an *owner*: the streams, the system account, a callout or the resolver. It gets
+//! the events of a turn in one *hand-over*. It replaces a link whose output it cannot read.
 //!
 //! A link of the streams also receives its own messages and the status 503, and its answers are not
 //! mapped. It may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a

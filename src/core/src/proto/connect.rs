@@ -51,6 +51,8 @@ pub struct Connect {
     pub nkey: Option<String>,
     /// Signature of the server's nonce (`sig`), which proves that the client has the private nkey.
     pub signature: Option<Secret>,
+    /// JWT of the user.
+    pub jwt: Option<Secret>,
     /// Whether the message may contain a secret: a password, token, nkey, signature, JWT or unknown
     /// key.
     pub has_secret: bool,
@@ -169,8 +171,7 @@ impl<'de> Visitor<'de> for ConnectVisitor {
                 "version" => set_text(&mut connect.version, &mut map)?,
                 "pass" => connect.has_secret |= set_secret(&mut connect.password, &mut map)?,
                 "auth_token" => connect.has_secret |= set_secret(&mut connect.token, &mut map)?,
-                // The keys `nkey` and `sig` accept values of any type, because gnatsd 1.2.0 ignores
-                // these keys.
+                // The next three keys accept values of any type, because gnatsd 1.2.0 ignores them.
                 "nkey" => {
                     let shown: Option<&RawValue> = map.next_value()?;
                     connect.has_secret |= shown.is_some();
@@ -183,7 +184,9 @@ impl<'de> Visitor<'de> for ConnectVisitor {
                     connect.signature = text.or(connect.signature);
                 }
                 "jwt" => {
-                    connect.has_secret |= map.next_value::<Option<IgnoredAny>>()?.is_some();
+                    let shown: Option<&RawValue> = map.next_value()?;
+                    connect.has_secret |= shown.is_some();
+                    connect.jwt = shown.and_then(text_of).map(Secret::new).or(connect.jwt);
                 }
                 "tls_required" => set(&mut None::<bool>, &mut map)?,
                 "ssl_required" => {

@@ -125,6 +125,10 @@ pub enum ProtocolError {
     AuthenticationTimeout,
     /// The JWT of the user has expired.
     AuthenticationExpired,
+    /// The account of the user has revoked its JWT.
+    AuthenticationRevoked,
+    /// The JWT of the user's account has expired, or was deleted.
+    AccountExpired,
 }
 
 impl ProtocolError {
@@ -149,6 +153,8 @@ impl ProtocolError {
             ProtocolError::AuthorizationViolation => "Authorization Violation",
             ProtocolError::AuthenticationTimeout => "Authentication Timeout",
             ProtocolError::AuthenticationExpired => "User Authentication Expired",
+            ProtocolError::AuthenticationRevoked => "User Authentication Revoked",
+            ProtocolError::AccountExpired => "Account Authentication Expired",
         }
     }
 }

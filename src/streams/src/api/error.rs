@@ -131,6 +131,7 @@ constants! {
     FLOW_CONTROL_WITHOUT_HEARTBEAT = 400 10108 "consumer with flow control also needs heartbeats";
     STREAM_SEALED = 400 10109 "invalid operation on sealed stream";
     DELIVER_INVALID = 400 10112 "invalid push consumer deliver subject";
+    NO_TIER = 400 10120 "no JetStream default or applicable tiered limit present";
     MAX_BYTES_REQUIRED = 400 10113 "account requires a stream config to have max bytes set";
     SMALL_MAX_EXPIRES = 400 10115 "consumer max request expires needs to be >= 1ms";
     LONG_BACKOFF = 400 10116 "max deliver is required to be > length of backoff values";

@@ -9,7 +9,10 @@ pub use disk::{Disk, DiskJob, DiskResult};
 pub use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
-pub use options::{AccountLimits, BatchLimits, Durability, Mutant, Options, ServerLimits, Setup};
+pub(crate) use options::OWN_TIER;
+pub use options::{
+    AccountLimits, BatchLimits, Durability, Mutant, Options, Quota, ServerLimits, Setup,
+};
 pub use report::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,
@@ -36,6 +39,9 @@ pub enum Input {
     Disk(DiskResult),
     /// A reload has changed the options. It never deletes stored data.
     Options(Box<Options>),
+    /// A resolver gives JetStream to the account with this name, or takes it away. That never
+    /// deletes stored data, and outlasts new options.
+    Quota(String, Option<Box<Quota>>),
     /// The system's clock has been set. The time of a step never goes back, so that timeouts still
     /// end. It is now ahead of the time of day by this duration, which can be 0.
     ClockStep(Nanos),

@@ -150,3 +150,25 @@ pub struct AccountLimits {
     /// Whether each stream must have `max_bytes`.
     pub max_bytes_required: bool,
 }
+
+/// Name of the tier of streams with one replica, which are the only ones of this server.
+pub(crate) const OWN_TIER: &str = "R1";
+
+/// What the JWT of an account allows for its streams.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Quota {
+    /// Limits for all streams.
+    Plain(AccountLimits),
+    /// Limits for each number of replicas, by names such as `R3`.
+    Tiered(BTreeMap<String, AccountLimits>),
+}
+
+impl Quota {
+    /// Returns the limits on this server, or `None` if no tier applies.
+    pub(crate) fn limits(&self) -> Option<AccountLimits> {
+        match self {
+            Quota::Plain(limits) => Some(*limits),
+            Quota::Tiered(tiers) => tiers.get(OWN_TIER).copied(),
+        }
+    }
+}

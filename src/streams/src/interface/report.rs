@@ -70,6 +70,8 @@ pub struct Report {
     pub dead_letter_errors: StreamFaults,
     /// Name and number of streams of each account that has streams, but no JetStream.
     pub unserved_accounts: Vec<(String, usize)>,
+    /// Whether the subscriptions of all served streams are in effect.
+    pub is_subscribed: bool,
 }
 
 impl Report {

@@ -176,6 +176,12 @@ impl Streams {
                 }
                 self.open_links();
             }
+            Input::Quota(name, quota) => {
+                self.services.set_quota(&name, quota.map(|it| *it));
+                if self.phase <= Phase::Running && self.start.has_loaded() {
+                    self.apply_options(self.accounts.find(&name));
+                }
+            }
             Input::ClockStep(lead) => {
                 self.services.runtime().note_clock_step(lead);
                 self.tasks.send_to_all(|| Command::FollowClock);
@@ -234,10 +240,14 @@ impl Streams {
             links.ping(link);
             self.services.set_api_link(link);
         }
-        for account in self
-            .accounts
-            .all()
-            .iter()
+        self.apply_options(self.accounts.all());
+    }
+
+    /// Gives these accounts the limits and the links that match the options.
+    fn apply_options(&mut self, accounts: impl IntoIterator<Item = Rc<Account>>) {
+        let links = self.services.links();
+        for account in accounts
+            .into_iter()
             .filter(|account| account.apply_options())
         {
             account

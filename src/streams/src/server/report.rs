@@ -32,6 +32,7 @@ impl Streams {
         let mut report = Report {
             now: self.services.runtime().now(),
             account_count: self.services.options().accounts.len(),
+            is_subscribed: self.is_subscribed(),
             is_store_unreadable: self.start.has_failed(),
             is_disk_full: self.services.is_disk_full(),
             failed_streams: self.start.has_failed().into(),
@@ -40,7 +41,11 @@ impl Streams {
             ..Report::default()
         };
         for account in self.accounts.all() {
-            account.add_usage(&mut report.usage);
+            if account.is_enabled() {
+                account.add_usage(&mut report.usage);
+            } else {
+                account.add_resources(&mut report.usage);
+            }
             add_faults(&account, &mut report);
         }
         self.add_dead_letters(&mut report);

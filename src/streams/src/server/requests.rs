@@ -14,7 +14,7 @@ use crate::api::{
     StreamConfig,
 };
 use crate::files::{Directory, StreamDefinition};
-use crate::interface::{Phase, Usage};
+use crate::interface::{OWN_TIER, Phase, Quota, Usage};
 use crate::links::protocol::Message;
 use crate::runtime::TaskId;
 use crate::services::{Account, Caller, Listed};
@@ -187,15 +187,7 @@ impl Streams {
             Request::StreamRestore(request) => check_restore(account, request),
             Request::StreamNames(request) => Ok(Handler::Server(list(account, request, false))),
             Request::StreamList(request) => Ok(Handler::Server(list(account, request, true))),
-            Request::AccountInfo => {
-                let mut usage = Usage::default();
-                account.add_usage(&mut usage);
-                Ok(Handler::Server(json!(AccountInfo::new(
-                    &usage,
-                    &account.limits(),
-                    &self.services.options().domain
-                ))))
-            }
+            Request::AccountInfo => Ok(Handler::Server(account_info(account))),
             Request::AccountPurge(name)
                 if account.name() == self.services.options().system_account =>
             {
@@ -259,6 +251,33 @@ impl Streams {
             })
         });
     }
+}
+
+/// Returns the answer to `INFO`.
+fn account_info(account: &Account) -> Value {
+    let services = account.services();
+    let mut usage = Usage::default();
+    account.add_usage(&mut usage);
+    let mut body = json!(AccountInfo::new(
+        &usage,
+        &account.limits(),
+        &services.options().domain
+    ));
+    if let Some(Quota::Tiered(tiers)) = services.quotas().get(account.name()) {
+        for (name, limits) in tiers {
+            let used = if name == OWN_TIER {
+                &usage
+            } else {
+                &Usage::default()
+            };
+            let mut tier = json!(AccountInfo::new(used, limits, ""));
+            if let Value::Object(fields) = &mut tier {
+                fields.remove("api");
+            }
+            body["tiers"][name] = tier;
+        }
+    }
+    body
 }
 
 /// Returns an estimate of the work that a request causes outside of a task.

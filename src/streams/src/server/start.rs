@@ -131,12 +131,16 @@ impl Streams {
             if left == 0 {
                 self.finish_loading();
             }
-        } else if self.start.has_loaded()
-            && self.tasks.have_taken_input()
-            && self.services.links().are_all_confirmed()
-        {
+        } else if self.is_subscribed() {
             self.phase = Phase::Running;
         }
+    }
+
+    /// Returns whether the streams are loaded, and all their subscriptions are in effect.
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.start.has_loaded()
+            && self.tasks.have_taken_input()
+            && self.services.links().are_all_confirmed()
     }
 
     fn reserve_names(&mut self, refused: Vec<(GoStream, String)>) {

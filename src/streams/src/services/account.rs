@@ -254,6 +254,14 @@ impl Account {
 
     /// Applies the defaults to the configuration of a request, and checks it by itself.
     pub(crate) fn check_config(&self, request: &mut StreamRequest) -> Result<(), ApiError> {
+        if self
+            .services
+            .quotas()
+            .get(&self.name)
+            .is_some_and(|it| it.limits().is_none())
+        {
+            return Err(ApiError::NO_TIER);
+        }
         let streams = self.streams();
         let lookup = |name: &str| streams.get(name).map(|listed| &*listed.config);
         request.config.check(
@@ -312,6 +320,17 @@ impl Account {
 
     /// Adds what the account uses to `usage`.
     pub(crate) fn add_usage(&self, usage: &mut Usage) {
+        self.add_resources(usage);
+        for listed in self.streams().values() {
+            let state = &listed.summary.borrow().state;
+            usage.streams += 1;
+            usage.consumers += state.consumer_count;
+            usage.messages += state.messages;
+        }
+    }
+
+    /// Adds the bytes and requests, which also count while the account has no JetStream.
+    pub(crate) fn add_resources(&self, usage: &mut Usage) {
         let [files, memory] =
             [Storage::File, Storage::Memory].map(|storage| &self.totals[storage as usize]);
         usage.storage += files.used.get();
@@ -320,12 +339,6 @@ impl Account {
         usage.reserved_memory = usage.reserved_memory.saturating_add(memory.reserved.get());
         usage.api_requests += self.api_requests.get();
         usage.api_errors += self.api_errors.get();
-        for listed in self.streams().values() {
-            let state = &listed.summary.borrow().state;
-            usage.streams += 1;
-            usage.consumers += state.consumer_count;
-            usage.messages += state.messages;
-        }
     }
 
     /// Counts an answered request of the API.

@@ -4,6 +4,7 @@ mod account;
 mod caller;
 mod name;
 mod post;
+mod quotas;
 mod receipts;
 #[cfg(test)]
 pub(crate) mod test_support;
@@ -15,9 +16,10 @@ pub(crate) use self::account::{Account, Listed, Summary};
 pub(crate) use self::caller::{Answer, Caller};
 pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Outcome, Parcel, Post, Stall, Tracking};
+use self::quotas::Quotas;
 pub(crate) use self::receipts::Receipts;
 use crate::api::{Advisory, Storage};
-use crate::interface::{LinkId, Options, Setup};
+use crate::interface::{LinkId, Options, Quota, Setup};
 use crate::links::Links;
 use crate::links::protocol;
 use crate::runtime::{Runtime, Share};
@@ -49,6 +51,7 @@ pub(crate) struct Services {
     links: Links,
     post: Rc<Post>,
     options: RefCell<Options>,
+    quotas: RefCell<Quotas>,
     /// The link in the system account, which receives and answers the requests of the API.
     api_link: Cell<LinkId>,
     totals: [Totals; 2],
@@ -70,6 +73,7 @@ impl Services {
             runtime,
             post: Rc::default(),
             options: RefCell::new(options),
+            quotas: RefCell::default(),
             api_link: Cell::new(LinkId(0)),
             totals: Default::default(),
             cached_entries: Rc::default(),
@@ -101,8 +105,20 @@ impl Services {
     }
 
     /// Sets new options and returns the old ones.
-    pub(crate) fn replace_options(&self, options: Options) -> Options {
+    pub(crate) fn replace_options(&self, mut options: Options) -> Options {
+        self.quotas.borrow().add_to(&mut options);
         self.options.replace(options)
+    }
+
+    /// Returns the quotas from a resolver. The borrow must end before a task waits.
+    pub(crate) fn quotas(&self) -> Ref<'_, Quotas> {
+        self.quotas.borrow()
+    }
+
+    pub(crate) fn set_quota(&self, account: &str, quota: Option<Quota>) {
+        self.quotas
+            .borrow_mut()
+            .set(account, quota, &mut self.options.borrow_mut());
     }
 
     pub(crate) fn api_link(&self) -> LinkId {

@@ -109,6 +109,7 @@ impl Connections {
         let is_new = connection.home().is_none_or(|old| old.id() != account.id());
         let has_seat = if is_new {
             connection.leave_account();
+            self.reload.remove_member(connection);
             seats.take(max)
         } else {
             // Surplus clients are closed only when a reload lowers the limit. At other times the
@@ -130,6 +131,7 @@ impl Connections {
         (connection.account, connection.is_translated) = (account.id(), account.translates());
         connection.home = Some(account);
         if is_new {
+            self.reload.add_member(cx, connection);
             self.add_new_login(key);
         }
         let connection = &self[key];

@@ -107,7 +107,7 @@ impl Connections {
         client.pedantic = !is_link;
         self.internal.count += 1;
         self.internal.open.insert(key);
-        self.store(connection);
+        self.store(cx, connection);
     }
 
     /// Applies the current imports to an internal client, or closes it if its account is gone.

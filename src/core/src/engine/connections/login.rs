@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::{FinalRead, LoginGate};
-use super::{Connections, Wait};
-use crate::auth::{Login, LoginName, Refusal, User};
+use super::{Connections, Farewell, Wait};
+use crate::auth::{Login, LoginName, Notice, Refusal, User};
 use crate::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::schedule::prices::{CONNECT_WORK, SIGNATURE_WORK};
@@ -190,6 +190,22 @@ impl Connections {
         self.apply_login(cx, interest, key, login) && self.finish_connect(cx, key)
     }
 
+    /// Applies the result of a check of JWTs. Their account may have changed since that began.
+    pub(crate) fn complete_jwt_login(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        mut login: Login,
+    ) {
+        if let Login::Granted(user) = &login {
+            login = edge.log_in_again(key, user, &self[key].client, None);
+        }
+        self.complete_login(cx, interest, key, login);
+        self.update_client(cx, interest, edge, key);
+    }
+
     /// Applies the result of a credential check after a reload, and logs the user if it is closed.
     fn apply_repeated_login(
         &mut self,
@@ -280,7 +296,7 @@ impl Connections {
 
     /// Closes a connection whose login was refused. `who` ends the line in the log.
     fn refuse_login(&mut self, cx: &mut Context, key: ConnKey, refusal: &Refusal, who: &str) {
-        if refusal.is_late && !refusal.is_guess && refusal.callout_reason.is_none() {
+        if refusal.is_late && !refusal.is_guess && refusal.reason.is_none() {
             return self.end_late_login(cx, key);
         }
         let connection = &self[key];
@@ -292,8 +308,8 @@ impl Connections {
             true => format!(" - {}", LoginName(connection.client.credentials())),
             false => String::new(),
         };
-        let reason = match &refusal.callout_reason {
-            Some(reason) => format!(" - Auth callout: {}", Printable(reason.as_bytes())),
+        let reason = match &refusal.reason {
+            Some(reason) => format!(" - {}", Printable(reason.as_bytes())),
             None => String::new(),
         };
         cx.log.add(
@@ -301,17 +317,19 @@ impl Connections {
             &connection.peer,
             format_args!("Authorization Error{user}{who}{reason}"),
         );
-        // The answer to a late guess must not show that its user exists.
-        let error = match refusal.is_late {
-            true => ProtocolError::AuthenticationTimeout,
-            false => ProtocolError::AuthorizationViolation,
+        let failure = CloseReason::AuthenticationFailure;
+        let (error, reason) = match refusal.notice {
+            // The answer to a late guess must not show that its user exists.
+            _ if refusal.is_late => (ProtocolError::AuthenticationTimeout, failure),
+            Notice::Violation => (ProtocolError::AuthorizationViolation, failure),
+            Notice::Revoked => (ProtocolError::AuthenticationRevoked, CloseReason::Revoked),
+            Notice::AccountExpired => (
+                ProtocolError::AccountExpired,
+                CloseReason::AuthenticationExpired,
+            ),
+            Notice::Silence => return self.end(cx, key, failure, Farewell::Linger),
         };
-        self.end_with_error(
-            cx,
-            key,
-            error.wire_text(),
-            CloseReason::AuthenticationFailure,
-        );
+        self.end_with_error(cx, key, error.wire_text(), reason);
     }
 
     /// Closes a connection that has not logged in before its deadline.

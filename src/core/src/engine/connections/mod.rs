@@ -146,10 +146,11 @@ impl Connections {
         cx.stats.websocket_connections += u64::from(connection.peer.kind == PortKind::WebSocket);
         cx.stats.connections += 1;
         cx.stats.connections_total += 1;
-        self.store(connection);
+        self.store(cx, connection);
     }
 
-    fn store(&mut self, mut connection: Connection) {
+    fn store(&mut self, cx: &Context, mut connection: Connection) {
+        self.reload.add_member(cx, &connection);
         connection.revision = self.reload.revision();
         let (slots, at) = (&mut self.table.slots, connection.id.key().0 as usize);
         if at >= slots.len() {
@@ -166,6 +167,7 @@ impl Connections {
     fn remove(&mut self, key: ConnKey) -> Box<Connection> {
         let slots = &mut self.table.slots;
         let removed = slots[key.0 as usize].take().expect("a key in use");
+        self.reload.remove_member(&removed);
         while let Some(None) = slots.last() {
             slots.pop();
         }

@@ -2,7 +2,7 @@
 //!
 //! The options of a shard are replaced at once. The connections are updated by a job, because there
 //! can be many. Each client gets the new INFO, its login is checked again, and its new permissions
-//! are applied.
+//! are applied. A change from the resolver visits only the connections of the changed accounts.
 //!
 //! A client that has seen an effect of the new options never sees the old ones again:
 //!
@@ -13,6 +13,8 @@
 //! There is one exception: while the password of a client is compared by bcrypt, it still receives
 //! messages with its old permissions.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::{fmt, mem};
 
 use super::connection::ping_interval;
@@ -22,7 +24,7 @@ use crate::engine::context::Context;
 use crate::engine::schedule::prices::UPDATE_WORK;
 use crate::engine::schedule::{Job, Step};
 use crate::engine::{Edge, EngineConfig, Level};
-use crate::interest::{ConnKey, Interest};
+use crate::interest::{AccountId, ConnKey, Interest};
 use crate::port::{PortKind, Ports};
 
 /// Most removed subscriptions that a shard logs one by one for a reload. More would flood the log.
@@ -33,9 +35,17 @@ const LOGGED_REMOVALS_MAX: u64 = 1000;
 pub(super) struct Reload {
     /// Number of changes of the options.
     revision: u32,
+    /// Last revision that concerns all connections.
+    general_revision: u32,
+    /// Changed accounts, each with its revision and the key of its next connection to update.
+    accounts: BTreeMap<AccountId, (u32, u32)>,
+    /// Keys of the connections in each account. Empty without a resolver.
+    members: BTreeSet<(AccountId, u32)>,
+    /// Whether there is a [`Job::Update`].
+    is_updating: bool,
     /// Revision in which INFO last changed, for each port.
     info_revisions: Ports<u32>,
-    /// Key of the next connection to update. `None` if there is no [`Job::Update`].
+    /// Key of the next connection to update. `None` if all have the general revision.
     next: Option<u32>,
     /// Number of jobs that update connections or review subscriptions.
     jobs: usize,
@@ -46,6 +56,36 @@ pub(super) struct Reload {
 impl Reload {
     pub(super) fn revision(&self) -> u32 {
         self.revision
+    }
+
+    /// Records that a connection is in its account, so that a change of that account finds it.
+    pub(super) fn add_member(&mut self, cx: &Context, connection: &Connection) {
+        if cx.config.accounts.has_resolver() && connection.account != AccountId::DEFAULT {
+            self.members
+                .insert((connection.account, connection.id.key().0));
+        }
+    }
+
+    pub(super) fn remove_member(&mut self, connection: &Connection) {
+        self.members
+            .remove(&(connection.account, connection.id.key().0));
+    }
+
+    /// Returns the next connection of a changed account.
+    fn next_member(&mut self) -> Option<ConnKey> {
+        loop {
+            let mut entry = self.accounts.first_entry()?;
+            let (account, (_, next)) = (*entry.key(), entry.get_mut());
+            if let Some(&(_, key)) = self
+                .members
+                .range((account, *next)..=(account, u32::MAX))
+                .next()
+            {
+                *next = key + 1;
+                return Some(ConnKey(key));
+            }
+            entry.remove();
+        }
     }
 
     /// Counts a new job.
@@ -74,11 +114,11 @@ impl Reload {
 }
 
 impl Connections {
-    /// Marks all connections as outdated, and queues the job that updates them to the options
-    /// `new`.
+    /// Marks the connections as outdated that the options `new` concern, and queues the job that
+    /// updates them.
     ///
     /// # Cost
-    /// Compares the INFO of each port.
+    /// Compares the INFO of each port, and visits the accounts that a resolver has changed.
     pub(crate) fn begin_reload(&mut self, cx: &mut Context, new: &EngineConfig) {
         let reload = &mut self.reload;
         reload.revision += 1;
@@ -87,7 +127,17 @@ impl Connections {
                 *reload.info_revisions.slot(kind) = Some(reload.revision);
             }
         }
-        if reload.next.replace(0).is_none() {
+        let old = &cx.config.accounts;
+        if new.accounts.has_resolver() && !Arc::ptr_eq(old, &new.accounts) {
+            let changed = new.accounts.changed_since(old).into_iter();
+            reload
+                .accounts
+                .extend(changed.map(|id| (id, (reload.revision, 0))));
+        } else {
+            reload.general_revision = reload.revision;
+            reload.next = Some(0);
+        }
+        if !mem::replace(&mut reload.is_updating, true) {
             reload.begin_review();
             cx.jobs.push(Job::Update);
         }
@@ -107,7 +157,12 @@ impl Connections {
     /// Returns whether a connection must be updated before it sends or receives anything. One whose
     /// credentials are being checked is updated when the result arrives.
     pub(crate) fn is_outdated(&self, connection: &Connection) -> bool {
-        connection.revision != self.reload.revision
+        let of_account = self
+            .reload
+            .accounts
+            .get(&connection.account)
+            .map_or(0, |it| it.0);
+        connection.revision < self.reload.general_revision.max(of_account)
             && connection.is_open()
             && !connection.waits_for(Wait::Login)
     }
@@ -119,18 +174,22 @@ impl Connections {
         interest: &mut Interest,
         edge: &mut impl Edge,
     ) -> Step {
-        while let Some(next) = self.reload.next {
-            let key = self.iter_from(next).next().map(|c| c.id.key());
-            self.reload.next = key.map(|key| key.0 + 1);
-            if let Some(key) = key {
-                self.update_client(cx, interest, edge, key);
-                if cx.quota.is_spent(edge) {
-                    return Step::Again(Job::Update);
-                }
+        while let Some(key) = self.next_of_all().or_else(|| self.reload.next_member()) {
+            self.update_client(cx, interest, edge, key);
+            if cx.quota.is_spent(edge) {
+                return Step::Again(Job::Update);
             }
         }
+        self.reload.is_updating = false;
         self.reload.end_review(cx);
         Step::Done
+    }
+
+    /// Returns the next connection that may lack the general revision.
+    fn next_of_all(&mut self) -> Option<ConnKey> {
+        let key = self.iter_from(self.reload.next?).next().map(|c| c.id.key());
+        self.reload.next = key.map(|key| key.0 + 1);
+        key
     }
 
     /// Applies the current options to a client if it is outdated.

@@ -16,13 +16,17 @@ pub enum SystemEvent {
     SystemLogin,
     /// A server has joined or left the cluster.
     Members,
+    /// Another server has interest in this account, which the resolver has not loaded.
+    WantedAccount(Box<str>),
 }
 
 impl SystemEvent {
     /// Returns the approximate memory of the event in bytes.
     pub fn memory_bytes(&self) -> usize {
-        let SystemEvent::Client(event) = self else {
-            return 2 * size_of::<Self>();
+        let event = match self {
+            SystemEvent::Client(event) => event,
+            SystemEvent::WantedAccount(name) => return 2 * size_of::<Self>() + name.len(),
+            _ => return 2 * size_of::<Self>(),
         };
         let client = &event.client;
         let texts = client.name.len() + client.lang.len() + client.version.len();

@@ -242,12 +242,22 @@ impl Engine {
     pub fn has_events(&self) -> bool {
         let members = self.routes.as_ref().map(|routes| routes.member_count());
         self.events.has_news(&self.parts.connections, members)
+            || self
+                .routes
+                .as_ref()
+                .is_some_and(|it| it.has_wanted_accounts())
     }
 
     /// Removes and returns the events since the last call.
     pub fn poll_events(&mut self) -> Vec<SystemEvent> {
         let members = self.routes.as_ref().map(|routes| routes.member_count());
-        self.events.take(&mut self.parts, members)
+        let mut events = self.events.take(&mut self.parts, members);
+        let wanted = self
+            .routes
+            .iter_mut()
+            .flat_map(|it| it.take_wanted_accounts());
+        events.extend(wanted.map(SystemEvent::WantedAccount));
+        events
     }
 
     /// Returns the open connections with these keys and ids. As

@@ -1,6 +1,7 @@
 //! Keeps the routes in step with the accounts: when a reload adds or removes one, and when an
 //! account moves to another connection of a member.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::{Edge, EngineConfig, Level};
 use crate::interest::ConnKey;
+use crate::permissions::Permissions;
 use crate::proto::route::{Dialect, GLOBAL_ACCOUNT, write};
 use crate::route::{Carried, MeshConfig};
 
@@ -29,28 +31,64 @@ pub(super) struct Replies {
     pattern: Vec<u8>,
     /// Sorted accounts in which the pattern is announced.
     accounts: Vec<AccountId>,
+    /// Accounts that import a service with latency reports.
+    measuring: BTreeSet<AccountId>,
     /// System account and subject of the measurements for latency reports, if there can be any.
     measurements: Option<(AccountId, Vec<u8>)>,
 }
 
+pub(super) fn all_ids(accounts: &Accounts) -> Vec<AccountId> {
+    accounts.iter().map(|account| account.id()).collect()
+}
+
+fn import_permissions(config: &EngineConfig) -> Option<&Permissions> {
+    config.cluster.as_ref()?.import.as_deref()
+}
+
 impl Replies {
     pub(super) fn new(config: &EngineConfig) -> Self {
-        let pattern = [config.accounts.reply_prefix(), b">"].concat();
+        let mut replies = Replies::default();
+        replies.update(config, &all_ids(&config.accounts));
+        replies
+    }
+
+    /// Applies `config` to the `changed` accounts.
+    fn update(&mut self, config: &EngineConfig, changed: &[AccountId]) {
+        self.pattern = [config.accounts.reply_prefix(), b">"].concat();
         // As in nats-server, the wildcard counts as an ordinary token for the permissions.
-        let import = config.cluster.as_ref().and_then(|c| c.import.as_deref());
-        let is_allowed = import.is_none_or(|import| import.may_receive(&pattern));
-        let exporters = config.accounts.iter().filter(|a| a.answers_imports());
-        let mut accounts: Vec<_> = exporters.filter(|_| is_allowed).map(|a| a.id()).collect();
-        accounts.sort();
+        let import = import_permissions(config);
+        let is_allowed = import.is_none_or(|import| import.may_receive(&self.pattern));
+        for &id in changed {
+            let account = config.accounts.get(id);
+            let answers = is_allowed && account.is_some_and(|it| it.answers_imports());
+            match self.accounts.binary_search(&id) {
+                Ok(at) if !answers => drop(self.accounts.remove(at)),
+                Err(at) if answers => self.accounts.insert(at, id),
+                _ => {}
+            }
+            match account.is_some_and(|it| it.measures_latency()) {
+                true => self.measuring.insert(id),
+                false => self.measuring.remove(&id),
+            };
+        }
         let subject = measurement_subject(&config.accounts);
-        let is_wanted = config.accounts.iter().any(|a| a.measures_latency())
-            && import.is_none_or(|import| import.may_receive(&subject));
+        let is_wanted =
+            !self.measuring.is_empty() && import.is_none_or(|import| import.may_receive(&subject));
         let system = config.accounts.system().filter(|_| is_wanted);
-        let measurements = system.map(|account| (account.id(), subject));
+        self.measurements = system.map(|account| (account.id(), subject));
+    }
+
+    /// Returns the announcements that a change of these sorted accounts can affect.
+    fn part(&self, accounts: &[AccountId]) -> Self {
         Replies {
-            pattern,
-            accounts,
-            measurements,
+            pattern: self.pattern.clone(),
+            accounts: accounts
+                .iter()
+                .copied()
+                .filter(|&id| self.has_account(id))
+                .collect(),
+            measuring: BTreeSet::new(),
+            measurements: self.measurements.clone(),
         }
     }
 
@@ -163,7 +201,7 @@ impl Routes {
     /// Stores interest in an account that this server lacks.
     #[cold]
     fn remember(&mut self, parts: &mut Parts, key: ConnKey, wanted: Wanted<'_>) {
-        let session = self.session(key);
+        let session = self.sessions.get_mut(&key.0).expect("a session");
         if session.progress.dialect() == Dialect::One {
             return;
         }
@@ -171,9 +209,20 @@ impl Routes {
             .carried
             .pinned()
             .map_or(wanted.account, str::as_bytes);
-        let fits = session.unknown.set(Wanted { account, ..wanted });
+        let has_resolver = parts.cx.config.accounts.has_resolver();
+        if has_resolver
+            && wanted.weight > 0
+            && session.unknown.first(account).is_none()
+            && parts.connections.records_logins()
+        {
+            self.wanted_accounts
+                .push(String::from_utf8_lossy(account).into());
+        }
+        let fits = session
+            .unknown
+            .set(Wanted { account, ..wanted }, has_resolver);
         let name = shown(account);
-        if !std::mem::replace(&mut session.has_unknown_accounts, true) {
+        if !has_resolver && !std::mem::replace(&mut session.has_unknown_accounts, true) {
             let text = format_args!("Remote server has an account that this one lacks: \"{name}\"");
             log(parts, Level::Info, key, text);
         }
@@ -184,6 +233,21 @@ impl Routes {
             );
             log(parts, Level::Warn, key, text);
         }
+    }
+
+    #[inline]
+    pub(crate) fn has_wanted_accounts(&self) -> bool {
+        !self.wanted_accounts.is_empty()
+    }
+
+    /// Removes and returns the names of the unloaded accounts that other servers have announced.
+    pub(crate) fn take_wanted_accounts(&mut self) -> Vec<Box<str>> {
+        std::mem::take(&mut self.wanted_accounts)
+    }
+
+    /// Returns whether remembered interest in a new account is not in effect yet.
+    pub(crate) fn is_recalling(&self) -> bool {
+        !self.recalls.is_empty()
     }
 
     /// Lets remembered interest take effect after a reload has added its account.
@@ -215,29 +279,35 @@ impl Routes {
     /// Applies the accounts of the options `new`, before the shard switches to them.
     ///
     /// # Cost
-    /// Linear in the number of accounts for each route, and in the subscriptions of other servers
+    /// Linear in the changed accounts for each route, and in the subscriptions of other servers
     /// if an account is removed. Only an operator can cause this.
     pub(super) fn update_accounts(&mut self, parts: &mut Parts, new: &EngineConfig) {
         let old = Arc::clone(&parts.cx.config.accounts);
-        if !Arc::ptr_eq(&old, &new.accounts) {
-            self.names.update(&new.accounts);
+        let mut changed = new.accounts.changed_since(&old);
+        if !changed.is_empty() {
+            self.names.update(&new.accounts, &changed);
             if let Some(clients) = parts.interest.clients() {
                 clients.set_system_account(new.accounts.system().map(|account| account.id()));
                 self.has_more_to_announce = true;
             }
             let is_removed = |id| new.accounts.get(id).is_none();
-            let has_removed = old.iter().any(|account| is_removed(account.id()));
-            let added = new.accounts.iter().filter(|a| old.get(a.id()).is_none());
-            let added: Vec<_> = added.map(|account| account.name()).collect();
+            let has_removed = changed.iter().copied().any(is_removed);
+            let added = changed.iter().filter(|&&id| old.get(id).is_none());
+            let added: Vec<_> = added
+                .filter_map(|&id| Some(new.accounts.get(id)?.name()))
+                .collect();
+            let has_resolver = new.accounts.has_resolver();
             for (&key, session) in &mut self.sessions {
                 let (key, unknown) = (ConnKey(key), &mut session.unknown);
                 if has_removed && parts.connections[key].is_open() {
                     remove_account(parts, key, &self.names, is_removed, |wanted| {
                         let weight = unknown.weight(wanted) + 1;
-                        unknown.set(Wanted { weight, ..wanted });
+                        unknown.set(Wanted { weight, ..wanted }, has_resolver);
                     });
                 }
-                session.system_subscriptions = count_system(parts, key, &self.names);
+                if !has_resolver {
+                    session.system_subscriptions = count_system(parts, key, &self.names);
+                }
                 let waiting = added
                     .iter()
                     .filter(|name| unknown.first(name.as_bytes()).is_some());
@@ -245,10 +315,17 @@ impl Routes {
                     .extend(waiting.map(|&name| (key, Arc::clone(name))));
             }
         }
-        let old = std::mem::replace(&mut self.replies, Replies::new(new));
-        if old != self.replies {
+        if import_permissions(&parts.cx.config) != import_permissions(new) {
+            changed.extend(all_ids(&new.accounts));
+            changed.sort();
+            changed.dedup();
+        }
+        let before = self.replies.part(&changed);
+        self.replies.update(new, &changed);
+        let after = self.replies.part(&changed);
+        if before != after {
             for (&key, session) in &self.sessions {
-                let lines = self.reply_lines((&old, &session.carried), key);
+                let lines = self.reply_lines((&before, &session.carried), &after, key);
                 send(parts, ConnKey(key), &lines);
             }
         }
@@ -259,9 +336,9 @@ impl Routes {
     ///
     /// # Cost
     /// Linear in the number of accounts with imported services.
-    fn reply_lines(&self, old: (&Replies, &Carried), key: u32) -> Vec<u8> {
+    fn reply_lines(&self, old: (&Replies, &Carried), new: &Replies, key: u32) -> Vec<u8> {
         let (session, mut lines) = (&self.sessions[&key], Vec::new());
-        let new = (&self.replies, &session.carried);
+        let new = (new, &session.carried);
         let word = |carried: &Carried, id| carried.word(self.names.name(id)?);
         if session.progress.dialect() == Dialect::Two {
             for (has, lacks, weight) in [(old, new, 0), (new, old, 1)] {
@@ -292,7 +369,7 @@ impl Routes {
         });
         for (key, new) in changed.collect::<Vec<_>>() {
             let old = std::mem::replace(&mut self.session(key).carried, new.clone());
-            let mut lines = self.reply_lines((&self.replies, &old), key.0);
+            let mut lines = self.reply_lines((&self.replies, &old), &self.replies, key.0);
             let (names, session) = (&self.names, self.sessions.get_mut(&key.0));
             if let (Some(session), Some(clients)) = (session, parts.interest.clients())
                 && old != Carried::Nothing

@@ -51,7 +51,7 @@ use crate::interest::{ConnKey, Interest};
 use crate::proto::route::RouteInfo;
 use crate::route::{Address, ClientUrls, Membership, Mesh, Task};
 use crate::time::Time;
-use accounts::{Replies, mesh_config};
+use accounts::{Replies, all_ids, mesh_config};
 use names::Names;
 use passing::Passing;
 use session::{Session, Stage};
@@ -96,6 +96,8 @@ pub(crate) struct Routes {
     recalls: Vec<(ConnKey, Arc<str>)>,
     /// Time at which these continue, if a lane was full.
     recalls_resume_at: Option<Time>,
+    /// Accounts that other servers have announced, and that the resolver should load.
+    wanted_accounts: Vec<Box<str>>,
     passing: Passing,
     /// Reusable list of the remote subscriptions that receive the current message.
     receivers: Vec<Receiver>,
@@ -114,7 +116,7 @@ impl Routes {
             clients.set_system_account(config.accounts.system().map(|account| account.id()));
         }
         let mut names = Names::default();
-        names.update(&config.accounts);
+        names.update(&config.accounts, &all_ids(&config.accounts));
         let info = cluster.map(|cluster| cluster.info.clone());
         let mut info = info.unwrap_or_default();
         info.cluster_dynamic |= info.cluster.is_empty();
@@ -135,6 +137,7 @@ impl Routes {
             replies: Replies::new(config),
             recalls: Vec::new(),
             recalls_resume_at: None,
+            wanted_accounts: Vec::new(),
             passing: Passing::new(),
             receivers: Vec::new(),
             line: Vec::new(),

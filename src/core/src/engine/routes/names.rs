@@ -28,11 +28,11 @@ impl Names {
     /// Adds the names of new accounts, and stops finding the removed ones.
     ///
     /// # Cost
-    /// Linear in the number of accounts.
-    pub(super) fn update(&mut self, accounts: &Accounts) {
+    /// Linear in the number of `changed` accounts.
+    pub(super) fn update(&mut self, accounts: &Accounts, changed: &[AccountId]) {
         self.last = None;
         self.system = accounts.system().map(|account| account.id());
-        for account in accounts.iter() {
+        for account in changed.iter().filter_map(|&id| accounts.get(id)) {
             let at = account.id().0 as usize;
             if self.by_id.len() <= at {
                 self.by_id.resize_with(at + 1, || None);

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 const ENTRIES_MAX: usize = 64_000;
 /// Maximum size in bytes of their texts.
 const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Factor for both limits on a server with a resolver. All interest of a new route can then arrive
+/// before its accounts are loaded.
+const RESOLVER_FACTOR: usize = 64;
 
 /// Account, origin, subject and queue group of an interest, with a blank between them.
 type Key = Box<[u8]>;
@@ -56,14 +59,15 @@ impl<'a> Wanted<'a> {
 
 impl UnknownInterest {
     /// Stores, changes or ends an interest. Returns `false` if there is no room for it.
-    pub(super) fn set(&mut self, wanted: Wanted<'_>) -> bool {
+    pub(super) fn set(&mut self, wanted: Wanted<'_>, has_resolver: bool) -> bool {
         self.remove(wanted);
         if wanted.weight == 0 {
             return true;
         }
         let key = wanted.key();
-        let fits =
-            self.weights.len() < ENTRIES_MAX && self.text_bytes + key.len() <= TEXT_BYTES_MAX;
+        let factor = if has_resolver { RESOLVER_FACTOR } else { 1 };
+        let fits = self.weights.len() < factor * ENTRIES_MAX
+            && self.text_bytes + key.len() <= factor * TEXT_BYTES_MAX;
         if fits {
             self.text_bytes += key.len();
             self.weights.insert(key, wanted.weight);

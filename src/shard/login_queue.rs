@@ -1,33 +1,33 @@
-//! The queue from the shards to the auth callout, and the limit of the logins that wait for it.
+//! The queue from the shards to the threads that check JWTs, and the limit of the waiting logins.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use gnatsd_core::auth::{Login, Refusal};
 
-use crate::auth::{Callout, CalloutClient, client_network};
+use crate::auth::{PendingClient, client_network};
 
 /// Maximum memory of all waiting logins, in bytes.
-const WAITING_BYTES_MAX: usize = 32 * 1024 * 1024;
+const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory of a waiting login in bytes, without what its client has sent.
 const LOGIN_BYTES: usize = 1024;
 
-/// Login that waits for the auth service.
-pub struct CalloutJob {
-    /// Settings at the time of the CONNECT.
-    pub callout: Arc<Callout>,
+/// Login that waits for the check of its JWT, or for an auth service.
+pub struct LoginJob {
     /// The client that wants to log in.
-    pub client: CalloutClient,
-    /// Time at which the login is refused without an answer.
-    pub deadline: Instant,
+    pub client: PendingClient,
+    /// Time of the CONNECT.
+    pub since: Instant,
+    /// Login timeout of the client's port.
+    pub timeout: Duration,
     decide: Box<dyn FnOnce(Login) + Send>,
     _share: Share,
 }
 
-impl CalloutJob {
+impl LoginJob {
     /// Sends the result to the shard of the client.
     pub fn finish(self, login: Login) {
         (self.decide)(login);
@@ -36,49 +36,47 @@ impl CalloutJob {
 
 /// Sending side of the queue.
 #[derive(Debug)]
-pub struct CalloutQueue {
-    jobs: Sender<CalloutJob>,
+pub struct LoginQueue {
+    jobs: Sender<LoginJob>,
     usage: Arc<Mutex<Usage>>,
 }
 
-impl CalloutQueue {
+impl LoginQueue {
     /// Creates both sides of the queue. A job counts for the limit until it is finished.
-    pub fn new() -> (Self, Receiver<CalloutJob>) {
+    pub fn new() -> (Self, Receiver<LoginJob>) {
         let (jobs, receiver) = unbounded();
         let usage = Arc::default();
-        (CalloutQueue { jobs, usage }, receiver)
+        (LoginQueue { jobs, usage }, receiver)
     }
 
     /// Queues a login whose result goes to `decide`, or refuses it if too many wait.
     pub(super) fn submit(
         &self,
-        callout: Arc<Callout>,
-        client: CalloutClient,
-        deadline: Instant,
+        client: PendingClient,
+        timeout: Duration,
         decide: Box<dyn FnOnce(Login) + Send>,
     ) -> Login {
         let bytes = LOGIN_BYTES + client.sent_bytes();
         let reason = match Share::take(&self.usage, client_network(client.ip), bytes) {
-            None => "too many logins wait for the service",
+            None => "too many logins wait for their check",
             Some(_share) => {
-                let job = CalloutJob {
-                    callout,
+                let job = LoginJob {
                     client,
-                    deadline,
+                    since: Instant::now(),
+                    timeout,
                     decide,
                     _share,
                 };
                 match self.jobs.send(job) {
                     Ok(()) => return Login::Pending,
-                    Err(_) => "its thread has ended",
+                    Err(_) => "the thread that checks logins has ended",
                 }
             }
         };
         // Client libraries try again after a timeout, and may give up after a violation.
         Login::Refused(Refusal {
-            callout_reason: Some(reason.into()),
             is_late: true,
-            ..Refusal::default()
+            ..Refusal::because(reason)
         })
     }
 }

@@ -1,0 +1,100 @@
+//! What remains of the JWTs of users and accounts after their signatures have been verified.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use crate::permissions::Rules;
+use crate::time::Time;
+
+/// Limits that a JWT gives to its user. Those of the account and of the server apply, too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Terms {
+    /// Time at which the connection is closed, or [`Time::NEVER`].
+    pub expires: Time,
+    /// Most subscriptions of the connection. With 0 it is closed, as in nats-server.
+    pub subscriptions_max: Option<usize>,
+    /// Largest payload that the user may publish.
+    pub payload_bytes_max: Option<usize>,
+    /// Whether the JWT has no permissions, so that the defaults of the account apply.
+    pub uses_default_permissions: bool,
+    /// `None` outside of operator mode.
+    pub origin: Option<Arc<Origin>>,
+}
+
+/// The facts of a login that each later JWT of its account must allow.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// Public key of the user.
+    pub key: String,
+    /// Issuer, name and tags of the user's JWT.
+    pub label: Label,
+    /// Scope of the issuer at the login.
+    pub scope: Option<Arc<Scope>>,
+    /// Whether the JWT admits without a signature of the nonce.
+    pub is_bearer: bool,
+    /// Whether the user has been denied the requests of its account's auth service.
+    pub is_kept_from_service: bool,
+}
+
+/// The claims that users and accounts have in common.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Label {
+    /// Public key that has signed the JWT.
+    pub issuer: String,
+    /// Unix time at which the JWT was issued.
+    pub issued_at: i64,
+    /// Name for people, which need not be unique.
+    pub name: String,
+    /// Texts of the form `key:value`, or single words.
+    pub tags: Vec<String>,
+}
+
+/// What the JWT of an account demands of its users.
+#[derive(Debug, PartialEq, Eq)]
+pub struct AccountTerms {
+    /// The JWT, which has no secrets.
+    pub jwt: String,
+    /// Issuer, name and tags of the JWT.
+    pub label: Label,
+    /// Unix time from which the account admits nobody, or `i64::MAX`.
+    pub expires: i64,
+    /// The keys that may sign users, with their scopes.
+    pub signers: BTreeMap<String, Option<Arc<Scope>>>,
+    /// Users who may no longer connect.
+    pub revocations: Revocations,
+    /// Whether a JWT without a signature of the nonce may admit.
+    pub allows_bearer: bool,
+    /// Whether the account limits `data`, which no server enforces.
+    pub limits_data: bool,
+    /// Permissions of the users who have none of their own.
+    pub default_permissions: Option<Rules>,
+    /// The service that decides about the logins.
+    pub service: Option<AuthService>,
+}
+
+/// The permissions and limits of all users of one signing key.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// JSON in the form of the claims of a user.
+    pub template: Map<String, Value>,
+    /// Name of the account if the template uses it, or else empty.
+    pub account_name: String,
+    /// Tags of the account if the template uses them, or else empty.
+    pub account_tags: Vec<String>,
+}
+
+/// Public keys or `*`, each with the Unix time up to which its JWTs are revoked.
+pub type Revocations = BTreeMap<String, i64>;
+
+/// Auth callout of an account in operator mode.
+#[derive(Debug, PartialEq, Eq)]
+pub struct AuthService {
+    /// Public keys of the users who log in without the service.
+    pub auth_users: Vec<String>,
+    /// Other accounts in which the service may place clients, or only `*`.
+    pub allowed_accounts: Vec<String>,
+    /// Public X25519 key of the service. With it, the requests are sealed.
+    pub xkey: Option<[u8; 32]>,
+}

@@ -1,0 +1,124 @@
+//! The resolver: keeps the JWTs of an operator's accounts, and loads each at its first use.
+//!
+//! ```text
+//!   logins, routes, reloads ──> worker <── link in the system account: pushes, lookups, sync
+//!                   store <──────┘ └──> tenants ──> main thread ──> all shards, and then streams
+//! ```
+//!
+//! One thread works in steps. A step handles what has arrived, puts all its changes into effect at
+//! once, and only then answers. A login to a loaded account does not wait for this thread.
+//!
+//! - `store` knows all JWTs and decides which one wins. `directory` has their files.
+//! - `tenants` has the loaded accounts, and compiles those that a change concerns.
+//! - `requests` answers the system account, and `lookups` waits for other members.
+
+mod directory;
+mod lookups;
+mod requests;
+mod store;
+mod tenants;
+mod worker;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::thread;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use gnatsd_core::accounts::Accounts;
+use gnatsd_core::auth::AccountTerms;
+use gnatsd_shards::Handle;
+
+use crate::auth::jwt::Denial;
+use crate::config::ResolverOptions;
+use crate::jetstream::StreamsHandle;
+use crate::monitor::Pages;
+use crate::published::Published;
+use crate::shard::control::Control;
+use crate::text::error_text;
+pub use worker::NewAccounts;
+use worker::{Command, Worker};
+
+/// Handle to the resolver.
+#[derive(Clone, Debug)]
+pub struct Resolver {
+    commands: Sender<Command>,
+    /// The accounts that all shards have applied.
+    in_effect: Arc<Published<Accounts>>,
+}
+
+impl Resolver {
+    /// Opens the store and starts the thread, which sends each new table `to_main`. The returned
+    /// channel disconnects when the accounts are in effect that are needed before any login.
+    ///
+    /// # Errors
+    /// Returns a fatal error message for the caller to log.
+    pub fn start(
+        options: &Arc<ResolverOptions>,
+        pages: &Arc<Pages>,
+        shards: &[Handle<Control>],
+        streams: Option<Arc<StreamsHandle>>,
+        to_main: Sender<NewAccounts>,
+    ) -> Result<(Self, Receiver<Infallible>), String> {
+        let failure = |reason: String| format!("Can't start the resolver: {reason}");
+        let in_effect = Arc::new(Published::new(Accounts::clone(&pages.config().accounts)));
+        let worker =
+            Worker::new(options, pages, shards, streams, to_main, &in_effect).map_err(failure)?;
+        let (commands, received) = unbounded();
+        let (starting, started) = bounded(0);
+        let builder = thread::Builder::new().name("resolver".to_owned());
+        builder
+            .spawn(move || worker.run(&received, starting))
+            .map_err(|error| failure(error_text(&error)))?;
+        Ok((
+            Resolver {
+                commands,
+                in_effect,
+            },
+            started,
+        ))
+    }
+
+    /// Passes the JWT of an account to `then`, once the account is in effect on all shards. If it
+    /// must be loaded first, the thread of the resolver makes the call.
+    pub(super) fn find(
+        &self,
+        key: Arc<str>,
+        then: impl FnOnce(Result<Arc<AccountTerms>, Denial>) + Send + 'static,
+    ) {
+        match self
+            .in_effect
+            .read()
+            .named(key.as_bytes())
+            .and_then(|it| it.terms())
+        {
+            Some(terms) => then(Ok(Arc::clone(terms))),
+            None => self.send(Command::Find(key, Box::new(then))),
+        }
+    }
+
+    /// Loads an account now, or when its JWT arrives.
+    pub(super) fn suggest(&self, name: &str) {
+        self.send(Command::Want(name.into()));
+    }
+
+    /// Applies the options of a reload once `rollout` has disconnected, and reads the directory
+    /// again. The returned channel disconnects when all that is in effect.
+    pub fn reload(
+        &self,
+        settings: &Arc<Accounts>,
+        rollout: Receiver<Infallible>,
+    ) -> Receiver<Infallible> {
+        let (running, done) = bounded(0);
+        self.send(Command::Reload {
+            settings: Arc::clone(settings),
+            rollout,
+            running,
+        });
+        done
+    }
+
+    fn send(&self, command: Command) {
+        // Sending fails only if the thread has ended, and then the process ends, too.
+        let _ = self.commands.send(command);
+    }
+}
