@@ -1,0 +1,8 @@
+//! Fuzz target for the JWTs of an operator, two accounts, an activation and a user.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|input: &[u8]| {
+    gnatsd::auth::fuzzing::chain::check(input);
+});
