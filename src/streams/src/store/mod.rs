@@ -415,7 +415,9 @@ impl Store {
             .segments
             .back()
             .is_some_and(|segment| segment.live_bytes == 0);
-        if is_unused || found.is_sealed || found.listing.ending != Ending::Clean {
+        // A crash can take the index of a full segment, which is packed only if it is sealed.
+        let is_full = found.listing.end as usize >= self.segment_bytes;
+        if is_unused || is_full || found.is_sealed || found.listing.ending != Ending::Clean {
             self.seal();
         }
     }
