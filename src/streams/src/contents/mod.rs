@@ -263,10 +263,11 @@ impl Contents {
         }
     }
 
-    /// Returns whether a message only uses up its sequence, because no consumer wants it.
+    /// Returns whether a message only uses up its sequence, because no consumer wants it. A
+    /// consumer that starts behind the message does not count: it would never acknowledge it.
     #[inline]
-    pub(crate) fn lacks_interest(&mut self, subject: &[u8]) -> bool {
-        self.config.retention == Retention::Interest && !self.consumers.is_needed(u64::MAX, subject)
+    pub(crate) fn lacks_interest(&mut self, sequence: u64, subject: &[u8]) -> bool {
+        self.config.retention == Retention::Interest && !self.consumers.is_needed(sequence, subject)
     }
 
     /// Stores a message, and counts it for its consumers.

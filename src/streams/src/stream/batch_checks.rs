@@ -123,7 +123,8 @@ impl<'a> CheckedBatch<'a> {
         }
         let stored = contents.next_record(checked.subject, &checked.headers, &checked.payload);
         check_size(contents, &stored)?;
-        if !contents.lacks_interest(checked.subject) {
+        let sequence = stored.sequence + self.messages.len() as u64;
+        if !contents.lacks_interest(sequence, checked.subject) {
             let size = contents.store().size(stored.length(), true);
             written.sizes.push(size);
             self.bytes += size;

@@ -63,11 +63,11 @@ async fn store(
         let mut result = Ok(());
         if letter.number > contents.receipts().last(key) {
             let subject = intake.transformed(letters.subject.as_bytes(), &mut buffer);
+            let record = contents.next_record(subject, &letter.headers, &letter.payload);
             refuse_if(
-                contents.lacks_interest(subject),
+                contents.lacks_interest(record.sequence, subject),
                 refusal("it has no consumer for the subject"),
             )?;
-            let record = contents.next_record(subject, &letter.headers, &letter.payload);
             refuse_if(
                 contents.store().size(record.length(), true) > contents.limits().bytes,
                 refusal("a letter alone exceeds its max_bytes"),

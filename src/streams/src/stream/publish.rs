@@ -372,7 +372,7 @@ impl Intake {
     /// [`check_discard_new`].
     #[inline(always)]
     fn check_limits(&self, contents: &mut Contents, record: &Record) -> Result<bool, ApiError> {
-        let size = match contents.lacks_interest(record.subject) {
+        let size = match contents.lacks_interest(record.sequence, record.subject) {
             true => 0,
             false => contents
                 .store()
@@ -389,7 +389,7 @@ impl Intake {
         committer: &mut Committer,
         record: Record<'_>,
     ) -> Result<(), Fault> {
-        if contents.lacks_interest(record.subject) {
+        if contents.lacks_interest(record.sequence, record.subject) {
             contents.skip(record);
             // No record holds the sequence, so only the journal keeps it from being used again.
             committer.demand_journal();

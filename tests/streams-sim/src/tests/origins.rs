@@ -231,3 +231,17 @@ fn returning_source_notices_a_new_origin() {
     server.define_copy("A", "UPDATE", config(json!([origin("A")])));
     assert_eq!(server.copies("A"), ["1", "own", "2", "3"]);
 }
+
+#[test]
+fn interest_origin_keeps_nothing_before_the_start_of_its_mirror() {
+    let mut server = with_stream(json!({"retention": "interest", "allow_atomic": true}));
+    server.define_copy("A", "CREATE", json!({"mirror": origin("A")}));
+    server.api("STREAM.PURGE.M", json!({"seq": 3}));
+    server.restart();
+    server.advance(20 * SECOND);
+    server.fill([1]);
+    server.commit(["2", "3", "4"].map(|it| Message::new("s.a", it)));
+    server.advance(20 * SECOND);
+    assert_eq!(server.copies("A"), ["3", "4"]);
+    assert_eq!(server.payloads("S"), NOTHING);
+}
