@@ -376,15 +376,14 @@ impl AckState {
     /// Moves the position back to `sequence`, because the stream no longer has the messages after
     /// it.
     pub(super) fn rewind(&mut self, sequence: u64) {
-        let Position {
-            stream_sequence,
-            floor,
-            only_last_until,
-            ..
-        } = &mut self.position;
-        for place in [stream_sequence, floor, only_last_until] {
-            *place = sequence.min(*place);
-        }
+        self.go_back_to(sequence);
+        self.position.only_last_until = self.position.only_last_until.min(sequence);
+    }
+
+    /// Lets the messages after `sequence` count as not delivered.
+    pub(super) fn go_back_to(&mut self, sequence: u64) {
+        self.position.stream_sequence = self.position.stream_sequence.min(sequence);
+        self.position.floor = self.position.floor.min(sequence);
     }
 
     pub(super) fn has_unwritten_changes(&self) -> bool {

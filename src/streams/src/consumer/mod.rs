@@ -21,6 +21,7 @@ mod push;
 mod table;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use self::acks::AckState;
 pub(crate) use self::context::Context;
@@ -70,6 +71,8 @@ pub(crate) struct Consumer {
     sender: Sender,
     /// Whether a message may have been removed ahead of the cursor since the last deliveries.
     may_skip: bool,
+    /// The sequences that the latest purges have moved the position over, without a delivery.
+    purged: Range<u64>,
     delivered_at: Nanos,
     /// For the newest message that has been delivered: the time of its first delivery, and its
     /// stored time.
@@ -119,6 +122,7 @@ impl Consumer {
             outlet: Outlet::default(),
             sender: Sender::default(),
             may_skip: true,
+            purged: 0..0,
             delivered_at: 0,
             replayed: None,
             is_paused: false,
@@ -143,6 +147,14 @@ impl Consumer {
                 .last()
                 .max(self.config().opt_start_seq.saturating_sub(1)),
         );
+        // A purge that has failed to commit leaves its messages, which are still to be delivered.
+        let position = self.acks.position().stream_sequence;
+        if self.purged.contains(&position)
+            && let Some(first) = store.next(self.purged.start, self.filter()).await?
+        {
+            self.acks.go_back_to(first.sequence - 1);
+        }
+        self.purged = 0..0;
         self.outlet.reset();
         for (sequence, _) in self.acks.unacknowledged().collect::<Vec<_>>() {
             if store.entry(sequence).await?.is_none() {
@@ -210,6 +222,7 @@ impl Consumer {
                 }
             }
             self.cursor = Cursor::new(filter, self.acks.position(), store).await?;
+            self.purged = 0..0;
         }
         let old = std::mem::replace(&mut self.definition.config, config);
         let new = &self.definition.config;
@@ -247,6 +260,7 @@ impl Consumer {
         };
         self.cursor = Cursor::new(Filter::new(self.config().filters()), position, store).await?;
         self.acks = AckState::new(position, BTreeMap::new(), false);
+        self.purged = 0..0;
         self.replayed = None;
         self.delivered_at = 0;
         self.acknowledged_at = 0;
@@ -329,6 +343,13 @@ impl Consumer {
 
     /// Notes that a purge has left no message up to `sequence`, or none at all.
     fn note_purge(&mut self, sequence: u64, is_empty: bool) {
+        let next = self.acks.position().stream_sequence + 1;
+        if sequence >= next {
+            if self.purged.end != next {
+                self.purged.start = next;
+            }
+            self.purged.end = sequence + 1;
+        }
         self.acks.pass_over(sequence);
         if is_empty {
             self.cursor.clear();

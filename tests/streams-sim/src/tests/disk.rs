@@ -200,3 +200,18 @@ fn compression_shrinks_the_files() {
     });
     assert!(compressed < plain / 3, "{compressed} of {plain} bytes");
 }
+
+#[test]
+fn consumer_in_memory_gets_the_messages_of_a_failed_purge() {
+    let mut server = with_consumer(5, json!({"mem_storage": true, "ack_policy": "none"}));
+    assert_eq!(server.pulled(json!({"batch": 1})), ["1"]);
+    server.api("STREAM.PURGE.S", json!({"seq": 3}));
+    server.advance(5 * SECOND);
+    server.disk().plan(Fault::Write, 0);
+    assert_ne!(server.code(Message::api("STREAM.PURGE.S", &Value::Null)), 0);
+    server.disk().revive();
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("S"), ["3", "4", "5"]);
+    assert_eq!(server.consumer()["delivered"]["stream_seq"], 2);
+    assert_eq!(server.pulled(json!({"batch": 3})), ["3", "4", "5"]);
+}
