@@ -7,6 +7,7 @@ mod check;
 mod commit;
 mod definition;
 mod delete;
+mod dictionaries;
 mod directory;
 mod judge;
 mod read;

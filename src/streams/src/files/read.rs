@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 
 use super::blocks::{read_around, read_file};
 use super::definition::{ConsumerDefinition, StreamDefinition};
+use super::dictionaries::{has_last_copy, restore_copy};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use crate::format::{
     Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, SegmentIndex,
@@ -220,6 +221,8 @@ fn read_start(
 }
 
 /// Lists a segment from its index file, or by a scan if that is missing, damaged or outdated.
+///
+/// With [`Trust::AfterSync`], this also replaces a damaged copy of the dictionary.
 pub(crate) fn list_segment(
     disk: &dyn Disk,
     directory: &Directory,
@@ -238,6 +241,7 @@ pub(crate) fn list_segment(
             .and_then(|(file, _)| SegmentIndex::decode(&file, directory.salt()))
             && u64::from(listing.file_length) == disk.length(&path)?
             && read_start(disk, directory, &path, &mut listing)?
+            && (trust == Trust::AsTheyAre || has_last_copy(disk, directory, &path, &listing)?)
         {
             return Ok(FoundSegment {
                 listing,
@@ -249,7 +253,10 @@ pub(crate) fn list_segment(
         if trust == Trust::AfterSync {
             disk.drop_cache(&path)?;
         }
-        let (listing, is_sound) = scan_segment(disk, directory, name)?;
+        let (mut listing, is_sound) = scan_segment(disk, directory, name)?;
+        if trust == Trust::AfterSync && restore_copy(disk, directory, &path, &listing)? {
+            (listing, _) = scan_segment(disk, directory, name)?;
+        }
         Ok(FoundSegment {
             listing,
             is_indexed: false,

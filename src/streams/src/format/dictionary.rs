@@ -72,7 +72,7 @@ impl Dictionary {
     }
 
     /// Appends one copy.
-    pub(super) fn encode(&self, salt: Salt, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, salt: Salt, out: &mut Vec<u8>) {
         let record = Record {
             headers: &self.sampled,
             payload: &self.text,

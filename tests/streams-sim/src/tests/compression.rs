@@ -1,7 +1,7 @@
 //! Packed segments: their size, damage, erasures, and the version of the format.
 
 use gnatsd_streams::interface::Disk;
-use gnatsd_streams::simulated::Random;
+use gnatsd_streams::simulated::{Fault, Random};
 
 use super::crashes::crash_everywhere;
 use super::*;
@@ -142,6 +142,35 @@ fn damage_costs_only_the_messages_that_it_hits() {
             let lost = tried.state("S")["lost"]["msgs"].take();
             assert_eq!(lost, json!((!hit.is_empty()).then_some(&hit)));
         }
+    }
+}
+
+#[test]
+fn start_replaces_a_damaged_copy_of_the_dictionary() {
+    let mut server = with_lines(200, "s2");
+    server.stop();
+    for round in 0..5 {
+        let (path, mut file) = packed(&server).remove(0);
+        match round {
+            1 => *file.last_mut().unwrap() ^= 1,
+            3 => file.truncate(file.len() - 10),
+            _ => file[..100].fill(0),
+        }
+        server.disk().put(&path, &file);
+        // A power failure at any step of the repair leaves the intact copy.
+        for operations in 0..30 {
+            let mut tried = server.fork(operations, server.now(), |disk| {
+                disk.plan(Fault::Kill, operations);
+            });
+            tried.settle();
+            tried.crash();
+            assert_eq!(tried.payloads("S"), lines(1..=200), "round {round}");
+        }
+        server.start();
+        assert_eq!(server.payloads("S"), lines(1..=200), "round {round}");
+        server.stop();
+        server.disk().lose_unsynced();
+        assert_eq!(gnatsd_streams::check(server.disk()).findings, NOTHING);
     }
 }
 
