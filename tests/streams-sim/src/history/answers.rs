@@ -30,8 +30,7 @@ impl Stream {
                 }
                 let expected = message.number("Nats-Expected-Last-Sequence");
                 assert!(expected.is_none_or(|it| it + 1 == sequence), "{answer:?}");
-                self.ledger
-                    .see(sequence, &message.subject, &message.payload, now);
+                self.ledger.see(sequence, &message.subject, &message, now);
                 Truth::Yes
             }
             (_, None) => Truth::Yes,
@@ -70,7 +69,7 @@ impl World<'_> {
             let subject = answer.header("Nats-Subject").expect("a subject");
             stream
                 .ledger
-                .see(sequence, subject, &answer.payload, answer.received_at);
+                .see(sequence, subject, answer, answer.received_at);
         }
     }
 
@@ -102,7 +101,7 @@ impl World<'_> {
                     stream.ledger.see(
                         delivery.sequence,
                         &message.subject,
-                        &message.payload,
+                        &message,
                         message.received_at,
                     );
                     reader.open.push(message);

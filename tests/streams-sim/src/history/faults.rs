@@ -147,6 +147,9 @@ impl World<'_> {
                 if is_cache_lost && self.sync_interval.is_some() {
                     stream.ledger.doubt_all(time);
                     stream.is_ahead_of_origin = true;
+                    if stream.rules().origin.is_some() {
+                        stream.ledger.allow_repeated_runs();
+                    }
                 }
             }
             if self.random.chance(75) {

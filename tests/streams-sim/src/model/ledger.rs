@@ -7,6 +7,7 @@ use gnatsd_streams::interface::Nanos;
 use super::events::{Change, Content, Event, Observation, Truth};
 use super::rules::Rules;
 use super::state::State;
+use crate::message::Message;
 
 /// The events of a stream since its last start, in the order in which the server gets them.
 #[derive(Default)]
@@ -27,6 +28,8 @@ pub(crate) struct Ledger {
     losses_left: usize,
     /// Whether a lost message may have been in effect, and so may have removed others.
     has_lost_effects: bool,
+    /// Whether the origin may have lost the run of a schedule after this stream copied it.
+    may_repeat_runs: bool,
 }
 
 impl Ledger {
@@ -68,7 +71,8 @@ impl Ledger {
     }
 
     /// Notes that a client knows a message. Panics if that contradicts what it has seen before.
-    pub(crate) fn see(&mut self, sequence: u64, subject: &str, payload: &[u8], now: Nanos) {
+    pub(crate) fn see(&mut self, sequence: u64, subject: &str, message: &Message, now: Nanos) {
+        let payload = &message.payload;
         self.reveal(sequence, now);
         let (name, content) = (&self.name, (subject.to_owned(), payload.to_vec()));
         if let Some(known) = self.contents.get(&sequence) {
@@ -77,6 +81,7 @@ impl Ledger {
         // Only markers have no payload.
         if !payload.is_empty()
             && let Some(first) = self.sequences.insert(content.clone(), sequence)
+            && !(self.may_repeat_runs && message.header("Nats-Scheduler").is_some())
         {
             panic!("{name} has stored message {first} again as {sequence}");
         }
@@ -86,6 +91,11 @@ impl Ledger {
     /// Allows the loss of `count` more messages, if the stream reports them.
     pub(crate) fn allow_losses(&mut self, count: usize) {
         self.losses_left += count;
+    }
+
+    /// Allows a further copy of a scheduled message. An origin that loses one runs it again.
+    pub(crate) fn allow_repeated_runs(&mut self) {
+        self.may_repeat_runs = true;
     }
 
     /// Allows that the acknowledgements without a confirmation after `time` are undone.
@@ -199,7 +209,7 @@ impl Ledger {
         self.reveal(observation.last, end);
         for (sequence, message) in &observation.messages {
             let subject = message.header("Nats-Subject").expect("a subject");
-            self.see(*sequence, subject, &message.payload, end);
+            self.see(*sequence, subject, message, end);
         }
         let change = Change::Observe(observation.clone());
         self.record(Event {

@@ -9,8 +9,11 @@ fn histories_keep_all_promises() {
     let mut tally = Tally::new();
     // In seed 6292, the power fails during an update that lets messages expire. In 5218, a source
     // delivers during an interrupted start. In 15230, a crash keeps a message but not its consumer.
-    // In 704, a purged mirror skips messages of an interest stream.
-    for seed in (1..=by_tier(50, 1000)).chain([704, 5218, 6292, 15230]) {
+    // In 704, a purged mirror skips messages of an interest stream. In 1646, it starts behind the
+    // end of one. In 7356, both copies of a dictionary are damaged in turn. In 19076, a
+    // source copies a run of a schedule that its origin loses. In 29774, an origin fails to purge.
+    let rare = [704, 1646, 5218, 6292, 7356, 15230, 19076, 29774];
+    for seed in (1..=by_tier(50, 1000)).chain(rare) {
         assert_eq!(run(seed, None, false, &mut tally), Ok(()), "seed {seed}");
     }
     for event in [
