@@ -149,7 +149,7 @@ impl KeyPair {
     }
 
     /// Returns the signature of `message` in URL-safe base64.
-    pub(super) fn sign(&self, message: &[u8]) -> String {
+    pub fn sign(&self, message: &[u8]) -> String {
         BASE64URL_NOPAD.encode(self.pair.sign(message).as_ref())
     }
 }

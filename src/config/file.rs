@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn all_errors_are_reported() {
-        let text = "port: x\n debug: 1\nmax_payload: \"many\"\nresolver { A: {} }\nlisten: a:b\n\
+        let text = "port: x\n debug: 1\nmax_payload: \"many\"\ntrusted { A: {} }\nlisten: a:b\n\
                     Proxies { }\nwrite_deadline: soon\nping_interval: -1\nwrite_deadline: \"-2s\"\nhost: [1]\ncores: 65\nnet: 2016-05-04T18:53:41Z";
         assert_eq!(
             errors(text),
@@ -182,7 +182,7 @@ mod tests {
                 "t.conf:1:7: port must be a whole number, not the string \"x\"",
                 "t.conf:2:9: debug must be true or false, not the number 1",
                 "t.conf:3:14: max_payload must be a whole number of bytes, such as 512, 64KB or 1MB, not the string \"many\"",
-                "t.conf:4:1: \"resolver\" is not supported: remove it, or use nats-server",
+                "t.conf:4:1: \"trusted\" is not supported: remove it, or use nats-server",
                 "t.conf:5:9: listen: Could not parse port \"b\"",
                 "t.conf:6:1: \"Proxies\" is not supported: remove it, or use nats-server",
                 "t.conf:8:16: ping_interval: -1 is negative",

@@ -15,7 +15,7 @@ use super::flag::Flag;
 use super::flags;
 use super::options::{
     accounts, callout, cluster, commands, jetstream, limits, listen, logging, logins, monitor,
-    permissions, runtime, services, tls, websocket,
+    operator, permissions, runtime, services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -51,6 +51,9 @@ enum Support {
     /// The server refuses to start if the option is set.
     Refused,
 }
+
+/// Title of the options that exclude configured users and accounts.
+const OPERATOR_MODE: &str = "Operator mode";
 
 /// Options of one topic or block.
 struct Table {
@@ -119,7 +122,7 @@ fn tables() -> Vec<Table> {
 
 /// Returns the tables of the page about the options for accounts. `NAME` in a path stands for the
 /// name of an account, and `SOURCE` for a subject.
-fn account_tables() -> [Table; 8] {
+fn account_tables() -> [Table; 10] {
     use accounts::{ACCOUNT, LIMITS, exports, imports, mappings};
     let (latency, source) = (
         "accounts.NAME.exports.latency",
@@ -142,6 +145,8 @@ fn account_tables() -> [Table; 8] {
         ),
         table("Exports and imports", source, imports::SOURCE),
         table("Mappings", "mappings.SOURCE", mappings::DESTINATION),
+        table(OPERATOR_MODE, "", operator::OPTIONS),
+        table(OPERATOR_MODE, "resolver", operator::RESOLVER),
     ]
 }
 
@@ -278,7 +283,11 @@ fn reloadable_options() -> String {
     // The tests generate these blocks as a whole.
     let whole = ["websocket", "accounts", "mappings", "jetstream"];
     let is_whole = |table: &Table| whole.iter().any(|block| table.path.starts_with(block));
-    for table in tables.iter().filter(|table| !is_whole(table)) {
+    // Their servers have no operator. `tests/it/operator` reloads its options.
+    for table in tables
+        .iter()
+        .filter(|table| !is_whole(table) && table.title != OPERATOR_MODE)
+    {
         let rows = table.rows.iter().filter(|row| !row.keys.is_empty());
         // A reload cannot switch JetStream on or off, but it applies the content of its block.
         let is_live = |row: &Row| row.change != Change::Restart || row.keys == ["jetstream"];

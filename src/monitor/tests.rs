@@ -34,6 +34,7 @@ use crate::shard::summary::ClientCertificates;
 /// Returns a snapshot of an open connection that has seen no traffic.
 pub(super) fn conn(cid: u64) -> ConnSnapshot {
     ConnSnapshot {
+        origin: None,
         cid,
         ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
         port: 4000,

@@ -271,10 +271,13 @@ impl Answers {
         if acc.is_empty() {
             return Outcome::Failed("bad request".into());
         }
-        let mut info = json!({"user": user, "account": acc, "account_name": acc});
+        let name = config.accounts.name_tag(acc);
+        let mut info = json!({"user": user, "account": acc, "account_name": name});
         let connected;
-        let rules = if config.options.authorization.callout.is_some() {
-            // The auth service can choose any name, so only the connection has the permissions.
+        let rules = if config.options.authorization.callout.is_some()
+            || config.options.resolver.is_some()
+        {
+            // Only the connection has the permissions from a JWT.
             connected = match self.find_user(config, requester) {
                 Some(user) => user,
                 None => return Outcome::Silent,
@@ -286,6 +289,9 @@ impl Answers {
             {
                 let left = terms.expires.since(self.pages.clock().now());
                 info["expires"] = i64::try_from(left.as_nanos()).unwrap_or(i64::MAX).into();
+            }
+            if let Some(origin) = connected.origin().filter(|it| !it.label.name.is_empty()) {
+                info["user_name"] = origin.label.name.as_str().into();
             }
             connected.permissions.as_ref().map(|it| it.rules())
         } else {

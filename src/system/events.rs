@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use gnatsd_core::accounts::{Account, DEFAULT_ACCOUNT};
+use gnatsd_core::accounts::{Account, Accounts, DEFAULT_ACCOUNT};
+use gnatsd_core::auth::ShownOrigin;
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::ConnSnapshot;
 use gnatsd_core::engine::{ClientEvent, EventSubject};
@@ -41,6 +42,8 @@ struct Client<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     stop: Option<String>,
     name_tag: &'a str,
+    #[serde(flatten)]
+    origin: Option<ShownOrigin>,
     kind: &'static str,
     client_type: &'static str,
 }
@@ -62,7 +65,12 @@ struct End<'a> {
 }
 
 impl<'a> Content<'a> {
-    fn new(conn: &'a ConnSnapshot, account: &'a str, clock: &Clock) -> Self {
+    fn new(
+        conn: &'a ConnSnapshot,
+        account: &'a str,
+        accounts: &'a Accounts,
+        clock: &Clock,
+    ) -> Self {
         let time = |at| clock.wall_at(at).timestamp().to_string();
         let client = Client {
             start: time(conn.start),
@@ -75,7 +83,8 @@ impl<'a> Content<'a> {
             ver: &conn.version,
             rtt: conn.rtt.and_then(|rtt| rtt.as_nanos().try_into().ok()),
             stop: conn.stop.map(|(at, _)| time(at)),
-            name_tag: account,
+            name_tag: accounts.name_tag(account),
+            origin: conn.origin.as_ref().map(|it| it.shown()),
             kind: "Client",
             client_type: type_name(conn),
         };
@@ -103,7 +112,7 @@ pub(super) fn publish_client_event(
         EventSubject::Connect => "client_connect",
         _ => "client_disconnect",
     };
-    let content = Content::new(&event.client, &event.account, clock);
+    let content = Content::new(&event.client, &event.account, &config.accounts, clock);
     let subject = event
         .subject
         .parts(&event.account, &config.info.server_id)
@@ -134,6 +143,7 @@ pub(super) fn publish_refused_callout(
             rtt: None,
             stop: Some(now),
             name_tag: DEFAULT_ACCOUNT,
+            origin: None,
             kind: "Client",
             client_type: client.kind.client_type(),
         },
@@ -176,7 +186,7 @@ impl ConnectionCounts {
             connections: connections as u64,
             ..self.totals.get(&account.id()).cloned().unwrap_or_default()
         };
-        let content = AccountStats::new(account.name(), &usage);
+        let content = AccountStats::new(account, &usage);
         envelopes.event(&pages.config(), "account_connections", content)
     }
 }

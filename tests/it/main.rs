@@ -12,6 +12,7 @@ mod jetstream;
 mod logging;
 mod memory;
 mod monitoring;
+mod operator;
 mod protocol;
 mod protocol_hostile;
 mod reload;

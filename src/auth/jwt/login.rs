@@ -38,6 +38,8 @@ pub struct Applicant {
     /// Name under which the user appears.
     name: String,
     proof: Proof,
+    /// The JWT that the client has sent.
+    jwt: Option<Secret>,
 }
 
 impl Applicant {
@@ -60,6 +62,7 @@ impl Applicant {
             .and_then(Applicant::new)
             .map_err(|it| it.within("user JWT"))?;
         user.claims.check_times(now).map_err(|it| user.blame(it))?;
+        user.jwt.clone_from(&shown.jwt);
         if let Some(signature) = shown.signature.as_ref().filter(|it| !it.is_empty()) {
             let key = decode_key("sub", KeyKind::User, &user.key)?;
             let signature = nkey::decode_signature(signature.reveal()).unwrap_or_default();
@@ -106,6 +109,7 @@ impl Applicant {
             name: key.clone(),
             key,
             proof: Proof::Missing,
+            jwt: None,
             claims,
         })
     }
@@ -166,7 +170,9 @@ impl Applicant {
             rights.is_bearer || self.proof != Proof::Wrong,
             "sig is not its signature of the nonce",
         )?;
+        let public_jwt = self.jwt.as_ref().filter(|_| !rights.is_bearer);
         let mut origin = Origin {
+            public_jwt: public_jwt.map_or("", Secret::reveal).to_owned(),
             key: self.key.clone(),
             label: self.label.clone(),
             scope: scope.clone(),

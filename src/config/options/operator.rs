@@ -122,7 +122,10 @@ pub(in crate::config) const RESOLVER: &[Opt<ResolverOptions>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails("resolver { limit: x }", "")],
+        tests: &[fails(
+            "resolver { limit: x }",
+            "1:19: limit must be a whole number, not the string \"x\"",
+        )],
         ..Opt::NEW
     },
     Opt {
@@ -134,7 +137,10 @@ pub(in crate::config) const RESOLVER: &[Opt<ResolverOptions>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails("resolver { allow_delete: x }", "")],
+        tests: &[fails(
+            "resolver { allow_delete: x }",
+            "1:26: allow_delete must be true or false, not the string \"x\"",
+        )],
         ..Opt::NEW
     },
     Opt {
@@ -146,7 +152,10 @@ pub(in crate::config) const RESOLVER: &[Opt<ResolverOptions>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails("resolver { hard_delete: x }", "")],
+        tests: &[fails(
+            "resolver { hard_delete: x }",
+            "1:25: hard_delete must be true or false, not the string \"x\"",
+        )],
         ..Opt::NEW
     },
     Opt {
@@ -160,7 +169,10 @@ pub(in crate::config) const RESOLVER: &[Opt<ResolverOptions>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails("resolver { interval: x }", "")],
+        tests: &[fails(
+            "resolver { interval: x }",
+            "1:22: interval: invalid duration \"x\"; write it like \"10s\" or \"1m30s\"",
+        )],
         ..Opt::NEW
     },
     Opt {
@@ -174,7 +186,10 @@ pub(in crate::config) const RESOLVER: &[Opt<ResolverOptions>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[fails("resolver { timeout: x }", "")],
+        tests: &[fails(
+            "resolver { timeout: x }",
+            "1:21: timeout: invalid duration \"x\"; write it like \"10s\" or \"1m30s\"",
+        )],
         ..Opt::NEW
     },
 ];

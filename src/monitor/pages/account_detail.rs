@@ -7,12 +7,15 @@ use gnatsd_core::accounts::{
     Account, Accounts, DestinationSpec, ExportSpec, ImportSpec, Kind, Latency, ResponseType,
     Sampling,
 };
+use gnatsd_core::auth::AccountTerms;
+use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::accounts::usages;
 use super::subsz::Subsz;
 use super::{Content, PageError, Request};
+use crate::auth::jwt::unverified_claims;
 use crate::monitor::query::InvalidParameter;
 
 /// Content of the `/accountz` page.
@@ -48,7 +51,42 @@ struct AccountDetail<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     imports: Vec<Import<'a>>,
     name_tag: &'a str,
+    #[serde(flatten)]
+    claims: Option<Claims<'a>>,
     sublist_stats: Subsz,
+}
+
+/// The fields of an account that has a JWT.
+#[derive(Serialize)]
+struct Claims<'a> {
+    jwt: &'a str,
+    issuer_key: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    tags: &'a [String],
+    decoded_jwt: Value,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    revoked_user: BTreeMap<&'a str, String>,
+}
+
+impl<'a> Claims<'a> {
+    fn new(terms: &'a AccountTerms) -> Self {
+        let time = |second| {
+            Timestamp::from_second(second)
+                .unwrap_or(Timestamp::MAX)
+                .to_string()
+        };
+        Claims {
+            jwt: &terms.jwt,
+            issuer_key: &terms.label.issuer,
+            tags: &terms.label.tags,
+            decoded_jwt: unverified_claims(&terms.jwt).into(),
+            revoked_user: terms
+                .revocations
+                .iter()
+                .map(|(key, &until)| (&**key, time(until)))
+                .collect(),
+        }
+    }
 }
 
 /// Destination of a mapping, with the weight that the configuration gives it.
@@ -134,7 +172,8 @@ impl<'a> AccountDetail<'a> {
             mappings: mappings.collect(),
             exports: spec.exports.iter().map(Export::new).collect(),
             imports: imports.chain(Import::built_in(accounts, account)).collect(),
-            name_tag: account.terms().map_or(&spec.name, |it| &it.label.name),
+            name_tag: account.name_tag(),
+            claims: account.terms().map(|it| Claims::new(it)),
             sublist_stats: Subsz::of_account(request, Some(account.id()))?,
         })
     }
@@ -173,7 +212,10 @@ impl<'a> Export<'a> {
 impl<'a> Import<'a> {
     fn new(spec: &'a ImportSpec) -> Self {
         let import = (spec.subject.clone(), spec.local_subject());
-        Import::of(spec.kind, &spec.account, import, spec.share)
+        Import {
+            invalid: spec.is_off,
+            ..Import::of(spec.kind, &spec.account, import, spec.share)
+        }
     }
 
     /// Returns the imports that `account` has without configuration.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use gnatsd_core::accounts::Account;
 use gnatsd_core::engine::snapshot::{self, ConnLoad};
 use gnatsd_core::interest::AccountId;
 use serde::Serialize;
@@ -69,7 +70,7 @@ impl<'a> Accstatz<'a> {
             let (name, usage) = (account.name(), usages.get(&account.id()).unwrap_or(&unused));
             let is_wanted = wanted.is_empty() || wanted.contains(name.as_bytes());
             (is_wanted && (includes_unused || usage.connections > 0))
-                .then(|| AccountStats::new(name, usage))
+                .then(|| AccountStats::new(account, usage))
         });
         Ok(Accstatz {
             server_id: &request.config.info.server_id,
@@ -133,14 +134,14 @@ pub(super) fn server_usage(reports: &[ShardReport]) -> Usage {
 
 impl<'a> AccountStats<'a> {
     /// Describes the account `name`.
-    pub fn new(name: &'a str, usage: &Usage) -> Self {
+    pub fn new(account: &'a Account, usage: &Usage) -> Self {
         let traffic = |msgs, bytes| Traffic {
             all: Messages { msgs, bytes },
             ..Traffic::default()
         };
         AccountStats {
-            acc: name,
-            name,
+            acc: account.name(),
+            name: account.name_tag(),
             conns: usage.connections,
             leafnodes: 0,
             // It includes leaf nodes, but no closed connections.

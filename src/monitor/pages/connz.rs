@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
 use gnatsd_core::accounts::{AccountId, intersection};
+use gnatsd_core::auth::ShownOrigin;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::time::Time;
 use serde::Serialize;
@@ -256,6 +257,8 @@ struct ConnInfo {
     account: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     name_tag: Option<String>,
+    #[serde(flatten)]
+    origin: Option<ShownOrigin>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -522,7 +525,10 @@ impl ConnInfo {
             } else {
                 Box::default()
             },
-            name_tag: account.clone(),
+            name_tag: account
+                .as_ref()
+                .map(|it| request.config.accounts.name_tag(it).to_owned()),
+            origin: conn.origin.filter(|_| parameters.auth).map(|it| it.shown()),
             account,
             subscriptions_list,
             subscriptions_list_detail,

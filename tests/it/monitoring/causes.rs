@@ -22,6 +22,7 @@ use tempfile::TempDir;
 use super::metrics;
 use crate::callout;
 use crate::jetstream::{fill, login, request};
+use crate::operator::{self, A, push, try_push};
 use crate::reload::{reload, reload_fails};
 use crate::support::cluster::{cluster_conf, member};
 use crate::support::{Builder, Driver, RawClient, Server, TIMEOUT, reserve_port, wait_until};
@@ -44,7 +45,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 26] = [
+const CASES: [(&str, Case); 28] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -69,6 +70,8 @@ const CASES: [(&str, Case); 26] = [
     ("origin_failed", origin_failed),
     ("dead_letters_waiting", dead_letters_waiting),
     ("callout_failing", callout_failing),
+    ("resolver_failing", resolver_failing),
+    ("jwt_expiring", jwt_expiring),
     ("reload_failed", reload_failed),
     ("certificate_expiring", |cause| certificate(cause, 9)),
     ("slow_consumers", slow_consumers),
@@ -292,6 +295,27 @@ fn callout_failing(cause: &str) {
     watched.expect(cause, Effect::None);
     reload(&watched.server, &callout::conf(30, "A {}"));
     callout::Service::start(&watched.server).admit(&watched.server, json!({"aud": "A"}));
+    watched.expect_end(cause);
+}
+
+fn resolver_failing(cause: &str) {
+    let directory = TempDir::new().unwrap();
+    let watched = Watched::start(with_conf(&operator::full(directory.path(), "")));
+    fs::remove_dir_all(&directory).unwrap();
+    assert!(try_push(&watched.server, &A.jwt(json!({}))).contains("cannot write"));
+    watched.expect(cause, Effect::None);
+    fs::create_dir(&directory).unwrap();
+    push(&watched.server, &A.jwt(json!({})));
+    watched.expect_end(cause);
+}
+
+fn jwt_expiring(cause: &str) {
+    let directory = TempDir::new().unwrap();
+    let watched = Watched::start(with_conf(&operator::full(directory.path(), "")));
+    let lasting = |days: i64| A.jwt(json!({"exp": operator::ahead(days * 24 * 3600)}));
+    push(&watched.server, &lasting(6));
+    watched.expect(cause, Effect::None);
+    push(&watched.server, &lasting(8));
     watched.expect_end(cause);
 }
 

@@ -38,6 +38,12 @@ impl Account {
         &self.spec.name
     }
 
+    /// Returns the name for people, which the JWT of the account may have.
+    pub fn name_tag(&self) -> &str {
+        let own = self.terms().map(|it| &*it.label.name);
+        own.filter(|it| !it.is_empty()).unwrap_or(self.name())
+    }
+
     /// Returns the description from which the account was compiled.
     pub fn spec(&self) -> &AccountSpec {
         &self.spec

@@ -120,6 +120,11 @@ impl Accounts {
         self.get(self.names.id(name)?)
     }
 
+    /// Returns the [name for people](Account::name_tag) of an account, which may have been removed.
+    pub fn name_tag<'a>(&'a self, name: &'a str) -> &'a str {
+        self.named(name.as_bytes()).map_or(name, |it| it.name_tag())
+    }
+
     /// Returns the system account.
     pub fn system(&self) -> Option<&Arc<Account>> {
         self.get(self.system.as_ref()?.0)

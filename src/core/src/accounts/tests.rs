@@ -2,6 +2,7 @@
 
 mod checks;
 mod properties;
+mod updates;
 
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::permissions::Rules;
@@ -28,6 +29,8 @@ pub struct Terms {
 pub struct Origin {
     /// Public key of the user.
     pub key: String,
+    /// The JWT, which pages and events may show. Empty if it is a secret.
+    pub public_jwt: String,
     /// Issuer, name and tags of the user's JWT.
     pub label: Label,
     /// Scope of the issuer at the login.
@@ -36,6 +39,27 @@ pub struct Origin {
     pub is_bearer: bool,
     /// Whether the user has been denied the requests of its account's auth service.
     pub is_kept_from_service: bool,
+}
+
+impl Origin {
+    /// Returns the fields that pages, events and shared requests have about the user.
+    pub fn shown(&self) -> ShownOrigin {
+        ShownOrigin {
+            jwt: self.public_jwt.clone(),
+            issuer_key: self.label.issuer.clone(),
+            tags: self.label.tags.clone(),
+        }
+    }
+}
+
+/// The JSON fields for an [`Origin`]. Source: nats-server 2.15.
+#[derive(Debug, Serialize)]
+pub struct ShownOrigin {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    jwt: String,
+    issuer_key: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<String>,
 }
 
 /// The claims that users and accounts have in common.

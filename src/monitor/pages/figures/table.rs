@@ -12,6 +12,7 @@ use super::Source::{
     EachShard, EachShardText, Server, Sum, SumAndEachShard, SumByKind, SumOfClients,
 };
 use super::{Figure, Varz, field};
+use crate::auth::jwt::unverified_claims;
 use crate::config::Options;
 use crate::monitor::pages::jsz;
 use crate::monitor::shards::sum;
@@ -162,6 +163,16 @@ pub(super) const FIGURES: &[Figure] = &[
     ),
     field("tags", Server(|v| if_not_empty(&v.options.monitoring.tags))),
     field("metadata", Server(metadata)).not_exported(),
+    field(
+        "trusted_operators_jwt",
+        Server(|v| operators(v, |jwt| jwt.into())),
+    )
+    .not_exported(),
+    field(
+        "trusted_operators_claim",
+        Server(|v| operators(v, |jwt| unverified_claims(jwt).into())),
+    )
+    .not_exported(),
     field("system_account", Server(system_account)),
     // The number of threads that serve connections has this name in Go.
     field("gomaxprocs", Sum(|r| u64::from(!r.owns_routes))),
@@ -419,6 +430,14 @@ fn websocket(page: &Varz<'_>) -> Value {
 fn websocket_urls(page: &Varz<'_>) -> Value {
     let port = page.request.config.ports.get(PortKind::WebSocket);
     port.map_or(Value::Null, |port| if_not_empty(&port.connect_urls))
+}
+
+/// Lists what `show` makes of the JWT of each operator.
+fn operators(page: &Varz<'_>, show: fn(&str) -> Value) -> Value {
+    let trust = page.options.authorization.trust.as_ref();
+    trust.map_or(Value::Null, |it| {
+        it.operators.iter().map(|it| show(&it.jwt)).collect()
+    })
 }
 
 fn system_account(page: &Varz<'_>) -> Value {

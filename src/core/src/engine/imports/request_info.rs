@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
+use crate::auth::ShownOrigin;
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
@@ -46,6 +47,10 @@ struct ClientDetails<'a> {
     lang: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     ver: &'a str,
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    origin: Option<Box<ShownOrigin>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name_tag: Option<&'a str>,
     kind: &'static str,
     client_type: &'static str,
 }
@@ -81,6 +86,12 @@ impl<'a> RequestInfo<'a> {
                 name: texts.map_or("", |texts| &texts.name),
                 lang: texts.map_or("", |texts| &texts.lang),
                 ver: texts.map_or("", |texts| &texts.version),
+                origin: connection
+                    .user()
+                    .and_then(|it| Some(Box::new(it.origin()?.shown()))),
+                name_tag: account
+                    .filter(|it| it.terms().is_some())
+                    .map(|it| it.name_tag()),
                 kind: "Client",
                 client_type: connection.peer.kind.client_type(),
             }),

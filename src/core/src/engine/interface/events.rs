@@ -30,7 +30,11 @@ impl SystemEvent {
         };
         let client = &event.client;
         let texts = client.name.len() + client.lang.len() + client.version.len();
-        2 * size_of::<ClientEvent>() + texts + client.user.len()
+        let jwt = client
+            .origin
+            .as_ref()
+            .map_or(0, |it| 2 * it.public_jwt.len());
+        2 * size_of::<ClientEvent>() + jwt + texts + client.user.len()
     }
 }
 

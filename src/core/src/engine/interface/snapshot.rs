@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::accounts::DEFAULT_ACCOUNT;
+use crate::auth::Origin;
 use crate::client::CloseReason;
 use crate::interest::{AccountId, ConnKey};
 pub use crate::interest::{InterestStats, SubCounts};
@@ -284,6 +285,8 @@ pub struct ConnSnapshot {
     pub version: Box<str>,
     /// Name of the user that logged in. Without a login, the user name from CONNECT.
     pub user: Box<str>,
+    /// Facts of the user's JWT in operator mode.
+    pub origin: Option<Arc<Origin>>,
     /// Account that the client has logged in to.
     pub account: ConnAccount,
     /// Subscribed subjects, if requested. They are not necessarily valid UTF-8. If there are
@@ -340,6 +343,7 @@ impl ConnSnapshot {
             lang: Box::default(),
             version: Box::default(),
             user: Box::default(),
+            origin: None,
             account: ConnAccount::None,
             subjects: Vec::new(),
         }

@@ -67,6 +67,7 @@ fn snapshot(
         lang: texts.lang,
         version: texts.version,
         user: connection.user_name().into(),
+        origin: connection.user().and_then(|it| it.origin().cloned()),
         account: connection.login_account(),
         subjects: subjects.collect(),
         ..ConnSnapshot::new(peer.cid, peer.ip, peer.port, connection.start)

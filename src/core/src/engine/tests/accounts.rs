@@ -7,6 +7,7 @@ mod latency;
 mod links;
 mod moves;
 mod privacy;
+mod resolver;
 mod services;
 mod streams;
 

@@ -1,0 +1,152 @@
+//! The resolver `full`, beside imports, streams, restarts and other members.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::jetstream::fill;
+use crate::reload::reload;
+use crate::support::cluster::cluster_conf;
+use crate::support::{Driver, TIMEOUT, wait_until};
+
+fn start(conf: &str) -> Server {
+    Server::with(Driver::Epoll)
+        .cores(3)
+        .monitor()
+        .conf(conf)
+        .start()
+}
+
+fn file(directory: &TempDir, account: Tenant, ending: &str) -> std::path::PathBuf {
+    directory.path().join(format!("{}.{ending}", account.id()))
+}
+
+fn exporting(subject: &str) -> String {
+    B.jwt(json!({"nats": {"exports": [{"type": "stream", "subject": subject}]}}))
+}
+
+/// Returns a JWT of `A`, which imports the subject `S` from `B` and has these limits.
+fn importing(limits: &Value) -> String {
+    let import = json!({"type": "stream", "subject": "S", "account": B.id()});
+    A.jwt(json!({"nats": {"imports": [import], "limits": limits}}))
+}
+
+#[test]
+fn push_is_in_effect_for_importers_on_all_shards_when_it_is_answered() {
+    let directory = TempDir::new().unwrap();
+    let server = start(&full(directory.path(), ""));
+    push(&server, &importing(&json!({})));
+    let mut readers = [(); 6].map(|()| A.client(&server));
+    readers.iter_mut().for_each(|it| it.subscribe("S", 2));
+    for (subject, count) in [("S", 1), ("other", 0), ("*", 1)] {
+        push(&server, &exporting(subject));
+        let mut writer = B.client(&server);
+        writer.send("PUB S 0\r\n\r\n");
+        writer.ping();
+        for reader in &mut readers {
+            assert_eq!(reader.messages_until_pong().len(), count, "{subject}");
+        }
+    }
+}
+
+#[test]
+fn files_change_only_as_the_operator_and_the_options_allow() {
+    let directory = TempDir::new().unwrap();
+    let server = start(&full(directory.path(), "limit: 2"));
+    let own = A.jwt(json!({}));
+    push(&server, &A.revoking(5));
+    push(&server, &own);
+    server.wait_log("replaces a younger one", TIMEOUT);
+    let rival = KeyPair::from_seed(KeyKind::Operator, &[7; 32]);
+    assert!(
+        try_push(&server, &issue("account", &A.id(), json!({}), &rival)).contains("may not sign")
+    );
+    assert!(try_push(&server, &B.jwt(json!({}))).contains("limit of 2"));
+    assert!(delete(&server, A).contains("allow_delete"));
+    assert_eq!(fs::read_to_string(file(&directory, A, "jwt")).unwrap(), own);
+    fs::write(file(&directory, B, "jwt"), &own).unwrap();
+    B.knock(&server).expect_last(VIOLATION);
+
+    let mut client = A.client(&server);
+    fs::write(file(&directory, A, "jwt"), A.revoking(6) + "\n").unwrap();
+    reload(
+        &server,
+        &full(directory.path(), "allow_delete: true, hard_delete: true"),
+    );
+    client.expect_last(REVOKED);
+    assert_eq!(delete(&server, A) + &delete(&server, B), "");
+    assert_eq!(directory.path().read_dir().unwrap().count(), 1);
+}
+
+#[test]
+fn older_preload_does_not_revive_an_expired_account() {
+    let directory = TempDir::new().unwrap();
+    let resolver = format!("{{ type: full, dir: {:?} }}", directory.path());
+    let text = conf(&resolver, &[(A, &A.jwt(json!({"iat": 1})))]);
+    let mut server = start(&text);
+    let mut client = A.client(&server);
+    push(&server, &A.jwt(json!({"iat": 2, "exp": ahead(1)})));
+    client.expect_last(EXPIRED);
+    assert!(file(&directory, A, "jwt.expired").exists());
+    server.kill();
+    A.knock(&start(&text)).expect_last(VIOLATION);
+}
+
+#[test]
+fn streams_outlast_reloads_deletions_and_kills_and_need_no_login() {
+    let [directory, store] = [(); 2].map(|()| TempDir::new().unwrap());
+    let text = full(directory.path(), "allow_delete: true")
+        + &format!("jetstream {{ store_dir: {:?} }}", store.path());
+    let mut server = start(&text);
+    push(&server, &exporting("S"));
+    push(&server, &importing(&json!({"disk_storage": -1})));
+    let mut client = A.client(&server);
+    fill(&mut client, &["one"]);
+    reload(&server, &text);
+    assert_eq!(request(&mut client, "S", "two")["seq"], 2);
+    assert_eq!(delete(&server, A), "");
+    client.expect_last(EXPIRED);
+    push(
+        &server,
+        &importing(&json!({"tiered_limits": {"R1": {"disk_storage": 1 << 20}}})),
+    );
+    assert_eq!(request(&mut A.client(&server), "S", "three")["seq"], 3);
+    server.kill();
+
+    let server = start(&text);
+    let mut writer = B.client(&server);
+    writer.send("PUB S 4\r\nfour\r\n");
+    writer.ping();
+    assert_eq!(request(&mut A.client(&server), "S", "five")["seq"], 5);
+}
+
+#[test]
+fn members_look_accounts_up_and_agree_on_the_younger_jwt() {
+    let [first, second] = [(); 2].map(|()| TempDir::new().unwrap());
+    fs::write(file(&first, A, "jwt"), A.jwt(json!({}))).unwrap();
+    fs::write(file(&first, B, "jwt"), B.revoking(2)).unwrap();
+    fs::write(file(&second, B, "jwt"), B.jwt(json!({"iat": 1}))).unwrap();
+    let old = start(&(full(first.path(), "interval: '50ms'") + &cluster_conf(&[], "")));
+    let mut admin = SYSTEM.client(&old);
+    admin.subscribe("marker", 2);
+    let mut reader = A.client(&old);
+    reader.subscribe("early", 2);
+    let routes = cluster_conf(&[format!("nats://{}", old.route_address())], "");
+    let new = start(&(full(second.path(), "timeout: '1h'") + &routes));
+    let mut probe = SYSTEM.client(&new);
+    wait_until(TIMEOUT, "the interest of the other member", || {
+        probe.send("PUB marker r 0\r\n\r\n");
+        probe.messages_until_pong().is_empty()
+    });
+    A.client(&new).send("PUB early 0\r\n\r\n");
+    assert_eq!(reader.message().subject, "early");
+    Tenant(4).knock(&new).expect_last(VIOLATION);
+    let mut client = B.client(&new);
+    reload(&new, &(full(second.path(), "interval: '50ms'") + &routes));
+    client.expect_last(REVOKED);
+    assert_eq!(
+        fs::read_to_string(file(&first, B, "jwt")).unwrap(),
+        B.revoking(2)
+    );
+}
