@@ -173,6 +173,22 @@ groups:
           summary: "{{ $labels.server_id }}: The auth service gives no valid answer{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The log has the reason. Start or repair the service. Its next answer ends this."
 
+      - alert: GnatsdResolverFailing
+        expr: gnatsd_health_cause{cause="resolver_failing"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The resolver cannot take new JWTs{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Repair its directory and push again, or preload the system account."
+
+      - alert: GnatsdJwtExpiring
+        expr: gnatsd_health_cause{cause="jwt_expiring"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: An operator or account has less than a week left{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Push a new JWT of the account, or restart with one of the operator."
+
       - alert: GnatsdReloadFailed
         expr: gnatsd_health_cause{cause="reload_failed"} == 1
         for: 5m

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use gnatsd_core::auth::{AccountTerms, Nonce, Secret};
+use gnatsd_core::auth::{AccountTerms, Nonce, Secret, User};
 use gnatsd_core::client::Client;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::info::ServerInfo;
@@ -38,6 +38,8 @@ pub struct PendingClient {
     pub nonce: Option<Nonce>,
     /// `None` without TLS.
     pub tls: Option<SessionSummary>,
+    /// The checked user whose account has sent the login to its auth service.
+    pub sentinel: Option<Arc<User>>,
 }
 
 impl PendingClient {
@@ -136,6 +138,11 @@ impl Exchange {
         let mut options = Value::from_iter(client.texts());
         options["protocol"] = client.connect.protocol.into();
         let nonce = client.nonce.as_ref().filter(|_| options["sig"] != "");
+        let sentinel = client.sentinel.as_ref().and_then(|it| it.origin());
+        let user = match (sentinel, client.connect.user()) {
+            (Some(sentinel), "") => &sentinel.key,
+            _ => client.public_name(),
+        };
         let mut claims = json!({
             "sub": self.issuer,
             "aud": "nats-authorization-request",
@@ -157,7 +164,9 @@ impl Exchange {
                 "client_info": {
                     "host": client.ip,
                     "id": client.cid,
-                    "user": client.public_name(),
+                    "user": user,
+                    "name_tag": sentinel.map(|it| &it.label.name),
+                    "tags": sentinel.map(|it| &it.label.tags),
                     "name": options["name"],
                     "kind": "Client",
                     "type": client.kind.client_type(),
@@ -211,6 +220,10 @@ impl Exchange {
         now: Timestamp,
     ) -> Result<Applicant, Denial> {
         let (jwt, _) = self.open(answer, user_nkey, Some(account), now)?;
+        let sentinel = client.sentinel.as_ref();
+        if let Some(Err(refusal)) = sentinel.map(|it| jwt::check_again(it, Some(account))) {
+            return Err(Denial::intended(refusal.reason.unwrap_or_default()).within("sentinel"));
+        }
         let mut user = Applicant::of_service(&jwt, user_nkey, (&self.issuer, account), now)?;
         user.choose_name(client.connect.credentials(), client.public_name());
         Ok(user)

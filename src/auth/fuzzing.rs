@@ -74,6 +74,7 @@ pub(super) fn check(answer: &[u8]) -> Result<Admission, Denial> {
         connect: Default::default(),
         nonce: None,
         tls: None,
+        sentinel: None,
     };
     PARTIES
         .server

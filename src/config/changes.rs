@@ -49,10 +49,6 @@ impl Changes {
             port,
             client_advertise,
             monitoring,
-            debug,
-            trace,
-            logtime,
-            logtime_utc,
             // These are compared by `compare_fixed`.
             server_name: _,
             cores: _,
@@ -67,6 +63,10 @@ impl Changes {
             moves_connections: _,
             lame_duck_duration: _,
             lame_duck_grace_period: _,
+            debug: _,
+            trace: _,
+            logtime: _,
+            logtime_utc: _,
             log_file: _,
             log_size_limit: _,
             log_files_max: _,
@@ -97,10 +97,7 @@ impl Changes {
         self.value("port", &old.port, port);
         self.compare_fixed(old, new);
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
-        self.value("trace", &old.trace, trace);
-        self.value("debug", &old.debug, debug);
-        self.value("logtime", &old.logtime, logtime);
-        self.value("logtime_utc", &old.logtime_utc, logtime_utc);
+        self.compare_log_lines(old, new);
         self.value("max_connections", &old.max_connections, max_connections);
         self.compare_logins(&old.authorization, authorization);
         self.compare_accounts(&old.accounts, accounts);
@@ -114,6 +111,13 @@ impl Changes {
         self.compare_lame_duck(old, new);
         self.compare_logs(old, new);
         self.compare_transports(old, new);
+    }
+
+    fn compare_log_lines(&mut self, old: &Options, new: &Options) {
+        self.value("trace", &old.trace, &new.trace);
+        self.value("debug", &old.debug, &new.debug);
+        self.value("logtime", &old.logtime, &new.logtime);
+        self.value("logtime_utc", &old.logtime_utc, &new.logtime_utc);
     }
 
     fn compare_files(&mut self, old: &Options, new: &Options) {

@@ -4,7 +4,7 @@ pub(super) mod accounts;
 pub(super) mod cluster;
 pub(super) mod jetstream;
 pub(super) mod logins;
-mod operator;
+pub(super) mod operator;
 pub(super) mod permissions;
 mod tls_flags;
 

@@ -15,8 +15,6 @@ use crate::published::Published;
 
 /// Longest wait for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest wait for the subscriptions of the accounts that the resolver loads at the start.
-const SUBSCRIPTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most requests for reports that wait.
 const QUERIES_MAX: usize = 32;
 /// Most streams and consumers that the stream thread lists at a time. It spends 1 to 2 µs on each.
@@ -93,8 +91,8 @@ impl StreamsHandle {
 
     /// Waits until all served streams receive their messages. Mirrors and sources can keep the
     /// streams busy, so the wait has a limit.
-    pub fn await_subscriptions(&self) {
-        let deadline = Instant::now() + SUBSCRIPTIONS_TIMEOUT;
+    pub fn await_subscriptions(&self, limit: Duration) {
+        let deadline = Instant::now() + limit;
         while self
             .probe()
             .recv_deadline(deadline)

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use gnatsd_core::auth::{Login, Refusal};
+use gnatsd_core::auth::{Login, Refusal, User};
 
 use crate::auth::{PendingClient, client_network};
 
@@ -24,10 +24,29 @@ pub struct LoginJob {
     /// Login timeout of the client's port.
     pub timeout: Duration,
     decide: Box<dyn FnOnce(Login) + Send>,
-    _share: Share,
+    share: Share,
 }
 
 impl LoginJob {
+    /// Lets the login wait for the service of the account of its `sentinel`. It then counts apart
+    /// from the other logins of its network. Returns `None` after a refusal.
+    pub fn with_sentinel(mut self, sentinel: User) -> Option<Self> {
+        let holder = (self.share.holder.0, sentinel.account.clone());
+        let Some(share) = Share::take(&self.share.usage, holder, self.share.bytes) else {
+            self.finish(overloaded(
+                "too many logins wait for the service of the account",
+            ));
+            return None;
+        };
+        self.share = share;
+        // Its permissions never apply, and can be large.
+        self.client.sentinel = Some(Arc::new(User {
+            permissions: None,
+            ..sentinel
+        }));
+        Some(self)
+    }
+
     /// Sends the result to the shard of the client.
     pub fn finish(self, login: Login) {
         (self.decide)(login);
@@ -57,15 +76,15 @@ impl LoginQueue {
         decide: Box<dyn FnOnce(Login) + Send>,
     ) -> Login {
         let bytes = LOGIN_BYTES + client.sent_bytes();
-        let reason = match Share::take(&self.usage, client_network(client.ip), bytes) {
+        let reason = match Share::take(&self.usage, (client_network(client.ip), None), bytes) {
             None => "too many logins wait for their check",
-            Some(_share) => {
+            Some(share) => {
                 let job = LoginJob {
                     client,
                     since: Instant::now(),
                     timeout,
                     decide,
-                    _share,
+                    share,
                 };
                 match self.jobs.send(job) {
                     Ok(()) => return Login::Pending,
@@ -73,42 +92,50 @@ impl LoginQueue {
                 }
             }
         };
-        // Client libraries try again after a timeout, and may give up after a violation.
-        Login::Refused(Refusal {
-            is_late: true,
-            ..Refusal::because(reason)
-        })
+        overloaded(reason)
     }
 }
+
+/// Returns the refusal of a server that has too many logins. Client libraries try again after a
+/// timeout, and may give up after a violation.
+pub fn overloaded(reason: &str) -> Login {
+    Login::Refused(Refusal {
+        is_late: true,
+        ..Refusal::because(reason)
+    })
+}
+
+/// Network of some logins, and the account whose auth service they wait for.
+type Holder = (IpAddr, Option<Arc<str>>);
 
 /// Memory of the waiting logins in bytes.
 #[derive(Debug, Default)]
 struct Usage {
     total: usize,
-    by_network: HashMap<IpAddr, usize>,
+    by_holder: HashMap<Holder, usize>,
 }
 
 /// The part of [`Usage`] that one login holds until it is dropped.
 struct Share {
     usage: Arc<Mutex<Usage>>,
-    network: IpAddr,
+    holder: Holder,
     bytes: usize,
 }
 
 impl Share {
-    /// Returns `None` if `network` would hold more than is free. A flood from one network therefore
+    /// Returns `None` if `holder` would hold more than is free. A flood from one holder therefore
     /// leaves half of the memory to the others.
-    fn take(usage: &Arc<Mutex<Usage>>, network: IpAddr, bytes: usize) -> Option<Share> {
+    fn take(usage: &Arc<Mutex<Usage>>, holder: Holder, bytes: usize) -> Option<Share> {
         let mut used = usage.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = used.by_network.get(&network).unwrap_or(&0) + bytes;
+        let own = used.by_holder.get(&holder).unwrap_or(&0) + bytes;
         if own > WAITING_BYTES_MAX - used.total {
             return None;
         }
         used.total += bytes;
-        used.by_network.insert(network, own);
+        used.by_holder.insert(holder.clone(), own);
         Some(Share {
             usage: Arc::clone(usage),
-            network,
+            holder,
             bytes,
         })
     }
@@ -118,10 +145,10 @@ impl Drop for Share {
     fn drop(&mut self) {
         let mut used = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
         used.total -= self.bytes;
-        if let Some(own) = used.by_network.remove(&self.network)
+        if let Some(own) = used.by_holder.remove(&self.holder)
             && own > self.bytes
         {
-            used.by_network.insert(self.network, own - self.bytes);
+            used.by_holder.insert(self.holder.clone(), own - self.bytes);
         }
     }
 }
@@ -137,7 +164,7 @@ mod tests {
             let take = || {
                 Share::take(
                     &usage,
-                    IpAddr::from([192, 0, 2, host]),
+                    (IpAddr::from([192, 0, 2, host]), None),
                     WAITING_BYTES_MAX / 1024,
                 )
             };
@@ -148,7 +175,7 @@ mod tests {
         assert_eq!(counts[..3], [512, 256, 128]);
         assert_eq!(counts.iter().sum::<usize>(), 1024);
         drop(floods);
-        assert!(usage.lock().unwrap().by_network.is_empty());
+        assert!(usage.lock().unwrap().by_holder.is_empty());
         assert_eq!(flood(0).len(), 512);
     }
 }

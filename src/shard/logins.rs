@@ -92,6 +92,7 @@ impl LoginService {
             kind: socket.kind,
             connect: request.client.clone(),
             nonce: request.nonce.copied(),
+            sentinel: None,
             tls: socket
                 .layers
                 .tls()

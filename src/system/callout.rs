@@ -34,9 +34,6 @@ use crate::shard::login_queue::LoginJob;
 /// Reason for a login whose service a new JWT of its account has removed meanwhile.
 const NO_SERVICE: &str = "the account no longer has a service";
 
-/// Login with a valid sentinel, and the account of that sentinel.
-pub(super) type Sentinel = (LoginJob, String);
-
 /// Both ends of a channel.
 type Channel<T> = (Sender<T>, Receiver<T>);
 
@@ -116,29 +113,22 @@ impl Worker {
         }
     }
 
-    /// Starts the thread. `jobs` are for the service in the configuration.
-    pub(super) fn start(
-        self,
-        jobs: Receiver<LoginJob>,
-        sentinels: Receiver<Sentinel>,
-    ) -> io::Result<()> {
+    pub(super) fn start(self, jobs: Receiver<LoginJob>) -> io::Result<()> {
         let builder = thread::Builder::new().name("callout".to_owned());
-        builder
-            .spawn(move || self.run(&(jobs, sentinels)))
-            .map(drop)
+        builder.spawn(move || self.run(&jobs)).map(drop)
     }
 
     /// Works until the shards end.
-    fn run(mut self, inputs: &(Receiver<LoginJob>, Receiver<Sentinel>)) {
-        let no_inputs = (never(), never());
+    fn run(mut self, jobs: &Receiver<LoginJob>) {
+        let no_jobs = never();
         loop {
             let timer = self.deadlines.first().map_or_else(never, |it| at(it.0));
             self.congested
                 .retain(|id| self.services[id].is_open && !self.services[id].link.has_room());
-            let (jobs, sentinels) = if self.congested.is_empty() {
-                inputs
+            let jobs = if self.congested.is_empty() {
+                jobs
             } else {
-                &no_inputs
+                &no_jobs
             };
             // Under overload, the logins that have begun are finished first.
             select_biased! {
@@ -149,11 +139,7 @@ impl Worker {
                     events.into_iter().for_each(|events| self.read(events));
                 }
                 recv(jobs) -> job => match job {
-                    Ok(job) => self.ask_configured(job),
-                    Err(_) => return,
-                },
-                recv(sentinels) -> sentinel => match sentinel {
-                    Ok(sentinel) => self.ask_account(sentinel),
+                    Ok(job) => self.begin(job),
                     Err(_) => return,
                 },
                 recv(timer) -> _ => {}
@@ -162,7 +148,8 @@ impl Worker {
         }
     }
 
-    fn ask_configured(&mut self, job: LoginJob) {
+    /// Finds the service for a login, and asks it.
+    fn begin(&mut self, job: LoginJob) {
         let config = self.pages.config();
         if let Some(callout) = &config.options.authorization.callout
             && let Some(account) = config.accounts.named(callout.account.as_bytes())
@@ -171,12 +158,12 @@ impl Worker {
             let exchange = self.connect(account, &callout.issuer, callout.xkey);
             return self.ask(job, account.id(), exchange, deadline);
         }
-        refuse(job, NO_SERVICE);
-    }
-
-    fn ask_account(&mut self, (job, name): Sentinel) {
-        let config = self.pages.config();
-        if let Some(account) = config.accounts.named(name.as_bytes())
+        if let Some(name) = job
+            .client
+            .sentinel
+            .as_ref()
+            .and_then(|it| it.account.clone())
+            && let Some(account) = config.accounts.named(name.as_bytes())
             && let Some(service) = account.terms().and_then(|it| it.service.as_ref())
         {
             // The check of the sentinel takes none of the service's time.

@@ -67,6 +67,14 @@ impl Listener {
                     let leaves = SystemControl::MemberLeaves(id);
                     self.route_shard.offer(Control::System(leaves));
                 }
+                if config.accounts.has_resolver()
+                    && let Some(name) = subject
+                        .strip_prefix("$SYS.SERVER.ACCOUNT.")
+                        .and_then(|it| it.strip_suffix(".CONNS"))
+                    && config.accounts.named(name.as_bytes()).is_none()
+                {
+                    shared.send(Command::Want(name.to_owned()));
+                }
                 let event = (event, payload);
                 let (accounts, id) = (&config.accounts, &config.info.server_id);
                 if shared.peers().handle(event, accounts, id, Instant::now()) {

@@ -13,18 +13,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use crossbeam_channel::{Receiver, Sender, never, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use gnatsd_core::auth::{Login, Refusal};
 use gnatsd_shards::Handle;
 use jiff::Timestamp;
 
-use super::callout::{self, Sentinel};
+use super::callout;
 use super::resolver::Resolver;
 use crate::auth::jwt::{Applicant, Denial};
 use crate::auth::nkey::KeyPair;
 use crate::monitor::Pages;
 use crate::shard::control::Control;
-use crate::shard::login_queue::{LoginJob, LoginQueue};
+use crate::shard::login_queue::{LoginJob, LoginQueue, overloaded};
 use crate::shard::logins::LoginService;
 
 /// Number of CPUs for each thread. A flood of logins thus leaves most of them to the shards.
@@ -50,7 +50,7 @@ pub fn start(
     logins.set_queue(queue);
     let callout = callout::Worker::new(pages, shards, key, resolver);
     let Some(resolver) = resolver else {
-        return callout.start(jobs, never());
+        return callout.start(jobs);
     };
     let (to_callout, sentinels) = unbounded();
     let cpus = thread::available_parallelism().map_or(1, NonZero::get);
@@ -65,23 +65,20 @@ pub fn start(
             .name("jwt".to_owned())
             .spawn(move || checker.run(&jobs))?;
     }
-    callout.start(never(), sentinels)
+    callout.start(sentinels)
 }
 
 struct Checker {
     pages: Arc<Pages>,
     resolver: Resolver,
-    to_callout: Sender<Sentinel>,
+    to_callout: Sender<LoginJob>,
 }
 
 impl Checker {
     fn run(&self, jobs: &Receiver<LoginJob>) {
         for job in jobs {
             if job.since.elapsed() > job.timeout.max(WAIT_MIN) {
-                job.finish(Login::Refused(Refusal {
-                    is_late: true,
-                    ..Refusal::because("the login has waited too long for its check")
-                }));
+                job.finish(overloaded("the login has waited too long for its check"));
             } else {
                 self.check(job);
             }
@@ -117,7 +114,10 @@ impl Checker {
             });
             match admitted {
                 // Sending fails only while the server stops.
-                Ok((_, true)) => drop(to_callout.send((job, user.account().to_owned()))),
+                Ok((user, true)) => drop(
+                    job.with_sentinel(user)
+                        .and_then(|it| to_callout.send(it).err()),
+                ),
                 Ok((user, false)) => job.finish(Login::Granted(Arc::new(user))),
                 Err(denial) => refuse(job, &user.blame(denial)),
             }

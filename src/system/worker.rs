@@ -41,6 +41,8 @@ pub(super) enum Command {
     Greet,
     /// The accounts may have changed, or events of other servers may have been lost.
     Reconfigure,
+    /// Another server has clients in this account, which the resolver has not loaded.
+    Want(String),
     /// The resolver has started.
     Resolver(Resolver),
     /// The resolver has loaded or changed these accounts.
@@ -169,7 +171,9 @@ impl Worker {
     fn handle(&mut self, command: Command) -> bool {
         match command {
             Command::Answer => {}
+            Command::Want(name) => self.resolver.iter().for_each(|it| it.suggest(&name)),
             Command::Greet => {
+                self.resolver.iter().for_each(Resolver::note_new_member);
                 self.publish_statistics();
                 self.request_counts(self.shared.pages.config().accounts.iter());
             }

@@ -198,9 +198,9 @@ fn logins_beyond_the_limit_are_refused_at_once_and_the_service_still_gets_in() {
     let conf = conf(50, "A {}") + "max_control_line: 2MB";
     let server = Server::with(Driver::Epoll).cores(1).conf(&conf).start();
     let line = format!("CONNECT {{\"auth_token\":\"{}\"}}\r\n", "x".repeat(1 << 20));
-    let mut crowd: Vec<_> = (0..17).map(|_| server.bare_client()).collect();
+    let mut crowd: Vec<_> = (0..33).map(|_| server.bare_client()).collect();
     crowd.iter_mut().for_each(|client| client.send(&line));
-    server.wait_log("too many logins wait for the service", 4 * TIMEOUT);
+    server.wait_log("too many logins wait for their check", 4 * TIMEOUT);
     server
         .login(r#"{"verbose":false,"user":"auth","pass":"pw"}"#)
         .ping();

@@ -35,12 +35,12 @@ static KEYS: LazyLock<Vec<(&str, KeyPair)>> = LazyLock::new(|| {
         .collect()
 });
 
-pub(in crate::auth) fn key(name: &str) -> &'static KeyPair {
+pub(crate) fn key(name: &str) -> &'static KeyPair {
     &KEYS.iter().find(|it| it.0 == name).expect("a known name").1
 }
 
 /// Fills in the keys, and signs the claims with the key in `iss`, or else with that of the user.
-pub(in crate::auth) fn signed(claims: &str) -> String {
+pub(crate) fn signed(claims: &str) -> String {
     let claims = KEYS.iter().fold(claims.to_owned(), |text, (name, key)| {
         text.replace(name, key.public())
     });
@@ -76,6 +76,9 @@ pub(in crate::auth) fn log_in(
         AccountJwt::read(account, &trust, now)?,
         AccountJwt::read(exporter, &trust, now)?,
     ];
+    if jwts[0].key() == jwts[1].key() {
+        return Err(Denial::fault("the chain has only one account"));
+    }
     let find = |key: &str| {
         jwts.iter()
             .find(|it| **it.key() == *key && NOW < it.terms().expires)

@@ -132,12 +132,9 @@ impl AccountJwt {
         self.spec.imports.iter().map(|import| &import.account)
     }
 
-    /// Returns whether importers see no difference between two JWTs of an account. Its imports
-    /// count, because they can form a cycle with theirs.
+    /// Returns whether importers see no difference between two JWTs of an account.
     pub fn has_same_exports(&self, other: &AccountJwt) -> bool {
-        self.exports == other.exports
-            && self.spec.imports == other.spec.imports
-            && self.terms.signers.keys().eq(other.terms.signers.keys())
+        self.exports == other.exports && self.terms.signers.keys().eq(other.terms.signers.keys())
     }
 
     /// Returns the next Unix time after `now` at which an activation token begins or ends.

@@ -29,7 +29,7 @@ impl Denial {
     }
 
     /// Returns the denial for a client that the issuer does not want to admit.
-    pub(super) fn intended(check: impl Into<String>) -> Self {
+    pub(in crate::auth) fn intended(check: impl Into<String>) -> Self {
         Denial {
             is_fault: false,
             ..Denial::fault(check)

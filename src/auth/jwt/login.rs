@@ -156,33 +156,36 @@ impl Applicant {
             user_key: &self.key,
             user: &self.label,
         });
-        if template.is_some() && user::has_own_rights(self.claims.fields().object("nats")?)? {
+        let nats = self.claims.fields().object("nats")?;
+        if template.is_some() && user::has_own_rights(nats)? {
             return Err(Denial::fault(
                 "a user of a scope cannot have permissions or limits",
             ));
         }
-        let rights = user::rights(&self.claims, template.as_ref(), login)?;
+        let is_bearer = template
+            .as_ref()
+            .map_or(nats, Template::fields)
+            .flag("bearer_token")?;
+        demand(is_bearer || self.proof != Proof::Missing, "sig is missing")?;
         demand(
-            rights.is_bearer || self.proof != Proof::Missing,
-            "sig is missing",
-        )?;
-        demand(
-            rights.is_bearer || self.proof != Proof::Wrong,
+            is_bearer || self.proof != Proof::Wrong,
             "sig is not its signature of the nonce",
         )?;
-        let public_jwt = self.jwt.as_ref().filter(|_| !rights.is_bearer);
+        let public_jwt = self.jwt.as_ref().filter(|_| !is_bearer);
         let mut origin = Origin {
             public_jwt: public_jwt.map_or("", Secret::reveal).to_owned(),
             key: self.key.clone(),
             label: self.label.clone(),
             scope: scope.clone(),
-            is_bearer: rights.is_bearer && self.proof != Proof::Service,
+            is_bearer: is_bearer && self.proof != Proof::Service,
             is_kept_from_service: is_kept_from_service(&self.key, account),
         };
         if self.proof == Proof::Service {
             origin.label.name.clone_from(&self.name);
         }
         check_standing(&origin, account).map_err(|(_, reason)| Denial::intended(reason))?;
+        // A template can be much work, so it comes last.
+        let rights = user::rights(&self.claims, template.as_ref(), login)?;
         Ok(User {
             name: self.name.as_str().into(),
             account: Some(self.account.as_str().into()),

@@ -31,4 +31,4 @@ pub use operator::{Operator, Trust};
 pub use restrictions::Circumstances;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) use token::{HEADER, sign};
-pub use token::{TOKEN_BYTES_MAX, encode, unverified_claims};
+pub use token::{TOKEN_BYTES_MAX, encode, hash_of, unverified_claims};

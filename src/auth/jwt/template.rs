@@ -7,6 +7,8 @@ use super::fields::Fields;
 
 /// Most subjects that the functions in one list may give. Source: nats-server 2.15.
 const SUBJECTS_MAX: usize = 4096;
+/// Most tokens in these subjects. Each costs about 500 bytes in the permissions of a connection.
+const TOKENS_MAX: usize = 8 * SUBJECTS_MAX;
 /// Most bytes that are copied for one list.
 const TEXT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -27,7 +29,7 @@ impl Template<'_> {
     /// error in the list. An unknown function, or too large a result, is an error of the whole.
     pub(super) fn fill(&self, subjects: &[&str]) -> Result<Vec<Result<String, Denial>>, Denial> {
         let mut filled = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut tokens) = (0, 0);
         for subject in subjects {
             let mut texts = vec![(*subject).to_owned()];
             for call in calls(subject) {
@@ -53,6 +55,8 @@ impl Template<'_> {
                     .flat_map(|text| values.iter().map(|value| text.replace(call, value)))
                     .collect();
             }
+            tokens += texts.iter().map(|it| it.split('.').count()).sum::<usize>();
+            demand(tokens <= TOKENS_MAX, "the scope gives too many tokens")?;
             filled.extend(texts.into_iter().map(Ok));
         }
         Ok(filled)

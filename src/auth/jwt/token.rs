@@ -1,6 +1,6 @@
 //! The form `header.claims.signature`, and the claims that all types of JWT have.
 
-use aws_lc_rs::digest::{SHA512_256, digest};
+use aws_lc_rs::digest::{SHA256, SHA512_256, digest};
 use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
 use gnatsd_core::auth::{Label, Revocations};
 use jiff::Timestamp;
@@ -134,6 +134,14 @@ pub(super) fn is_revoked(revocations: &Revocations, key: &str, label: &Label) ->
             .get(*key)
             .is_some_and(|&until| until >= label.issued_at)
     })
+}
+
+/// Returns the SHA-256 of a JWT, by which members compare their resolvers.
+pub fn hash_of(jwt: &str) -> [u8; 32] {
+    digest(&SHA256, jwt.as_bytes())
+        .as_ref()
+        .try_into()
+        .expect("32 bytes")
 }
 
 /// Decodes the claims of a JWT without any check. Returns none if it is malformed.

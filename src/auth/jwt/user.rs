@@ -22,8 +22,7 @@ pub(in crate::auth) struct Rights {
     pub(in crate::auth) rules: Option<Rules>,
     pub(in crate::auth) subscriptions_max: Option<usize>,
     pub(in crate::auth) payload_bytes_max: Option<usize>,
-    /// Whether the JWT admits without a signature of the nonce.
-    pub(in crate::auth) is_bearer: bool,
+
     /// Time until the connection is closed, or [`Duration::MAX`].
     pub(in crate::auth) lifetime: Duration,
 }
@@ -65,11 +64,11 @@ pub(super) fn rights(
         }
     };
     Ok(Rights {
+        lifetime: restrictions::check(nats, login)?.min(until_expiry),
         rules: rules(nats, template)?,
-        is_bearer: nats.flag("bearer_token")?,
+
         subscriptions_max: limit("subs")?,
         payload_bytes_max: limit("payload")?,
-        lifetime: restrictions::check(nats, login)?.min(until_expiry),
     })
 }
 

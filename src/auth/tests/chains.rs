@@ -319,6 +319,12 @@ fn user_of_a_scope_has_only_the_rights_of_its_template() {
     ]);
     chain.check_rows("account.nats.signing_keys.1.template", &table, refusal);
     let many = |key| Vec::from_iter((0..65).map(|number| format!("{key}:{number}")));
+    let long = chain.clone().with("user.nats.tags", many("team")).with(
+        "account.nats.tags",
+        json!(["site:".to_owned() + &"a.".repeat(600) + "a"]),
+    );
+    assert!(refusal(long.clone()).contains("too many tokens"));
+    assert!(refusal(long.with("account.nats.revocations.*", 100)).contains("revoked"));
     let wide = chain
         .with("user.nats.tags", many("team"))
         .with("account.nats.tags", many("site"));

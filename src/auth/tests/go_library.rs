@@ -38,6 +38,7 @@ fn request_is_the_one_that_go_has_verified_and_sealed() {
         },
         nonce: None,
         tls: None,
+        sentinel: None,
     };
     let server = &PARTIES.server;
     let request = || {

@@ -1,15 +1,10 @@
-//! Operator mode while it is read from the file, and the options that it excludes.
+//! Operator mode while it is read from the file.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use gnatsd_core::conf::Position;
 
-use super::Draft;
 use crate::auth::jwt::Trust;
-use crate::auth::nkey::{self, KeyKind};
-use crate::config::error::{ConfigError, Reason};
-use crate::config::findings::Findings;
 use crate::config::settings::ResolverOptions;
 
 /// What the file says about operator mode.
@@ -18,109 +13,6 @@ pub(in crate::config) struct OperatorDraft {
     pub(in crate::config) trust: Trust,
     pub(in crate::config) resolver: Option<ResolverOptions>,
     pub(in crate::config) preload: BTreeMap<String, String>,
-}
-
-impl Draft {
-    /// Turns operator mode on if the file has an operator. Call this before the accounts are checked.
-    pub(in crate::config) fn finish_operator(&mut self, findings: &mut Findings) {
-        let OperatorDraft {
-            trust,
-            resolver,
-            preload,
-        } = std::mem::take(&mut self.operator);
-        let Some(position) = self.positions.get("operator").cloned() else {
-            for key in ["resolver", "resolver_preload", "default_sentinel"] {
-                if let Some(position) = self
-                    .positions
-                    .get(key)
-                    .filter(|_| findings.errors.is_empty())
-                {
-                    findings.refuse(
-                        position,
-                        Reason::Account(format!("{key} needs an operator")),
-                    );
-                }
-            }
-            return;
-        };
-        let resolver = resolver.map(|options| Arc::new(ResolverOptions { preload, ..options }));
-        // After an error, a part may be missing that the file does have.
-        if findings.errors.is_empty() {
-            let result = self.choose_system_account(&trust, resolver.as_deref(), &position);
-            findings.take(
-                &position,
-                result.map_err(|text| Reason::Account(text.into())),
-            );
-        }
-        self.accounts.has_resolver = true;
-        self.options.resolver = resolver;
-        self.logins.authorization.trust = Some(Arc::new(trust));
-    }
-
-    fn choose_system_account(
-        &mut self,
-        trust: &Trust,
-        resolver: Option<&ResolverOptions>,
-        position: &Position,
-    ) -> Result<(), &'static str> {
-        let resolver = resolver
-            .ok_or("an operator needs a resolver: MEMORY, or a block with the type full")?;
-        let claimed = trust.operators.iter().map(|it| &*it.system_account);
-        let claimed = Vec::from_iter(claimed.filter(|it| !it.is_empty()));
-        let system = &mut self.accounts.system;
-        if system.is_none() {
-            *system = claimed.first().map(|&key| (key.into(), position.clone()));
-        }
-        Err(match system.as_ref().map(|it| &*it.0) {
-            None if resolver.directory.is_some() => "the resolver full needs a system_account",
-            Some(key) if nkey::decode(KeyKind::Account, key).is_err() => {
-                "with an operator, system_account must be the public key of an account"
-            }
-            Some(key) if !claimed.is_empty() && !claimed.contains(&key) => {
-                "system_account differs from that in the JWT of the operator"
-            }
-            Some(key) if resolver.directory.is_none() && !resolver.preload.contains_key(key) => {
-                "resolver_preload lacks the system account"
-            }
-            _ => return Ok(()),
-        })
-    }
-
-    /// Returns an error for each option or flag that cannot stand beside an operator, or without one.
-    pub(in crate::config) fn operator_conflicts(&self) -> Vec<ConfigError> {
-        let error = |position: Option<&Position>, text| ConfigError {
-            position: position.cloned(),
-            reason: Reason::Account(text),
-        };
-        let (own, websocket) = (&self.logins.authorization, self.options.websocket.as_ref());
-        if own.trust.is_none() {
-            let with_cookie = websocket.filter(|it| !it.upgrade.jwt_cookie.is_empty());
-            let position = self.websocket_position.as_ref();
-            return Vec::from_iter(
-                with_cookie.map(|_| error(position, "jwt_cookie needs an operator".into())),
-            );
-        }
-        let mut logins = websocket
-            .map(|it| &it.authorization)
-            .into_iter()
-            .chain([own]);
-        let conflicts = [
-            (
-                "accounts and mappings",
-                !self.options.accounts.accounts.is_empty(),
-            ),
-            ("users", own.users.as_ref().is_some_and(|it| !it.is_empty())),
-            ("auth_callout", own.callout.is_some()),
-            (
-                "a user or token",
-                logins.any(|it| !it.user.is_empty() || !it.token.is_empty()),
-            ),
-        ];
-        let found = conflicts.into_iter().filter(|(_, is_set)| *is_set);
-        let text =
-            |name| format!("{name} cannot be configured beside an operator, whose JWTs decide");
-        found
-            .map(|(name, _)| error(self.positions.get("operator"), text(name)))
-            .collect()
-    }
+    /// Position of `jwt_cookie` in the `websocket` block.
+    pub(in crate::config) cookie: Option<Position>,
 }

@@ -15,7 +15,7 @@ const KEYS_WITH_VALUE: &str = "\
     max_connections max_subscriptions ping_interval ping_max \
     name routes cluster_advertise no_advertise connect_retries \
     http_authorization authorization no_auth_user timeout user password token nkey users \
-    issuer auth_users xkey allowed_accounts \
+    issuer auth_users xkey allowed_accounts dir \
     default_permissions permissions publish subscribe allow deny allow_responses max expires \
     tls cert_file key_file ca_file verify verify_and_map handshake_first pinned_certs \
     cipher_suites curve_preferences no_tls same_origin allowed_origins \

@@ -3,6 +3,8 @@
 //! Files also have variables with names such as `root`, so a variable sets none of these options.
 //! Errors never repeat a value, because it could be a seed or a bearer token.
 
+mod checks;
+
 use std::path::Path;
 
 use gnatsd_core::auth::Secret;
@@ -269,9 +271,13 @@ fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
                 .iter()
                 .filter(|it| it.key.eq_ignore_ascii_case("type"))
                 .last();
-            named.map_or(Ok(""), |it| text(&it.value.value))
+            let named = named
+                .map(|it| &it.value.value)
+                .filter(|it| !values::is_zero_value(it));
+            named.map_or(Ok("full"), text)
         }
-        other => text(other),
+        Value::String(name) => Ok(name.as_str()),
+        other => Err(values::wrong_type(other, "a string or a block")),
     };
     let result = name
         .and_then(is_memory)
@@ -290,7 +296,11 @@ fn read_preload(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
         return;
     }
     let map = findings.take(&entry.value.position, values::map(&entry.value.value));
-    for item in map.iter().flat_map(|map| map.iter()) {
+    for item in map
+        .iter()
+        .flat_map(|map| map.iter())
+        .filter(|it| !it.is_variable)
+    {
         let jwt = text(&item.value.value).unwrap_or_default().trim();
         let outline = Outline::of(jwt);
         if outline.is_account && outline.key.as_ref() == Some(&item.key) {

@@ -373,7 +373,7 @@ pub(in crate::config) const BLOCK: &[Opt<WebSocketOptions>] = &[
         #[cfg(test)]
         tests: &[fails(
             "ws { port: 1, no_tls: true, jwt_cookie: j }",
-            "1:1: jwt_cookie needs an operator",
+            "1:41: jwt_cookie needs an operator",
         )],
         ..Opt::NEW
     },
@@ -434,13 +434,14 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     };
     let mut websocket = WebSocketOptions::default();
     let errors = findings.errors.len();
-    entries::apply(
+    let positions = entries::apply(
         &[BLOCK],
         Unknown::WarnInService,
         map,
         &mut websocket,
         findings,
     );
+    draft.operator.cookie = positions.get("jwt_cookie").cloned();
     // After an error, an option may still have its default value.
     if findings.errors.len() > errors {
         return;

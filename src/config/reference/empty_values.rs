@@ -1,6 +1,7 @@
 //! Test of all keys with the empty values that templates write.
 
 use super::tables;
+use crate::auth::fuzzing::chain::{key, signed};
 use crate::config::entries::empty::needs_value;
 use crate::config::test_support::{errors, read_options};
 
@@ -16,6 +17,15 @@ fn file_around(path: &str) -> String {
         "permissions" => user("permissions { @ }"),
         "permissions.publish" => user("permissions { publish { @ } }"),
         "permissions.allow_responses" => user("permissions { allow_responses { @ } }"),
+        "resolver" => {
+            let claims =
+                r#"{"iss":"$OPERATOR","sub":"$OPERATOR","nats":{"type":"operator","version":2}}"#;
+            format!(
+                "operator: {}, system_account: {}, resolver {{ dir: d, @ }}",
+                signed(claims),
+                key("$ACCOUNT").public()
+            )
+        }
         "cluster" => "cluster { port: 1, @ }".into(),
         "websocket" => "websocket { port: 1, no_tls: true, @ }".into(),
         "accounts.NAME" => account("@"),

@@ -6,7 +6,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   placement > engine > route > client, interest, link > proto > auth > accounts > permissions >
+//!   placement > engine > route > client, interest, link > proto > accounts > auth > permissions >
 //!   allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]

@@ -88,7 +88,7 @@ impl Directory {
         Ok(read.map(|_| String::from_utf8_lossy(bytes.trim_ascii()).into_owned()))
     }
 
-    /// Replaces the JWT of an account. Until [`sync`](Self::sync), a crash can bring the old one back.
+    /// Replaces the JWT of an account. Until [`sync`](Self::sync), a crash can undo that.
     pub(super) fn write(&self, account: &str, jwt: &str) -> Result<(), String> {
         let (new, path) = (
             self.path(account, State::New)?,

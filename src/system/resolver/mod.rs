@@ -101,6 +101,11 @@ impl Resolver {
         self.send(Command::Want(name.into()));
     }
 
+    /// Asks the other members again for the accounts that are missing.
+    pub(super) fn note_new_member(&self) {
+        self.send(Command::NewMember);
+    }
+
     /// Applies the options of a reload once `rollout` has disconnected, and reads the directory
     /// again. The returned channel disconnects when all that is in effect.
     pub fn reload(

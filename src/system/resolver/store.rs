@@ -5,12 +5,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aws_lc_rs::digest::{SHA256, digest};
 use jiff::Timestamp;
 use log::{error, warn};
 
 use super::directory::{Directory, State};
-use crate::auth::jwt::{AccountJwt, Denial, Outline, Trust};
+use crate::auth::jwt::{AccountJwt, Denial, Outline, Trust, hash_of};
 use crate::config::ResolverOptions;
 
 /// Time after a push or deletion in which other members may still send the JWT before it.
@@ -18,13 +17,6 @@ const SPREAD_TIME: Duration = Duration::from_secs(10);
 
 /// SHA-256 of a JWT, or the XOR of several.
 type Hash = [u8; 32];
-
-fn hash_of(jwt: &str) -> Hash {
-    digest(&SHA256, jwt.as_bytes())
-        .as_ref()
-        .try_into()
-        .expect("32 bytes")
-}
 
 #[derive(Debug)]
 struct Entry {
@@ -39,7 +31,10 @@ struct Entry {
 pub(super) struct Store {
     options: Arc<ResolverOptions>,
     trust: Arc<Trust>,
+    system_account: Arc<str>,
     directory: Option<Directory>,
+    /// Accounts whose JWTs a reload or somebody else has changed.
+    noticed: BTreeSet<Arc<str>>,
     entries: BTreeMap<Arc<str>, Entry>,
     /// XOR of the hashes of all entries.
     hash: Hash,
@@ -55,10 +50,16 @@ pub(super) struct Store {
 
 impl Store {
     /// Reads the directory, and adds the preloaded JWTs.
-    pub(super) fn open(options: &Arc<ResolverOptions>, trust: Arc<Trust>) -> Result<Self, String> {
+    pub(super) fn open(
+        options: &Arc<ResolverOptions>,
+        trust: Arc<Trust>,
+        system_account: Arc<str>,
+    ) -> Result<Self, String> {
         let mut store = Store {
             options: Arc::default(),
             trust,
+            system_account,
+            noticed: BTreeSet::new(),
             directory: options
                 .directory
                 .as_deref()
@@ -72,6 +73,7 @@ impl Store {
             write_error: None,
         };
         store.reload(options)?;
+        store.noticed.clear();
         store.write_error.take().map_or(Ok(store), Err)
     }
 
@@ -82,7 +84,7 @@ impl Store {
         let known = self.entries.keys().map(ToString::to_string);
         for account in BTreeSet::from_iter(known.chain(listed.into_iter().flatten())) {
             if self.directory.is_none() && !options.preload.contains_key(&account) {
-                self.record(&account, None);
+                self.notice(&account, None);
             } else if let Err(reason) = self.read(&account) {
                 error!("The resolver {reason}");
             }
@@ -92,6 +94,7 @@ impl Store {
             .iter()
             .filter(|it| old.preload.get(it.0) != Some(it.1))
         {
+            self.noticed.insert(account.as_str().into());
             if self.directory.is_none() {
                 self.record(account, Some(jwt));
             } else if let Err(denial) = self.offer_with(account, jwt, 1) {
@@ -107,6 +110,10 @@ impl Store {
 
     pub(super) fn trust(&self) -> &Trust {
         &self.trust
+    }
+
+    pub(super) fn has(&self, account: &str) -> bool {
+        self.entries.contains_key(account)
     }
 
     pub(super) fn hash(&self) -> &[u8] {
@@ -135,7 +142,7 @@ impl Store {
             return Ok(self.entries.get(account).and_then(|it| it.text.clone()));
         };
         let text = directory.read(account, State::Current)?;
-        self.record(account, text.as_deref());
+        self.notice(account, text.as_deref());
         Ok(text)
     }
 
@@ -207,6 +214,12 @@ impl Store {
         let issued_at = jwt.terms().label.issued_at;
         let own = self.read_latest(account).map_err(Denial::fault)?;
         let own = own.and_then(|own| self.verify(account, &own).ok());
+        // Without a system account, nobody could push a better JWT.
+        let own = own.filter(|it| {
+            *self.system_account != *account
+                || it.terms().expires > Timestamp::now().as_second()
+                || it.terms().expires >= jwt.terms().expires
+        });
         let keeps_own = own.is_some_and(|it| {
             it.terms().jwt == text || it.terms().label.issued_at.saturating_add(lead) > issued_at
         });
@@ -251,7 +264,7 @@ impl Store {
         self.change(Directory::sync)
     }
 
-    /// Sets the files aside that have expired at the Unix time `now`. They still outrank older JWTs.
+    /// Sets the files aside that have expired at the Unix time `now`. They outrank older JWTs.
     pub(super) fn expire(&mut self, now: i64) {
         while let Some(due) = self.expiries.first().filter(|it| it.0 <= now).cloned() {
             let account = &due.1;
@@ -291,14 +304,29 @@ impl Store {
         self.recent_order.push_back((now, Arc::clone(account)));
     }
 
-    /// Updates the entry of an account.
-    fn record(&mut self, account: &str, text: Option<&str>) {
+    /// Removes and returns the accounts whose JWTs a reload or somebody else has changed.
+    pub(super) fn take_noticed(&mut self) -> BTreeSet<Arc<str>> {
+        std::mem::take(&mut self.noticed)
+    }
+
+    pub(super) fn has_noticed(&self) -> bool {
+        !self.noticed.is_empty()
+    }
+
+    fn notice(&mut self, account: &str, text: Option<&str>) {
+        if self.record(account, text) {
+            self.noticed.insert(account.into());
+        }
+    }
+
+    /// Updates the entry of an account. Returns whether it has changed.
+    fn record(&mut self, account: &str, text: Option<&str>) -> bool {
         let hashes = [
             self.entries.get(account).map(|it| it.hash),
             text.map(hash_of),
         ];
         if hashes[0] == hashes[1] {
-            return;
+            return false;
         }
         for hash in hashes.iter().flatten() {
             self.hash = std::array::from_fn(|at| self.hash[at] ^ hash[at]);
@@ -320,5 +348,6 @@ impl Store {
                 },
             );
         }
+        true
     }
 }

@@ -18,6 +18,8 @@ type Key = Arc<str>;
 #[derive(Debug, Default)]
 struct Tenant {
     jwt: Option<AccountJwt>,
+    /// Whether the account admits nobody and exports nothing. Its streams go on storing.
+    is_closed: bool,
     /// The loaded accounts that import from this one.
     importers: HashSet<Key>,
     /// Unix time of its entry in the timers.
@@ -30,7 +32,7 @@ pub(super) struct Update {
     pub(super) table: Accounts,
     /// The accounts whose JetStream has changed.
     pub(super) quotas: BTreeMap<Key, Option<Quota>>,
-    /// A log line for each import that is off.
+    /// A log line for each part of an account that does not work.
     pub(super) warnings: Vec<String>,
 }
 
@@ -43,6 +45,10 @@ pub(super) struct Tenants {
     unsought: Vec<Key>,
     /// Accounts that must be compiled again.
     changed: BTreeSet<Key>,
+    /// Those of them that have a new JWT.
+    replaced: HashSet<Key>,
+    /// Accounts with an import that is off because of the imports of others, as in a cycle.
+    entangled: HashSet<Key>,
     quotas: BTreeMap<Key, Option<Quota>>,
     /// Unix times at which an account expires, or one of its activation tokens begins or ends.
     timers: BTreeSet<(i64, Key)>,
@@ -55,13 +61,16 @@ impl Tenants {
             all: HashMap::new(),
             unsought: Vec::new(),
             changed: BTreeSet::new(),
+            replaced: HashSet::new(),
+            entangled: HashSet::new(),
             quotas: BTreeMap::new(),
             timers: BTreeSet::new(),
         }
     }
 
-    fn jwt(&self, key: &str) -> Option<&AccountJwt> {
-        self.all.get(key)?.jwt.as_ref()
+    /// Returns the JWT of an account that is open.
+    pub(super) fn jwt(&self, key: &str) -> Option<&AccountJwt> {
+        self.all.get(key).filter(|it| !it.is_closed)?.jwt.as_ref()
     }
 
     pub(super) fn terms(&self, key: &str) -> Option<&Arc<AccountTerms>> {
@@ -72,12 +81,25 @@ impl Tenants {
         self.table.system().is_some_and(|it| **it.name() == *key)
     }
 
-    pub(super) fn wanted(&self) -> Vec<Key> {
-        self.all.keys().cloned().collect()
+    pub(super) fn is_wanted(&self, key: &str) -> bool {
+        self.all.contains_key(key)
+    }
+
+    /// Marks the wanted accounts without a JWT as [unsought](Self::pop_unsought) again.
+    pub(super) fn seek_missing(&mut self) {
+        self.unsought = self
+            .all
+            .keys()
+            .filter(|it| self.jwt(it).is_none())
+            .cloned()
+            .collect();
     }
 
     /// Records that an account must be loaded as soon as it has a JWT.
     pub(super) fn want(&mut self, key: &Key) {
+        if self.is_wanted(key) && self.jwt(key).is_none() {
+            self.unsought.push(Arc::clone(key));
+        }
         self.entry(key);
     }
 
@@ -93,10 +115,33 @@ impl Tenants {
         self.unsought.pop()
     }
 
+    /// Applies the JWT of an account that is needed now.
+    pub(super) fn load(&mut self, jwt: AccountJwt, now: i64) {
+        self.all.entry(Arc::clone(jwt.key())).or_default();
+        self.update(jwt, now);
+    }
+
     /// Applies a JWT, if its account is wanted.
     pub(super) fn update(&mut self, jwt: AccountJwt, now: i64) {
         let key = Arc::clone(jwt.key());
-        self.replace(&key, Some(jwt).filter(|it| now < it.terms().expires));
+        if jwt.terms().expires <= now {
+            self.close(&key);
+        } else if self.terms(&key).is_none_or(|it| it.jwt != jwt.terms().jwt) {
+            self.replace(&key, Some(jwt));
+        }
+    }
+
+    /// Ends the clients and the exports of an account, until it gets a valid JWT.
+    pub(super) fn close(&mut self, key: &Key) {
+        if let Some(tenant) = self
+            .all
+            .get_mut(key)
+            .filter(|it| it.jwt.is_some() && !it.is_closed)
+        {
+            tenant.is_closed = true;
+            self.changed
+                .extend(tenant.importers.iter().chain([key]).cloned());
+        }
     }
 
     /// Unloads an account, which stays wanted.
@@ -105,17 +150,16 @@ impl Tenants {
     }
 
     fn replace(&mut self, key: &Key, new: Option<AccountJwt>) {
-        let is_same = self.terms(key).map(|it| &it.jwt) == new.as_ref().map(|it| &it.terms().jwt);
-        let Some(tenant) = self.all.get_mut(key).filter(|_| !is_same) else {
+        let Some(tenant) = self.all.get_mut(key) else {
             return;
         };
-        let old = tenant.jwt.take();
-        if old
-            .as_ref()
-            .zip(new.as_ref())
-            .is_none_or(|(old, new)| !old.has_same_exports(new))
-        {
+        let (old, was_closed) = (tenant.jwt.take(), mem::take(&mut tenant.is_closed));
+        let both = old.as_ref().zip(new.as_ref());
+        if was_closed || both.is_none_or(|(old, new)| !old.has_same_exports(new)) {
             self.changed.extend(tenant.importers.iter().cloned());
+        }
+        if old.is_some() && !tenant.importers.is_empty() {
+            self.changed.extend(self.entangled.iter().cloned());
         }
         let quota = new.as_ref().and_then(AccountJwt::quota);
         if old.as_ref().and_then(AccountJwt::quota) != quota && !self.is_system(key) {
@@ -128,6 +172,7 @@ impl Tenants {
             self.entry(exporter).importers.insert(Arc::clone(key));
         }
         self.entry(key).jwt = new;
+        self.replaced.insert(Arc::clone(key));
         self.changed.insert(Arc::clone(key));
     }
 
@@ -150,7 +195,7 @@ impl Tenants {
             && let Some((_, key)) = self.timers.pop_first()
         {
             if self.terms(&key).is_some_and(|it| it.expires <= now) {
-                self.remove(&key);
+                self.close(&key);
                 expired.push(Arc::clone(&key));
             }
             self.changed.insert(key);
@@ -162,11 +207,27 @@ impl Tenants {
     pub(super) fn compile(&mut self, now: i64) -> Option<Update> {
         self.changed.first()?;
         let (mut specs, mut warnings) = (Vec::new(), Vec::new());
+        for key in self
+            .replaced
+            .iter()
+            .filter(|it| self.terms(it).is_some_and(|it| it.limits_data))
+        {
+            warnings.push(format!(
+                "Account {key} admits nobody, because a limit in data is not supported"
+            ));
+        }
         let warning = |key: &str, why: String| format!("An import of account {key} is off: {why}");
-        for key in mem::take(&mut self.changed) {
+        // If a new JWT closes a cycle, its own import must be the one that is off.
+        let (mut changed, replaced) = (
+            Vec::from_iter(mem::take(&mut self.changed)),
+            mem::take(&mut self.replaced),
+        );
+        changed.sort_by_cached_key(|key| (self.entangled.remove(key), replaced.contains(key)));
+        for key in changed {
             self.set_timer(&key, now);
-            if let Some(jwt) = self.jwt(&key) {
-                let (spec, denials) = jwt.spec(|exporter| self.jwt(exporter), now);
+            if let Some(jwt) = &self.all[&key].jwt {
+                let (mut spec, denials) = jwt.spec(|exporter| self.jwt(exporter), now);
+                spec.terms = self.terms(&key).cloned();
                 warnings.extend(denials.iter().map(|it| warning(&key, it.to_string())));
                 specs.push(spec);
             } else if self.is_system(&key) {
@@ -177,6 +238,7 @@ impl Tenants {
             }
         }
         for error in self.table.update(specs) {
+            self.entangled.insert(Arc::clone(&error.account));
             warnings.push(warning(
                 &error.account,
                 Printable(error.reason.as_bytes()).to_string(),
@@ -190,12 +252,13 @@ impl Tenants {
     }
 
     fn set_timer(&mut self, key: &Key, now: i64) {
-        let next = |jwt: &AccountJwt| {
-            jwt.terms()
-                .expires
-                .min(jwt.next_change(now).unwrap_or(i64::MAX))
-        };
-        let due = self.jwt(key).map_or(i64::MAX, next);
+        let of_tokens = self
+            .entry(key)
+            .jwt
+            .as_ref()
+            .and_then(|it| it.next_change(now));
+        let times = [of_tokens, self.terms(key).map(|it| it.expires)];
+        let due = times.into_iter().flatten().min().unwrap_or(i64::MAX);
         let old = mem::replace(&mut self.entry(key).due, due);
         self.timers.remove(&(old, Arc::clone(key)));
         self.timers

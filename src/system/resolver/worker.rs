@@ -1,6 +1,6 @@
 //! The thread of the resolver.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::thread;
@@ -34,6 +34,8 @@ const STEP_TIME: Duration = Duration::from_millis(20);
 const OUTPUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Longest sleep before a JWT expires. The system's clock may be set meanwhile.
 const CLOCK_PERIOD: Duration = Duration::from_secs(10);
+/// Longest wait for the subscriptions of the streams of one account.
+const SUBSCRIPTION_TIME: Duration = Duration::from_secs(1);
 /// Last token of the reply subject for a sync. That for a lookup is the account.
 const SYNC_TOKEN: &str = "SYNC";
 
@@ -50,6 +52,8 @@ pub struct NewAccounts {
 pub(super) enum Command {
     Find(Arc<str>, Waiter),
     Want(Arc<str>),
+    /// A new member can be asked for JWTs.
+    NewMember,
     Reload {
         settings: Arc<Accounts>,
         rollout: Receiver<Infallible>,
@@ -64,11 +68,13 @@ pub(super) struct Worker {
     streams: Option<Arc<StreamsHandle>>,
     to_main: Sender<NewAccounts>,
     in_effect: Arc<Published<Accounts>>,
+    /// Accounts without JetStream that may have streams.
+    unserved: HashSet<Arc<str>>,
     store: Store,
     tenants: Tenants,
     requests: Requests,
     lookups: Lookups,
-    /// Logins that continue at the end of the step.
+    /// Logins that continue at the end of the step, or when their exporters have been looked up.
     found: Vec<(Arc<str>, Waiter)>,
     /// `None` if the server has no system account.
     link: Option<(Arc<Link>, LinkReader, Receiver<HandOver>)>,
@@ -105,6 +111,7 @@ impl Worker {
                 .trust
                 .clone()
                 .unwrap_or_default(),
+            config.options.accounts.system.clone().unwrap_or_default(),
         )?;
         let inbox = format!("$SYS._INBOX.{}.", config.info.server_id);
         let mut subjects = requests::subjects(options.directory.is_some());
@@ -125,6 +132,7 @@ impl Worker {
             streams,
             to_main,
             in_effect: Arc::clone(in_effect),
+            unserved: HashSet::new(),
             store,
             tenants: Tenants::new(Accounts::clone(&config.accounts)),
             requests: Requests::new(pages),
@@ -147,12 +155,18 @@ impl Worker {
         starting: Sender<Infallible>,
     ) -> Option<Infallible> {
         self.want_configured();
-        let streams = self.streams.clone();
-        for account in streams.iter().flat_map(|it| it.unserved_accounts()) {
-            self.want(&account.into());
-        }
+        self.unserved = self
+            .streams
+            .iter()
+            .flat_map(|it| it.unserved_accounts())
+            .map(Arc::from)
+            .collect();
+        self.unserved
+            .clone()
+            .iter()
+            .for_each(|account| self.want(account));
         self.finish_step()?;
-        streams.inspect(|it| it.await_subscriptions());
+
         drop(starting);
         loop {
             self.wait(commands);
@@ -172,7 +186,10 @@ impl Worker {
 
     /// Waits until there may be work.
     fn wait(&self, commands: &Receiver<Command>) {
-        if !self.received.is_empty() || self.requests.has_packs() && self.output.len() == 0 {
+        if !self.received.is_empty()
+            || self.store.has_noticed()
+            || self.requests.has_packs() && self.output.len() == 0
+        {
             return;
         }
         let mut select = Select::new();
@@ -208,6 +225,7 @@ impl Worker {
                 Err(denial) if self.member_count() == 0 => waiter(Err(denial)),
                 Err(_) => self.look_up(&account, Some(waiter)),
             },
+            Command::NewMember => self.tenants.seek_missing(),
             Command::Want(account) => self.want(&account),
             Command::Reload {
                 settings,
@@ -258,8 +276,7 @@ impl Worker {
     fn load(&mut self, account: &Arc<str>) -> Result<(), Denial> {
         if self.tenants.terms(account).is_none() {
             let jwt = self.store.load(account)?;
-            self.tenants.want(account);
-            self.tenants.update(jwt, unix_now());
+            self.tenants.load(jwt, unix_now());
         }
         self.tenants
             .terms(account)
@@ -279,23 +296,35 @@ impl Worker {
         if let Err(reason) = self.store.reload(&options) {
             return error!("The resolver keeps its accounts and options, because it {reason}");
         }
-        for account in self.tenants.wanted() {
-            let result = match self.store.read(&account) {
-                Ok(text) if text.as_ref() == self.tenants.terms(&account).map(|it| &it.jwt) => {
-                    continue;
+        self.apply_noticed(true);
+        self.want_configured();
+    }
+
+    /// Applies the JWTs that have changed in the configuration or in the directory. In a reload, an
+    /// invalid one closes its account, because it may have revocations. At other times, its file
+    /// may be incomplete.
+    fn apply_noticed(&mut self, is_reload: bool) {
+        for account in self.store.take_noticed() {
+            if !self.tenants.is_wanted(&account) {
+                continue;
+            }
+            match self.store.load(&account) {
+                Ok(jwt) => self.tenants.update(jwt, unix_now()),
+                Err(denial) if self.store.has(&account) => {
+                    self.complain(format!(
+                        "The new JWT of account {account} is invalid: {denial}"
+                    ));
+                    if is_reload {
+                        self.tenants.close(&account);
+                    }
                 }
-                Ok(text) => text.map(|it| self.store.verify(&account, &it)).transpose(),
-                Err(reason) => Err(Denial::fault(reason)),
-            };
-            match result {
-                Ok(Some(jwt)) => self.tenants.update(jwt, unix_now()),
-                Ok(None) => self.tenants.remove(&account),
-                Err(denial) => self.complain(format!(
-                    "The new JWT of account {account} is not used: {denial}"
+                Err(_) if self.store.options().directory.is_none() => self.tenants.remove(&account),
+                Err(_) if self.tenants.terms(&account).is_none() => {}
+                Err(_) => self.complain(format!(
+                    "Account {account} has lost its file, and ends at a restart"
                 )),
             }
         }
-        self.want_configured();
     }
 
     fn complain(&mut self, line: String) {
@@ -418,6 +447,7 @@ impl Worker {
     fn handle_timers(&mut self) {
         let now = Instant::now();
         self.store.expire(unix_now());
+        self.apply_noticed(false);
         for account in self.tenants.expire(unix_now()) {
             warn!("The JWT of account {account} has expired");
         }
@@ -434,6 +464,7 @@ impl Worker {
 
     /// Puts all changes into effect, and then answers. Returns `None` if the server stops.
     fn finish_step(&mut self) -> Option<()> {
+        self.apply_noticed(false);
         while let Some(account) = self.tenants.pop_unsought() {
             match self.load(&account) {
                 Ok(()) => {}
@@ -444,7 +475,12 @@ impl Worker {
         self.members = None;
         self.apply_changes()?;
         self.report_health();
-        for (account, waiter) in self.found.drain(..) {
+        let is_complete = |(account, _): &mut (Arc<str>, Waiter)| {
+            self.tenants
+                .jwt(account)
+                .is_none_or(|jwt| !jwt.exporters().any(|it| self.lookups.has(it)))
+        };
+        for (account, waiter) in self.found.extract_if(.., is_complete) {
             let terms = self.tenants.terms(&account).cloned();
             waiter(terms.ok_or_else(|| Denial::fault("the account has expired or was removed")));
         }
@@ -469,8 +505,16 @@ impl Worker {
         self.to_main.send(NewAccounts { table, rollout }).ok()?;
         let _ = started.recv().ok()?.recv();
         if let Some(streams) = &self.streams {
+            let mut returns = 0;
             for (account, quota) in update.quotas {
+                match quota {
+                    Some(_) => returns += u32::from(self.unserved.remove(&account)),
+                    None => drop(self.unserved.insert(Arc::clone(&account))),
+                }
                 streams.set_quota(&account, quota);
+            }
+            if returns > 0 {
+                streams.await_subscriptions(SUBSCRIPTION_TIME * returns.min(10));
             }
         }
         self.in_effect.replace(update.table);

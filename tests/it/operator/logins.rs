@@ -37,7 +37,8 @@ fn unrelated_reload_closes_nobody_and_undoes_no_push() {
         A.knock(&server).expect_last(VIOLATION);
         reload_fails(&server, "debug: true", "not supported for operator");
         staying.ping();
-        reload(&server, &conf("MEMORY", &[(A, &a)]));
+        let invalid = B.jwt(json!({"nats": {"signing_keys": ["x"]}}));
+        reload(&server, &conf("MEMORY", &[(A, &a), (B, &invalid)]));
         staying.expect_last(EXPIRED);
     });
 }
@@ -86,6 +87,7 @@ fn log_names_the_check_and_the_key_but_no_bearer_token() {
 #[test]
 fn answer_of_a_service_is_checked_against_the_newest_jwt_of_its_account() {
     let service = json!({"auth_users": [user_key().public()], "allowed_accounts": [B.id()]});
+    let revoking = A.jwt(json!({"nats": {"authorization": service, "revocations": {"*": -1}}}));
     let gate = A.jwt(json!({"nats": {"authorization": service}}));
     let text = conf("MEMORY", &[(A, &gate), (B, &B.jwt(json!({})))]);
     let server = Server::with(Driver::Epoll).cores(2).conf(&text).start();
@@ -93,16 +95,21 @@ fn answer_of_a_service_is_checked_against_the_newest_jwt_of_its_account() {
     let sentinel = issue(
         "user",
         guest.public(),
-        json!({"nats": {"bearer_token": true}}),
+        json!({"iat": -1, "nats": {"bearer_token": true}}),
         &A.key(),
     );
-    for (jwt, expected) in [(B.revoking(1), VIOLATION), (B.jwt(json!({})), "PONG\r\n")] {
+    for (account, jwt, expected) in [
+        (A, revoking, VIOLATION),
+        (B, B.revoking(1), VIOLATION),
+        (B, B.jwt(json!({})), "PONG\r\n"),
+    ] {
         let mut service = A.client(&server);
         service.subscribe("$SYS.REQ.USER.AUTH", 2);
         let mut client = knock(&server, &sentinel);
         let asked = service.message();
-        update(&server, B, &jwt);
+        update(&server, account, &jwt);
         let claims = unverified_claims(str::from_utf8(&asked.payload).unwrap());
+        assert_eq!(claims["nats"]["client_info"]["user"], guest.public());
         let nkey = claims["nats"]["user_nkey"].as_str().unwrap();
         let user = issue("user", nkey, json!({"nats": {"subs": -1}}), &B.key());
         let answer = json!({"aud": claims["iss"], "nats": {"jwt": user}});
@@ -114,8 +121,8 @@ fn answer_of_a_service_is_checked_against_the_newest_jwt_of_its_account() {
         ));
         client.expect(expected);
         // The link of the service ends with its account, and must open again.
-        update(&server, A, &A.jwt(json!({"exp": 1})));
+        reload(&server, &conf("MEMORY", &[(B, &B.jwt(json!({})))]));
         service.expect_last(EXPIRED);
-        update(&server, A, &gate);
+        reload(&server, &text);
     }
 }

@@ -94,14 +94,23 @@ fn older_preload_does_not_revive_an_expired_account() {
 }
 
 #[test]
-fn streams_outlast_reloads_deletions_and_kills_and_need_no_login() {
+fn streams_outlast_reloads_deletions_expiry_and_kills_and_need_no_login() {
     let [directory, store] = [(); 2].map(|()| TempDir::new().unwrap());
     let text = full(directory.path(), "allow_delete: true")
         + &format!("jetstream {{ store_dir: {:?} }}", store.path());
     let mut server = start(&text);
     push(&server, &exporting("S"));
-    push(&server, &importing(&json!({"disk_storage": -1})));
-    let mut client = A.client(&server);
+    push(
+        &server,
+        &importing(&json!({"disk_storage": -1, "mem_storage": -1})),
+    );
+    let (mut client, mut writer) = (A.client(&server), B.client(&server));
+    let in_memory = request(
+        &mut client,
+        "$JS.API.STREAM.CREATE.M",
+        r#"{"name":"M","storage":"memory"}"#,
+    );
+    assert_eq!(in_memory["config"]["name"], "M");
     fill(&mut client, &["one"]);
     reload(&server, &text);
     assert_eq!(request(&mut client, "S", "two")["seq"], 2);
@@ -111,14 +120,25 @@ fn streams_outlast_reloads_deletions_and_kills_and_need_no_login() {
         &server,
         &importing(&json!({"tiered_limits": {"R1": {"disk_storage": 1 << 20}}})),
     );
-    assert_eq!(request(&mut A.client(&server), "S", "three")["seq"], 3);
+    writer.send("PUB S 5\r\nthree\r\n");
+    writer.ping();
+    push(&server, &A.jwt(json!({"exp": 1})));
+    writer.send("PUB S 4\r\nfour\r\n");
+    writer.ping();
+    push(&server, &importing(&json!({"disk_storage": -1})));
+    let mut client = A.client(&server);
+    assert_eq!(request(&mut client, "S", "five")["seq"], 5);
+    assert_eq!(
+        request(&mut client, "$JS.API.STREAM.NAMES", "")["streams"],
+        json!(["S"])
+    );
     server.kill();
 
     let server = start(&text);
     let mut writer = B.client(&server);
-    writer.send("PUB S 4\r\nfour\r\n");
+    writer.send("PUB S 3\r\nsix\r\n");
     writer.ping();
-    assert_eq!(request(&mut A.client(&server), "S", "five")["seq"], 5);
+    assert_eq!(request(&mut A.client(&server), "S", "seven")["seq"], 7);
 }
 
 #[test]
@@ -149,4 +169,47 @@ fn members_look_accounts_up_and_agree_on_the_younger_jwt() {
         fs::read_to_string(file(&first, B, "jwt")).unwrap(),
         B.revoking(2)
     );
+}
+
+#[test]
+fn lost_directory_closes_nobody_and_no_push_locks_the_operator_out() {
+    let directory = TempDir::new().unwrap();
+    let text = full(directory.path(), "");
+    let mut server = start(&text);
+    fs::remove_file(file(&directory, SYSTEM, "jwt")).unwrap();
+    reload(&server, &text);
+    let limited = SYSTEM.jwt(json!({"nats": {"limits": {"data": 1}}}));
+    assert!(try_push(&server, &limited).contains("lock out"));
+    server.kill();
+    fs::write(
+        file(&directory, SYSTEM, "jwt"),
+        SYSTEM.jwt(json!({"iat": 5, "exp": 6})),
+    )
+    .unwrap();
+    SYSTEM.client(&start(&text));
+}
+
+#[test]
+fn push_that_closes_a_cycle_loses_its_own_import_until_the_cycle_ends() {
+    let directory = TempDir::new().unwrap();
+    let server = start(&full(directory.path(), ""));
+    let link = |account: Tenant, exporter: Option<Tenant>| {
+        let service = |it: Tenant| json!({"type": "service", "subject": "x", "account": it.id()});
+        let nats = json!({"exports": [service(account)], "imports": Vec::from_iter(exporter.map(service))});
+        push(&server, &account.jwt(json!({"nats": nats})));
+        account.client(&server);
+    };
+    let is_off = |account: Tenant| {
+        let page = server
+            .http(&format!("/accountz?acc={}", account.id()))
+            .json();
+        page["account_detail"]["imports"][0]["invalid"] == true
+    };
+    let c = Tenant(4);
+    for (account, exporter) in [(A, None), (B, Some(A)), (c, Some(B)), (A, Some(c))] {
+        link(account, exporter);
+    }
+    assert_eq!([A, B, c].map(is_off), [true, false, false]);
+    link(B, None);
+    assert_eq!([A, c].map(is_off), [false; 2]);
 }

@@ -97,9 +97,14 @@ pub(super) fn update(
     names: &mut Names,
     slots: &mut Slots,
 ) -> Vec<AccountError> {
-    let specs = BTreeMap::from_iter(specs.into_iter().map(|it| (names.add(&it.name).0, it)));
-    specs.keys().for_each(|&id| slots.set(id, None));
-    let mut compiler = Compiler::new(settings, names, slots, &specs);
+    let specs = Vec::from_iter(specs.into_iter().map(|it| (names.add(&it.name).0, it)));
+    specs.iter().for_each(|(id, _)| slots.set(*id, None));
+    let mut compiler = Compiler::new(
+        settings,
+        names,
+        slots,
+        specs.iter().map(|(id, spec)| (id, spec)),
+    );
     for (id, mut spec) in specs {
         let first = compiler.errors.len();
         let mut parts = compiler.parts(&spec);
@@ -174,14 +179,14 @@ fn number(
 }
 
 impl<'a> Compiler<'a> {
-    fn new(
+    fn new<'s>(
         settings: &'a Settings,
         names: &'a mut Names,
         slots: &'a mut Slots,
-        specs: &BTreeMap<AccountId, AccountSpec>,
+        specs: impl IntoIterator<Item = (&'s AccountId, &'s AccountSpec)>,
     ) -> Self {
         let exports = specs
-            .iter()
+            .into_iter()
             .map(|(&id, it)| (id, Exports::new(&it.exports)));
         Compiler {
             settings,

@@ -77,7 +77,7 @@ impl Accounts {
 
     /// Adds or replaces accounts that have passed [`check_account`](super::check_account). If the
     /// exports of an account have changed, or it is new or removed, `specs` must include its
-    /// importers.
+    /// importers. No name may occur twice. In a cycle, the import of the last account is off.
     ///
     /// An import with a mistake is off, and the rest of its account works. Returns these mistakes.
     pub fn update(&mut self, specs: Vec<AccountSpec>) -> Vec<AccountError> {

@@ -37,7 +37,10 @@ pub(super) fn restore_copy(
     path: &str,
     listing: &SegmentIndex,
 ) -> io::Result<bool> {
-    let ([dictionary], [first, ..]) = (&listing.dictionaries[..], &listing.entries[..]) else {
+    let [dictionary] = &listing.dictionaries[..] else {
+        return Ok(false);
+    };
+    let Some(first) = listing.entries.first() else {
         return Ok(false);
     };
     let (file, unreadable) = read_file(disk, directory, path)?;

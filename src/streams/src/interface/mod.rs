@@ -39,8 +39,8 @@ pub enum Input {
     Disk(DiskResult),
     /// A reload has changed the options. It never deletes stored data.
     Options(Box<Options>),
-    /// A resolver gives JetStream to the account with this name, or takes it away. That never
-    /// deletes stored data, and outlasts new options.
+    /// A resolver gives JetStream to the account with this name, or takes it away. That outlasts
+    /// new options, and deletes only streams in memory.
     Quota(String, Option<Box<Quota>>),
     /// The system's clock has been set. The time of a step never goes back, so that timeouts still
     /// end. It is now ahead of the time of day by this duration, which can be 0.

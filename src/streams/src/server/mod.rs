@@ -177,6 +177,9 @@ impl Streams {
                 self.open_links();
             }
             Input::Quota(name, quota) => {
+                if quota.is_none() {
+                    self.delete_memory_streams(&name);
+                }
                 self.services.set_quota(&name, quota.map(|it| *it));
                 if self.phase <= Phase::Running && self.start.has_loaded() {
                     self.apply_options(self.accounts.find(&name));

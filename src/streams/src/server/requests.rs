@@ -160,6 +160,21 @@ impl Streams {
         caller.answer(account, answer, Vec::new());
     }
 
+    /// Frees the memory of an account that loses JetStream, which other accounts may need.
+    pub(super) fn delete_memory_streams(&mut self, account: &str) {
+        let Some(account) = self.accounts.find(account) else {
+            return;
+        };
+        for (name, listed) in account.streams().iter() {
+            if listed.config.storage == Storage::Memory {
+                self.tasks.send(
+                    listed.task,
+                    Command::Api(Caller::default(), Request::StreamDelete(name.clone())),
+                );
+            }
+        }
+    }
+
     fn handler(&mut self, account: &Account, request: &mut Request) -> Result<Handler, ApiError> {
         let find = |name: &str| {
             account

@@ -37,7 +37,7 @@ pub(super) struct Reload {
     revision: u32,
     /// Last revision that concerns all connections.
     general_revision: u32,
-    /// Changed accounts, each with its revision and the key of its next connection to update.
+    /// Changed accounts, each with its revision and the key of its last updated connection.
     accounts: BTreeMap<AccountId, (u32, u32)>,
     /// Keys of the connections in each account. Empty without a resolver.
     members: BTreeSet<(AccountId, u32)>,
@@ -71,17 +71,21 @@ impl Reload {
             .remove(&(connection.account, connection.id.key().0));
     }
 
-    /// Returns the next connection of a changed account.
+    /// Returns the next connection of a changed account. The high keys come first, because they
+    /// tend to be the newest, which a lower limit should close.
+    ///
+    /// # Cost
+    /// Amortized logarithmic, because each changed account is removed once.
     fn next_member(&mut self) -> Option<ConnKey> {
         loop {
             let mut entry = self.accounts.first_entry()?;
-            let (account, (_, next)) = (*entry.key(), entry.get_mut());
+            let (account, (_, end)) = (*entry.key(), entry.get_mut());
             if let Some(&(_, key)) = self
                 .members
-                .range((account, *next)..=(account, u32::MAX))
-                .next()
+                .range((account, 0)..(account, *end))
+                .next_back()
             {
-                *next = key + 1;
+                *end = key;
                 return Some(ConnKey(key));
             }
             entry.remove();
@@ -132,7 +136,7 @@ impl Connections {
             let changed = new.accounts.changed_since(old).into_iter();
             reload
                 .accounts
-                .extend(changed.map(|id| (id, (reload.revision, 0))));
+                .extend(changed.map(|id| (id, (reload.revision, u32::MAX))));
         } else {
             reload.general_revision = reload.revision;
             reload.next = Some(0);

@@ -37,6 +37,10 @@ pub(super) struct Replies {
     measurements: Option<(AccountId, Vec<u8>)>,
 }
 
+/// Returns the numbers of all accounts.
+///
+/// # Cost
+/// Linear in their number.
 pub(super) fn all_ids(accounts: &Accounts) -> Vec<AccountId> {
     accounts.iter().map(|account| account.id()).collect()
 }
@@ -53,6 +57,9 @@ impl Replies {
     }
 
     /// Applies `config` to the `changed` accounts.
+    ///
+    /// # Cost
+    /// Linear in their number.
     fn update(&mut self, config: &EngineConfig, changed: &[AccountId]) {
         self.pattern = [config.accounts.reply_prefix(), b">"].concat();
         // As in nats-server, the wildcard counts as an ordinary token for the permissions.
@@ -79,6 +86,9 @@ impl Replies {
     }
 
     /// Returns the announcements that a change of these sorted accounts can affect.
+    ///
+    /// # Cost
+    /// Linear in their number.
     fn part(&self, accounts: &[AccountId]) -> Self {
         Replies {
             pattern: self.pattern.clone(),
