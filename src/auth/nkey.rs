@@ -22,6 +22,8 @@ pub enum KeyKind {
     Account = 0,
     /// Ed25519 key of a server, which begins with `N`.
     Server = 13 << 3,
+    /// Ed25519 key of an operator, which begins with `O`.
+    Operator = 14 << 3,
     /// Ed25519 key of a user, which begins with `U`.
     User = 20 << 3,
     /// X25519 key for encryption, an *xkey*, which begins with `X`.
@@ -147,7 +149,7 @@ impl KeyPair {
     }
 
     /// Returns the signature of `message` in URL-safe base64.
-    pub(super) fn sign(&self, message: &[u8]) -> String {
+    pub fn sign(&self, message: &[u8]) -> String {
         BASE64URL_NOPAD.encode(self.pair.sign(message).as_ref())
     }
 }

@@ -11,7 +11,7 @@ use gnatsd_core::engine::Limits;
 
 use super::settings::{
     Advertise, Authorization, ClusterOptions, JetStreamOptions, MonitoringOptions, Options,
-    TlsOptions,
+    ResolverOptions, TlsOptions,
 };
 use super::url::Url;
 use crate::text::{duration_text, host_port};
@@ -49,10 +49,6 @@ impl Changes {
             port,
             client_advertise,
             monitoring,
-            debug,
-            trace,
-            logtime,
-            logtime_utc,
             // These are compared by `compare_fixed`.
             server_name: _,
             cores: _,
@@ -67,6 +63,10 @@ impl Changes {
             moves_connections: _,
             lame_duck_duration: _,
             lame_duck_grace_period: _,
+            debug: _,
+            trace: _,
+            logtime: _,
+            logtime_utc: _,
             log_file: _,
             log_size_limit: _,
             log_files_max: _,
@@ -81,6 +81,7 @@ impl Changes {
             max_connections,
             authorization,
             accounts,
+            resolver,
             cluster,
             jetstream,
             // These are compared by `compare_monitoring_port` and `compare_transports`.
@@ -96,13 +97,11 @@ impl Changes {
         self.value("port", &old.port, port);
         self.compare_fixed(old, new);
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
-        self.value("trace", &old.trace, trace);
-        self.value("debug", &old.debug, debug);
-        self.value("logtime", &old.logtime, logtime);
-        self.value("logtime_utc", &old.logtime_utc, logtime_utc);
+        self.compare_log_lines(old, new);
         self.value("max_connections", &old.max_connections, max_connections);
         self.compare_logins(&old.authorization, authorization);
         self.compare_accounts(&old.accounts, accounts);
+        self.compare_resolvers(old.resolver.as_deref(), resolver.as_deref());
         self.compare_limits(old, new);
         self.compare_monitoring_port(old, new);
         self.compare_monitoring(&old.monitoring, monitoring);
@@ -112,6 +111,13 @@ impl Changes {
         self.compare_lame_duck(old, new);
         self.compare_logs(old, new);
         self.compare_transports(old, new);
+    }
+
+    fn compare_log_lines(&mut self, old: &Options, new: &Options) {
+        self.value("trace", &old.trace, &new.trace);
+        self.value("debug", &old.debug, &new.debug);
+        self.value("logtime", &old.logtime, &new.logtime);
+        self.value("logtime_utc", &old.logtime_utc, &new.logtime_utc);
     }
 
     fn compare_files(&mut self, old: &Options, new: &Options) {
@@ -212,7 +218,13 @@ impl Changes {
             no_auth_user,
             admits_anonymous,
             callout,
+            trust,
         } = new;
+        if old.trust.as_ref().map(|it| &it.operators) != trust.as_ref().map(|it| &it.operators) {
+            self.errors
+                .push("Config reload not supported for operator".to_owned());
+        }
+        self.secret("default_sentinel", &old.trust, trust);
         match (&old.callout, callout) {
             (None, None) => {}
             (Some(old), Some(new)) if old.has_same_block(new) => {
@@ -242,6 +254,12 @@ impl Changes {
         self.secret("accounts", &old.accounts, &new.accounts);
         let domain = |accounts: &AccountsSpec| set(&accounts.jetstream_domain);
         self.value("jetstream domain", &domain(old), &domain(new));
+    }
+
+    fn compare_resolvers(&mut self, old: Option<&ResolverOptions>, new: Option<&ResolverOptions>) {
+        let [old_dir, dir] = [old, new].map(|it| Some(it?.directory.as_ref()?.display()));
+        self.refuse("resolver dir", &set(&old_dir), &set(&dir));
+        self.secret("resolver", &old, &new);
     }
 
     fn compare_streams(&mut self, old: Option<&JetStreamOptions>, new: Option<&JetStreamOptions>) {

@@ -363,10 +363,17 @@ pub(in crate::config) const BLOCK: &[Opt<WebSocketOptions>] = &[
     },
     Opt {
         keys: &["jwt_cookie"],
+        about: "Name of a cookie with a bearer JWT.",
+        change: Change::NewConnections,
+        is_unset: values::is_zero_value,
+        effect: Effect::Set(|websocket, value| {
+            websocket.upgrade.jwt_cookie = text(value)?.to_owned();
+            Ok(())
+        }),
         #[cfg(test)]
         tests: &[fails(
-            "ws { jwt_cookie: j }",
-            "1:6: \"jwt_cookie\" is not supported: remove it, or use nats-server",
+            "ws { port: 1, no_tls: true, jwt_cookie: j }",
+            "1:41: jwt_cookie needs an operator",
         )],
         ..Opt::NEW
     },
@@ -427,13 +434,14 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     };
     let mut websocket = WebSocketOptions::default();
     let errors = findings.errors.len();
-    entries::apply(
+    let positions = entries::apply(
         &[BLOCK],
         Unknown::WarnInService,
         map,
         &mut websocket,
         findings,
     );
+    draft.operator.cookie = positions.get("jwt_cookie").cloned();
     // After an error, an option may still have its default value.
     if findings.errors.len() > errors {
         return;
