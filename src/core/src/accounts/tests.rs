@@ -176,6 +176,7 @@ fn built_in_imports_name_the_own_account() {
 fn only_accounts_with_jetstream_import_its_api() {
     let with = |accounts: &[AccountSpec], cluster: Option<&str>| {
         compile(AccountsSpec {
+            has_resolver: false,
             accounts: accounts.to_vec(),
             system: Some("$SYS".into()),
             is_system_hidden: false,
