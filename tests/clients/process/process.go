@@ -1,4 +1,4 @@
-// Package process starts and stops servers for the programs in ../tester and ../replace.
+// Package process starts and stops servers for the programs of this module.
 package process
 
 import (
