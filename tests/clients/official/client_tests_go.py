@@ -9,9 +9,12 @@ import functools
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+
+import old_jwts
 
 MODULE = pathlib.Path(__file__).resolve().parents[3] / "tests/clients"
 BUILT = MODULE.parent.parent / "target/clients"
@@ -30,8 +33,6 @@ LEFT_OUT = {
     "leaf nodes": "CrossDomains$",
     "sources with their own consumer": "TestStreamSourceWithConsumer$",
     "schedules with a source or a time zone": "Schedule(Source|TimeZone)",
-    "accounts and JWT": "SystemAccount|RemoteAccount|AccountMaxConnections|AuthExpired|JWT|UserCredential|"
-                        "Test(ReconnectMissingCredentials|UserInfoHandler)$",
     "servers without headers": "TestNoHeaderSupport$",
 }
 
@@ -57,6 +58,7 @@ CLUSTER = (
 # Tests that fail, with the reason.
 KNOWN_FAILURES = {
     "core.TestOptions": "the server must start again within 0.1 s, which a busy machine exceeds",
+    "core.TestRemoteAccount": "a server without accounts does not name the account $G in INFO",
 }
 
 # Time limit for one test.
@@ -68,15 +70,38 @@ PARALLEL = 6
 # Port of the service, in the network of the tests.
 PORT = 4222
 
+# Changes of reconnect_test.go that replace `trusted_keys`, which gnatsd refuses, with an operator.
+OPERATOR_EDITS = {
+    "trusted_keys: [%q]": "operator: %q",
+    "`, opub, apub,": "`, func() string { s, _ := jwt.NewOperatorClaims(opub).Encode(okp); return s }(), apub,",
+}
+
+
+def copy_library() -> pathlib.Path:
+    """Copies nats.go and converts the credentials of its tests. Returns a go.mod that uses the copy."""
+    library, copy = "github.com/nats-io/nats.go", BUILT / "nats.go"
+    source = output_of(["go", "-C", str(MODULE), "list", "-f", "{{.Dir}}", library]).strip()
+    shutil.rmtree(copy, ignore_errors=True)
+    # The files in Go's cache are read-only.
+    subprocess.run(["cp", "-r", "--no-preserve=mode", source, copy], check=True)
+    path = copy / "test/reconnect_test.go"
+    old_jwts.convert(path, copy / "test/nats_test.go")
+    for old, new in OPERATOR_EDITS.items():
+        path.write_text(path.read_text().replace(old, new))
+    shutil.copy(MODULE / "go.sum", BUILT / "copy.sum")
+    (BUILT / "copy.mod").write_text((MODULE / "go.mod").read_text() + f'replace {library} => "{copy}"\n')
+    return BUILT / "copy.mod"
+
 
 def build() -> None:
     """Builds the service and the tests. Go downloads nats.go with its tests."""
     BUILT.mkdir(parents=True, exist_ok=True)
     go = ["go", "-C", str(MODULE)]
     subprocess.run([*go, "build", "-o", str(BUILT / "tester"), "./tester"], check=True)
+    flags = ["-vet=off", "-tags=internal_testing", f"-modfile={copy_library()}"]
     for name, package in PACKAGES.items():
         output = str(BUILT / f"{name}.test")
-        subprocess.run([*go, "test", "-c", "-vet=off", "-tags=internal_testing", "-o", output, package], check=True)
+        subprocess.run([*go, "test", "-c", *flags, "-o", output, package], check=True)
 
 
 @contextlib.contextmanager

@@ -17,6 +17,8 @@ import xml.etree.ElementTree
 import zipfile
 from collections.abc import Iterator
 
+import old_jwts
+
 PROJECT = pathlib.Path(__file__).resolve().parents[3] / "tests/clients/java/pom.xml"
 BUILT = PROJECT.parents[3] / "target/clients/java"
 LIBRARIES = BUILT / "libraries"
@@ -30,8 +32,6 @@ RESOURCES = FOLDER / "src/test/resources"
 LEFT_OUT = {
     "JetStream in a cluster": "JsCluster",
     "leaf nodes": "#test(ObjectStoreDomains|KeyValueMirrorCrossDomains)$",
-    "accounts and JWT": "JWT|Jwt|AuthTests#test(CloseOnReconnectWithSameError|ReconnectAfter|ReconnectWithAuth|"
-                        "ThatAuthErrorIsCleared)|testForceReconnectWithAccount",
 }
 
 # Regular expression for the names of the tests of JetStream.
@@ -55,8 +55,9 @@ CLASS_TIMEOUT = 600
 
 def build() -> None:
     """Compiles the tests. Maven downloads them and their libraries."""
-    compiled_from = BUILT / PROJECT.name
-    if compiled_from.exists() and compiled_from.read_text() == PROJECT.read_text():
+    compiled_from = BUILT / "inputs"
+    inputs = PROJECT.read_text() + (old_jwts.MODULE / "resign/main.go").read_text()
+    if compiled_from.exists() and compiled_from.read_text() == inputs:
         return
     shutil.rmtree(BUILT, ignore_errors=True)
     command = ["mvn", "--quiet", "--file", str(PROJECT), "dependency:copy-dependencies"]
@@ -65,10 +66,12 @@ def build() -> None:
     with zipfile.ZipFile(sources) as archive:
         for name in archive.namelist():
             archive.extract(name, SOURCES if name.endswith(".java") else RESOURCES)
+    old_jwts.convert(SOURCES / "io/nats/client/AuthTests.java", *RESOURCES.glob("*operator*.conf"),
+                     RESOURCES / "jwt_nkey/op.jwt", RESOURCES / "jwt_nkey/user.creds")
     files = [str(path) for path in SOURCES.rglob("*.java")]
     options = ["-nowarn", "-proc:none", "-encoding", "UTF-8", "-d", str(CLASSES), "-cp", class_path()]
     subprocess.run(["javac", *options, *files], check=True)
-    shutil.copy(PROJECT, compiled_from)
+    compiled_from.write_text(inputs)
 
 
 def class_path() -> str:

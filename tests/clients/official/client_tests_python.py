@@ -16,6 +16,8 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 
+import old_jwts
+
 # Last version of nats-py whose source package contains the tests.
 VERSION = "2.14.0"
 
@@ -25,10 +27,7 @@ BUILT = ROOT / "target/clients/python"
 PYTHON = ROOT / "target/client-tests-venv/bin/python"
 
 # Tests that cannot run, with a regular expression for their names.
-LEFT_OUT = {
-    "accounts and JWT": "JWT",
-    "key files that are not in the package": "ClientNkeysAuthTest",
-}
+LEFT_OUT: dict[str, str] = {}
 
 # Regular expression for the names of the tests of JetStream.
 JETSTREAM = "^test_js"
@@ -44,10 +43,10 @@ TIMEOUT = "20m"
 
 
 def build() -> None:
-    """Installs nats-py, pytest, aiohttp for WebSocket and aiofiles for objects, and unpacks the tests."""
+    """Installs nats-py, pytest, nkeys, aiohttp for WebSocket and aiofiles for objects, and unpacks the tests."""
     package = f"nats-py=={VERSION}"
     install = [str(ROOT / "scripts/venv"), "client-tests", package, "pytest==9.2.0", "aiohttp==3.14.5"]
-    install += ["aiofiles==25.1.0"]
+    install += ["aiofiles==25.1.0", "nkeys==0.2.1"]
     subprocess.run(install, stdout=subprocess.DEVNULL, check=True)
     archive = BUILT / f"nats_py-{VERSION}.tar.gz"
     if not archive.exists():
@@ -59,6 +58,26 @@ def build() -> None:
     # Some tests store these files of their project as objects.
     for name in ["README.md", "pyproject.toml"]:
         (BUILT / "tests" / name).write_text("# Content of an object\n")
+    write_credentials(BUILT / "tests")
+
+
+def write_credentials(tests: pathlib.Path) -> None:
+    """Writes the key files that the package lacks. One test contains the credentials of their user."""
+    source = tests / "test_client_nkeys.py"
+    config = old_jwts.convert(source)
+    (credentials,) = re.findall(r"-----BEGIN NATS USER JWT.*END USER NKEY SEED-+\n", source.read_text(), re.DOTALL)
+    token, seed = re.findall(r"BEGIN.*\n(.*)", credentials)
+    files = {
+        "operator.conf": config,
+        "foo-user.creds": credentials,
+        "foo-user.jwt": token,
+        "foo-user.nk": seed,
+        "bad-user.creds": credentials.partition(seed)[0],
+        "bad-user2.creds": credentials.replace(seed, "X" * len(seed)),
+    }
+    (tests / "nkeys").mkdir(exist_ok=True)
+    for name, text in files.items():
+        (tests / "nkeys" / name).write_text(text)
 
 
 @contextlib.contextmanager

@@ -34,6 +34,15 @@ authorization {
     ]
 }
 """
+# The key is that of nkeys/foo-user.nk.
+NKEY_USER = """
+authorization {
+    users: [{
+        nkey: UCK5N7N66OBOINFXAYC2ACJQYFSOD4VYNU6APEJTAVFZB2SVHLKGEW7L
+        permissions: { subscribe: { deny: [bar] } }
+    }]
+}
+"""
 # @STORE@ stands for a new folder.
 JETSTREAM = 'jetstream { store_dir: "@STORE@" }\n'
 JETSTREAM_WITH_LIMITS = """
@@ -49,6 +58,11 @@ accounts {
     }
 }
 """
+
+
+def get_config_file(name: str) -> str:
+    """Returns the path of a file in the folder of the tests."""
+    return str(pathlib.Path(__file__).parent / name)
 
 
 def tls(option: str = "") -> str:
@@ -122,6 +136,8 @@ SingleServerTestCase = fixture({4222: ""})
 SingleJetStreamServerTestCase = fixture({4222: JETSTREAM})
 SingleJetStreamServerLimitsTestCase = fixture({4222: JETSTREAM_WITH_LIMITS})
 NoAuthUserServerTestCase = fixture({4555: DEFAULT_USER})
+NkeysServerTestCase = fixture({4222: NKEY_USER})
+TrustedServerTestCase = fixture({4222: pathlib.Path(get_config_file("nkeys/operator.conf")).read_text()})
 MultiServerAuthTestCase = fixture({4223: FIRST_USER, 4224: SECOND_USER})
 MultiServerAuthTokenTestCase = fixture({4223: token("token"), 4224: token("token"), 4225: token("secret")})
 TLSServerTestCase = fixture({4224: tls()})
