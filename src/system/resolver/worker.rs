@@ -445,10 +445,10 @@ impl Worker {
     }
 
     fn handle_timers(&mut self) {
-        let now = Instant::now();
-        self.store.expire(unix_now());
+        let (now, second) = (Instant::now(), unix_now());
+        self.store.expire(second);
         self.apply_noticed(false);
-        for account in self.tenants.expire(unix_now()) {
+        for account in self.tenants.expire(second) {
             warn!("The JWT of account {account} has expired");
         }
         while let Some((_, account)) = self.lookups.first().filter(|it| it.0 <= now).cloned() {
