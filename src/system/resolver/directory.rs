@@ -15,7 +15,7 @@ use crate::text::error_text;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Current,
-    /// It is being written.
+    /// The file is being written.
     New,
     Expired,
     Deleted,

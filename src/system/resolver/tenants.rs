@@ -45,7 +45,7 @@ pub(super) struct Tenants {
     unsought: Vec<Key>,
     /// Accounts that must be compiled again.
     changed: BTreeSet<Key>,
-    /// Those of them that have a new JWT.
+    /// Changed accounts that have a new JWT.
     replaced: HashSet<Key>,
     /// Accounts with an import that is off because of the imports of others, as in a cycle.
     entangled: HashSet<Key>,
