@@ -343,7 +343,7 @@ impl Engine {
 
     /// Returns the limits for the parser, and whether the connection is a client that has logged
     /// in and whose messages stay as they are. A CONNECT can change both.
-    #[inline]
+    #[inline(always)]
     fn parser_state(&self, key: ConnKey) -> (ParseLimits, bool) {
         let (cx, connection) = (&self.parts.cx, &self.parts.connections[key]);
         if connection.is_internal() {
