@@ -13,7 +13,7 @@ pub(super) type Waiter = Box<dyn FnOnce(Result<Arc<AccountTerms>, Denial>) + Sen
 
 struct Lookup {
     deadline: Instant,
-    /// Number of members that have not answered.
+    /// Number of answers that may still arrive.
     silent: usize,
     waiters: Vec<Waiter>,
 }
@@ -26,7 +26,10 @@ pub(super) struct Lookups {
 }
 
 impl Lookups {
-    /// Adds a waiter. Returns whether the lookup is new, so that the `members` must be asked.
+    /// Adds a waiter. Returns whether the `members` must be asked.
+    ///
+    /// A lookup without a waiter starts again. A new route may have caused it, before the route of
+    /// the system account could carry its request.
     pub(super) fn join(
         &mut self,
         account: &Arc<str>,
@@ -34,20 +37,24 @@ impl Lookups {
         members: usize,
         deadline: Instant,
     ) -> bool {
-        let is_new = !self.has(account);
         let lookup = self
             .by_account
             .entry(Arc::clone(account))
-            .or_insert_with(|| {
-                self.deadlines.insert((deadline, Arc::clone(account)));
-                Lookup {
-                    deadline,
-                    silent: members,
-                    waiters: Vec::new(),
-                }
+            .or_insert(Lookup {
+                deadline,
+                silent: 0,
+                waiters: Vec::new(),
             });
+        let must_ask = lookup.waiters.is_empty();
+        if must_ask {
+            self.deadlines
+                .remove(&(lookup.deadline, Arc::clone(account)));
+            self.deadlines.insert((deadline, Arc::clone(account)));
+            lookup.deadline = deadline;
+            lookup.silent += members;
+        }
         lookup.waiters.extend(waiter);
-        is_new
+        must_ask
     }
 
     pub(super) fn has(&self, account: &str) -> bool {
@@ -74,5 +81,26 @@ impl Lookups {
         };
         self.deadlines.remove(&(lookup.deadline, account));
         lookup.waiters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn first_login_asks_again_and_further_ones_share_its_request() {
+        let (mut lookups, account) = (Lookups::default(), Arc::from("A"));
+        let early = Instant::now();
+        let late = early + Duration::from_secs(1);
+        assert!(lookups.join(&account, None, 1, early));
+        assert!(lookups.join(&account, Some(Box::new(drop)), 1, late));
+        assert!(!lookups.join(&account, Some(Box::new(drop)), 1, late));
+        assert_eq!(lookups.first().unwrap().0, late);
+        assert_eq!([(); 2].map(|()| lookups.count_answer("A")), [false, true]);
+        assert_eq!(lookups.end("A").len(), 2);
+        assert!(lookups.first().is_none());
     }
 }
