@@ -78,6 +78,7 @@ impl PortSettings {
                     Authenticator::new(&logins, maps),
                 )
             }
+            PortKind::Leaf => return None,
             PortKind::Route => {
                 let cluster = options.cluster.as_ref()?;
                 (
@@ -127,7 +128,9 @@ impl PortTls {
             PortKind::Monitor | PortKind::Client | PortKind::WebSocket => {
                 TlsServer::new(&tls).map(|server| (server, None))
             }
-            PortKind::Route => RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it))),
+            PortKind::Route | PortKind::Leaf => {
+                RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it)))
+            }
         };
         let (server, routes) = loaded.map_err(|error| tls.located(&error))?;
         // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
@@ -147,7 +150,7 @@ fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
     match kind {
         PortKind::Client => options.proxy_protocol,
         PortKind::WebSocket => of_websocket.unwrap_or(options.proxy_protocol),
-        PortKind::Monitor | PortKind::Route => false,
+        PortKind::Monitor | PortKind::Route | PortKind::Leaf => false,
     }
 }
 
@@ -212,7 +215,7 @@ fn tls_warnings<'a>(kind: PortKind, port: &'a PortTls, options: &Options) -> Vec
             let own = options.websocket.as_ref().map(|port| port.logins(logins));
             client_checks(tls, own.as_ref().unwrap_or(logins))
         }
-        PortKind::Route => vec![
+        PortKind::Route | PortKind::Leaf => vec![
             (
                 tls.insecure,
                 // Source: nats-server 2.x, which does not name the key.

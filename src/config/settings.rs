@@ -194,6 +194,7 @@ impl Options {
                 let block = self.websocket.as_ref()?;
                 (&*block.host, block.port, block.advertise.as_ref())
             }
+            PortKind::Leaf => return None,
             PortKind::Route => {
                 let block = self.cluster.as_ref()?;
                 let host = Some(&*block.host).filter(|host| !host.is_empty());

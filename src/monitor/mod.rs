@@ -98,6 +98,7 @@ impl ActiveConfig {
                 PortKind::Client => "client",
                 PortKind::WebSocket => "websocket",
                 PortKind::Route => "cluster",
+                PortKind::Leaf => "leafnodes",
             };
             Some((name, port.tls.as_ref()?))
         })

@@ -59,7 +59,9 @@ impl Acceptors {
                 return started.map_err(|e| format!("Can't start monitoring: {}", error_text(&e)));
             }
             PortKind::Client | PortKind::WebSocket => (Arc::clone(&self.counts), 0),
-            PortKind::Route => (Arc::new(OpenCounts::new(1)), self.shards.len() - 1),
+            PortKind::Route | PortKind::Leaf => {
+                (Arc::new(OpenCounts::new(1)), self.shards.len() - 1)
+            }
         };
         let shards = self.shards[first_shard..].to_vec();
         let acceptor = Acceptor {

@@ -152,6 +152,7 @@ impl Listener {
             PortKind::Client if old.is_some() => text,
             PortKind::Client => client_port_error(host, port, &text),
             PortKind::WebSocket => format!("Unable to listen for websocket connections: {text}"),
+            PortKind::Leaf => format!("Error listening on leafnode port: {port} - {text}"),
             PortKind::Route => format!("Error listening on router port: {port} - {text}"),
         })
     }
@@ -181,6 +182,7 @@ impl Listener {
                     warn!("Websocket not configured with TLS. DO NOT USE IN PRODUCTION!");
                 }
             }
+            PortKind::Leaf => info!("Listening for leafnode connections on {address}"),
             PortKind::Route => info!("Listening for route connections on {address}"),
         }
         if ports.get(kind).is_some_and(|it| it.accepts_proxy_header) {

@@ -75,6 +75,7 @@ fn content(prepared: &Prepared, bound: &Ports<SocketAddr>) -> io::Result<Vec<u8>
             PortKind::Monitor => (1, "monitoring"),
             PortKind::Route => (2, "cluster"),
             PortKind::WebSocket => (3, "websocket"),
+            PortKind::Leaf => (4, "leafnodes"),
         };
         let scheme = kind.scheme(
             prepared

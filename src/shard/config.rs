@@ -46,6 +46,7 @@ impl ShardConfig {
                 auth: client.auth,
                 other_ports: ports,
                 cluster: None,
+                leaves: None,
                 debug: options.debug,
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
@@ -102,7 +103,7 @@ fn port_rules(
     let mut timeouts = Timeouts::of(&options.limits);
     match kind {
         PortKind::Monitor => return None,
-        PortKind::Client => {}
+        PortKind::Client | PortKind::Leaf => {}
         PortKind::WebSocket => {
             let block = options.websocket.as_ref()?;
             timeouts.ping_interval = block.ping_interval.unwrap_or(timeouts.ping_interval);

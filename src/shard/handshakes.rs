@@ -276,7 +276,7 @@ impl Handshakes {
                     .header_failures
                     .add("PROXY headers", peer_of(it), &text, false, now);
             }
-            (PortKind::Monitor | PortKind::Client | PortKind::Route, _) => {
+            (PortKind::Monitor | PortKind::Client | PortKind::Route | PortKind::Leaf, _) => {
                 name.log_tls_error(&failure.reason);
                 return name.log_closed();
             }

@@ -215,7 +215,7 @@ impl Worker {
                 SystemEvent::WantedAccount(name) => {
                     self.resolver.iter().for_each(|it| it.suggest(&name))
                 }
-                SystemEvent::Members => {
+                SystemEvent::Members | SystemEvent::LeafJoined => {
                     self.forget_lost_peers();
                     self.heartbeat = None;
                 }

@@ -58,7 +58,9 @@ fn check_connection_type(allowed: &[&str], kind: PortKind) -> Result<(), Denial>
     let own = match kind {
         PortKind::Client => "STANDARD",
         PortKind::WebSocket => "WEBSOCKET",
-        PortKind::Route | PortKind::Monitor => return Err(Denial::fault("this port has no users")),
+        PortKind::Route | PortKind::Leaf | PortKind::Monitor => {
+            return Err(Denial::fault("this port has no users"));
+        }
     };
     if allowed.is_empty() || allowed.iter().any(|name| name.eq_ignore_ascii_case(own)) {
         return Ok(());

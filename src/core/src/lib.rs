@@ -6,7 +6,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   placement > engine > route > client, interest, link > proto > accounts > auth > permissions >
+//!   placement > engine > leaf > route > client, interest, link > proto > accounts > auth >
+//!   permissions >
 //!   allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
@@ -20,6 +21,7 @@ pub mod close_reason;
 pub mod conf;
 pub mod engine;
 pub mod interest;
+pub mod leaf;
 pub mod link;
 pub mod meter;
 pub mod permissions;

@@ -15,11 +15,19 @@ pub enum PortKind {
     WebSocket,
     /// Port for the other servers of the cluster.
     Route,
+    /// Port for leaf nodes. A leaf on the WebSocket port gets this kind after its HTTP request.
+    Leaf,
 }
 
 impl PortKind {
     /// All kinds in the order of their definition, in which the server also opens their ports.
-    pub const ALL: [PortKind; 4] = [Self::Monitor, Self::Client, Self::WebSocket, Self::Route];
+    pub const ALL: [PortKind; 5] = [
+        Self::Monitor,
+        Self::Client,
+        Self::WebSocket,
+        Self::Route,
+        Self::Leaf,
+    ];
 
     /// Returns whether applications connect to the port. Lame duck mode closes such a port, and
     /// `max_connections` limits its connections.
@@ -27,7 +35,7 @@ impl PortKind {
     pub fn has_clients(self) -> bool {
         match self {
             PortKind::Client | PortKind::WebSocket => true,
-            PortKind::Monitor | PortKind::Route => false,
+            PortKind::Monitor | PortKind::Route | PortKind::Leaf => false,
         }
     }
 
@@ -35,7 +43,7 @@ impl PortKind {
     pub fn scheme(self, requires_tls: bool) -> &'static str {
         let (clear, encrypted) = match self {
             PortKind::Monitor => ("http", "https"),
-            PortKind::Client | PortKind::Route => ("nats", "tls"),
+            PortKind::Client | PortKind::Route | PortKind::Leaf => ("nats", "tls"),
             PortKind::WebSocket => ("ws", "wss"),
         };
         if requires_tls { encrypted } else { clear }
@@ -47,6 +55,7 @@ impl PortKind {
             PortKind::Monitor | PortKind::Client => "cid",
             PortKind::WebSocket => "wid",
             PortKind::Route => "rid",
+            PortKind::Leaf => "lid",
         }
     }
 
@@ -55,6 +64,7 @@ impl PortKind {
         match self {
             PortKind::Monitor | PortKind::Client | PortKind::WebSocket => "Client",
             PortKind::Route => "Router",
+            PortKind::Leaf => "Leafnode",
         }
     }
 
@@ -63,7 +73,7 @@ impl PortKind {
         match self {
             PortKind::Client => "nats",
             PortKind::WebSocket => "websocket",
-            PortKind::Monitor | PortKind::Route => "",
+            PortKind::Monitor | PortKind::Route | PortKind::Leaf => "",
         }
     }
 }

@@ -27,6 +27,7 @@
 //! | `stop` | stages of a shard that stops |
 //! | `halt` | stages in which connections move between shards |
 //! | `control` | calls of the caller between two turns |
+//! | `leaf_control` | such calls for leaf connections |
 //! | `turn` | the order of a turn |
 
 mod connections;
@@ -38,6 +39,7 @@ mod halt;
 mod imports;
 mod input;
 mod interface;
+mod leaf_control;
 mod output;
 mod parts;
 mod peers;

@@ -67,6 +67,15 @@ pub struct ServerInfo {
     /// Addresses of the servers in the cluster, in the form `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
+    /// For leaf nodes: the addresses at which the servers of the cluster accept them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leafnode_urls: Vec<String>,
+    /// For leaf nodes: the addresses of the WebSocket ports of the cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ws_connect_urls: Vec<String>,
+    /// For leaf nodes: whether another INFO follows the login.
+    #[serde(skip_serializing_if = "is_false")]
+    pub info_on_connect: bool,
     /// Account of the client. It is only sent after the login, and if accounts are configured.
     #[serde(flatten)]
     pub account: Option<AccountInfo>,

@@ -9,6 +9,7 @@ pub mod connect;
 pub mod encode;
 pub mod error;
 pub mod info;
+pub mod leaf;
 mod line;
 mod op;
 mod parser;

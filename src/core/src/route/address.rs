@@ -21,7 +21,7 @@ impl ClientUrls {
         match kind {
             PortKind::Client => &self.tcp,
             PortKind::WebSocket => &self.websocket,
-            PortKind::Monitor | PortKind::Route => &[],
+            PortKind::Monitor | PortKind::Route | PortKind::Leaf => &[],
         }
     }
 }
@@ -92,7 +92,7 @@ pub struct RouteUrl {
 
 /// Identifies an attempt to resolve a name, or to connect to another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct DialId(pub(super) u64);
+pub struct DialId(pub(crate) u64);
 
 /// Request to connect to another server.
 #[derive(Clone, Debug, PartialEq, Eq)]

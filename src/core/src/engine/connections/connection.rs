@@ -112,9 +112,15 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Returns whether the peer is another server.
+    /// Returns whether the peer is another member of the cluster.
     pub(crate) fn is_route(&self) -> bool {
         self.kind == PortKind::Route
+    }
+
+    /// Returns whether the peer is a leaf node or a hub.
+    #[inline]
+    pub(crate) fn is_leaf(&self) -> bool {
+        self.kind == PortKind::Leaf
     }
 }
 
@@ -227,7 +233,7 @@ pub(super) fn ping_interval(cx: &Context, kind: PortKind) -> Duration {
     let interval = cx.config.timeouts_for(kind).ping_interval;
     match kind {
         PortKind::Route => interval.min(ROUTE_PING_INTERVAL_MAX),
-        PortKind::Monitor | PortKind::Client | PortKind::WebSocket => interval,
+        PortKind::Monitor | PortKind::Client | PortKind::WebSocket | PortKind::Leaf => interval,
     }
 }
 

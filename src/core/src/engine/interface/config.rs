@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::limits::Limits;
 use crate::accounts::Accounts;
 use crate::auth::{AuthRules, Secret};
+use crate::leaf::LeafConfig;
 use crate::permissions::Permissions;
 use crate::port::{PortKind, Ports};
 use crate::proto::info::ServerInfo;
@@ -30,6 +31,8 @@ pub struct EngineConfig {
     pub other_ports: Ports<PortRules>,
     /// Options for the routes to other servers. `None` if the server is not in a cluster.
     pub cluster: Option<ClusterConfig>,
+    /// Options for leaf connections. `None` without a block `leafnodes`.
+    pub leaves: Option<LeafConfig>,
     /// Whether [`Level::Debug`](super::log::Level::Debug) logging is enabled.
     pub debug: bool,
     /// Whether protocol lines are logged at [`Level::Trace`](super::log::Level::Trace).
@@ -69,7 +72,7 @@ impl EngineConfig {
         match kind {
             PortKind::Monitor => false,
             PortKind::Client => true,
-            PortKind::WebSocket => self.other_ports.get(kind).is_some(),
+            PortKind::WebSocket | PortKind::Leaf => self.other_ports.get(kind).is_some(),
             PortKind::Route => self.cluster.is_some(),
         }
     }

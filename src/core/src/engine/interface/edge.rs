@@ -14,6 +14,7 @@ use crate::auth::{Credentials, Login, Nonce, User};
 use crate::client::{Client, CloseReason};
 use crate::engine::MovedConnection;
 use crate::interest::ConnKey;
+use crate::leaf::HubDial;
 use crate::route::{ClientUrls, Dial, Lookup};
 use crate::time::Time;
 
@@ -222,6 +223,11 @@ pub trait Edge: Lanes {
     ///
     /// Only the shard that owns the routes calls this.
     fn dial(&mut self, dial: Dial) {
+        let _ = dial;
+    }
+    /// Opens a connection to a hub. The result must be passed to `Engine::open_to_hub`, or to
+    /// `Engine::handle_failed_hub_dial`.
+    fn dial_hub(&mut self, dial: HubDial) {
         let _ = dial;
     }
     /// Reports the client URLs of the other servers in the cluster. They must be advertised to

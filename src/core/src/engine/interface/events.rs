@@ -16,6 +16,8 @@ pub enum SystemEvent {
     SystemLogin,
     /// A server has joined or left the cluster.
     Members,
+    /// A leaf connection has started, and its peer has had time to announce its interest.
+    LeafJoined,
     /// Another server has interest in this account, which the resolver has not loaded.
     WantedAccount(Box<str>),
 }

@@ -44,6 +44,8 @@ pub struct NewConnection {
     pub port: u16,
     /// Kind of the port that the connection was made to.
     pub kind: PortKind,
+    /// Whether a leaf connection uses WebSocket.
+    pub is_websocket_leaf: bool,
     /// Address for which a proxy claims to connect. Anybody can claim this, so it is only logged.
     pub forwarded_for: Option<IpAddr>,
     /// Result of the TLS handshake. `None` without TLS.
@@ -72,6 +74,7 @@ impl NewConnection {
             ip,
             port,
             kind: PortKind::Client,
+            is_websocket_leaf: false,
             forwarded_for: None,
             encryption: None,
             is_refused: false,

@@ -34,6 +34,10 @@ pub struct ShardStats {
     pub connections_total: u64,
     /// Number of other servers that have a route. Always 0 except on the cluster shard.
     pub routes: u64,
+    /// Number of established leaf connections, to leaves and to hubs.
+    pub leaves: u64,
+    /// Number of messages that were not sent to a hub, because they exceed its `max_payload`.
+    pub oversized_for_hubs: u64,
     /// Number of messages received from clients, including those that were refused or had no
     /// subscribers.
     pub in_msgs: u64,
@@ -316,6 +320,31 @@ pub struct RouteSnapshot {
     pub is_configured: bool,
     /// Number of connections to the peer. It is above 1 if the peer has a route pool.
     pub connection_count: usize,
+}
+
+/// State of an established leaf connection, as shown in `/leafz`.
+#[derive(Clone, Debug)]
+pub struct LeafSnapshot {
+    /// State of the connection. Its name is that of the other server, and its subjects are that
+    /// server's interest.
+    pub connection: ConnSnapshot,
+    /// Whether this server has dialled.
+    pub is_spoke: bool,
+    /// Whether the connection uses WebSocket.
+    pub is_websocket: bool,
+}
+
+/// State of a configured remote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemoteSnapshot {
+    /// Name of the local account.
+    pub account: Arc<str>,
+    /// Configured addresses, as `host:port`.
+    pub urls: Vec<String>,
+    /// Time for which there has been no connection. `None` while there is one.
+    pub down_for: Option<Duration>,
+    /// Why the last attempt has failed or the last connection has ended.
+    pub last_error: Option<String>,
 }
 
 impl ConnSnapshot {

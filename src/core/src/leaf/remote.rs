@@ -1,0 +1,93 @@
+//! Options for the connections to hubs, and the request to open one.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::auth::{Credentials, Secret};
+use crate::proto::leaf::HubInfo;
+use crate::route::{Address, DialId};
+
+/// Options of the block `leafnodes` that do not belong to its port.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeafConfig {
+    /// Remotes that are not disabled. No two are equal.
+    pub remotes: Vec<Arc<Remote>>,
+    /// Time between two attempts to reach a hub.
+    pub reconnect_delay: Duration,
+}
+
+/// Options for one connection to a hub. A reload keeps the connection if they stay equal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Remote {
+    /// Name of the local account.
+    pub account: Arc<str>,
+    /// Addresses of the hub, at least one. Either all use WebSocket, or none.
+    pub urls: Vec<HubUrl>,
+    /// Whether the URLs are tried in their configured order.
+    pub keeps_order: bool,
+    /// Whether the addresses that the hub reports are left out.
+    pub ignores_discovered: bool,
+    /// Key that signs the nonce of the hub.
+    pub login: Option<RemoteLogin>,
+    /// Valid patterns of the subjects that must not come in.
+    pub deny_imports: Vec<String>,
+    /// Valid patterns of the subjects that must not go out.
+    pub deny_exports: Vec<String>,
+}
+
+/// Source of the key with which a leaf logs in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RemoteLogin {
+    /// Seed of an nkey.
+    Seed(Secret),
+    /// Path of a file with a JWT and a seed. It is read for each connection.
+    CredentialsFile(String),
+}
+
+/// URL of a hub.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HubUrl {
+    /// Host and port.
+    pub address: Address,
+    /// Whether the scheme is `tls` or `wss`.
+    pub requires_tls: bool,
+    /// Path of a WebSocket URL, without `/leafnode`. `None` for other URLs.
+    pub websocket_path: Option<String>,
+    /// Decoded user and password. A user without a password may be a token.
+    pub credentials: Option<(Secret, Option<Secret>)>,
+}
+
+impl fmt::Display for HubUrl {
+    /// Writes only `host:port`, so that no login reaches a log or a page.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Address { host, port } = &self.address;
+        match host.contains(':') {
+            true => write!(f, "[{host}]:{port}"),
+            false => write!(f, "{host}:{port}"),
+        }
+    }
+}
+
+/// Request to connect to a hub, up to the point at which CONNECT can be sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HubDial {
+    /// Identifies the attempt when its result is reported.
+    pub id: DialId,
+    /// Options of the connection.
+    pub remote: Arc<Remote>,
+    /// A configured URL, or a discovered address with the scheme and the login of such a URL.
+    pub url: HubUrl,
+    /// Host against which the certificate of the hub is verified.
+    pub certificate_host: String,
+}
+
+/// Result of a successful [`HubDial`].
+#[derive(Clone, Debug)]
+pub struct HubGreeting {
+    /// First INFO of the hub.
+    pub info: HubInfo,
+    /// The fields `nkey`, `jwt` and `signature` for [`Remote::login`]. The engine adds the login of
+    /// the URL.
+    pub signed: Credentials,
+}
