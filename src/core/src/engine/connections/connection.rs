@@ -88,8 +88,10 @@ pub(super) enum FinalRead {
 /// Owner of a connection: an outside peer, or a part of this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A client or another server.
-    External,
+    /// A client or another server that has connected to this one.
+    Accepted,
+    /// Another server that this one has connected to.
+    Dialled,
     /// Link of the system account or of the auth callout.
     Service,
     /// The streams.
@@ -121,6 +123,12 @@ impl Peer {
     #[inline]
     pub(crate) fn is_leaf(&self) -> bool {
         self.kind == PortKind::Leaf
+    }
+
+    /// Returns whether this server has opened the connection.
+    #[inline]
+    pub(crate) fn is_dialled(&self) -> bool {
+        self.role == Role::Dialled
     }
 }
 
@@ -290,7 +298,7 @@ impl Connection {
                 port,
                 cid,
                 kind,
-                role: Role::External,
+                role: accepted.dial.map_or(Role::Accepted, |_| Role::Dialled),
                 encryption: accepted.encryption,
             },
             user: None,

@@ -48,7 +48,7 @@ impl Connection {
     /// Returns whether this is an internal client.
     #[inline]
     pub(crate) fn is_internal(&self) -> bool {
-        self.peer.role != Role::External
+        !matches!(self.peer.role, Role::Accepted | Role::Dialled)
     }
 
     /// Returns whether this is an internal client of the streams.
