@@ -7,8 +7,8 @@
 //!
 //! ```text
 //!   placement > engine > leaf > route > client, interest, link > proto > accounts > auth >
-//!   permissions >
-//!   allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject, time > bytes
+//!   permissions > allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject,
+//!   time > bytes
 //! ```
 #![forbid(unsafe_code)]
 

@@ -254,3 +254,22 @@ pub(crate) mod tests {
         ("foo.é", "foo.*", true),
     ];
 }
+
+/// Start of the subjects with which servers find a loop of leaf connections.
+pub(crate) const LOOP_PREFIX: &str = "$LDS.";
+
+/// Returns whether a subscription is one with which a server finds a loop of leaf connections. It
+/// is passed on in all directions, and gets no messages.
+pub(crate) fn is_loop_subject(subject: &[u8]) -> bool {
+    subject.starts_with(LOOP_PREFIX.as_bytes()) && !has_wildcard(subject)
+}
+
+/// Returns the subject inside a reply subject that a gateway of nats-server has wrapped as
+/// `_GR_.<cluster>.<server>.<subject>`, or `None` if it is not wrapped.
+#[inline]
+pub(crate) fn unwrap_gateway_reply(reply: &[u8]) -> Option<&[u8]> {
+    let mut parts = reply
+        .strip_prefix(b"_GR_.")?
+        .splitn(3, |&byte| byte == TOKEN_SEPARATOR);
+    parts.nth(2).filter(|subject| !subject.is_empty())
+}

@@ -70,6 +70,11 @@ impl Account {
         !self.mappings.is_empty() || !self.services.is_empty()
     }
 
+    /// Returns the sources of the mappings and the patterns of the configured service imports.
+    pub fn translated_patterns(&self) -> impl Iterator<Item = &[u8]> {
+        self.mappings.patterns().chain(self.services.patterns())
+    }
+
     /// Returns whether the clients of the account can get messages through a service import that
     /// they may answer: requests in an exporting account, and replies in an importing one.
     pub fn answers_imports(&self) -> bool {

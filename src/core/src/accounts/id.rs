@@ -24,6 +24,14 @@ impl AccountId {
 
     /// Bit that [`for_importers`](Self::for_importers) sets. No account has such a high number.
     const IMPORTERS_BIT: u32 = 1 << 31;
+    /// Bit that [`for_leaf_members`](Self::for_leaf_members) sets.
+    const LEAF_MEMBERS_BIT: u32 = 1 << 30;
+
+    /// Returns the number under which other shards learn the members of a queue group that are
+    /// behind leaf connections.
+    pub(crate) fn for_leaf_members(self) -> Self {
+        Self(self.0 | Self::LEAF_MEMBERS_BIT)
+    }
 
     /// Returns the number under which a subscription in this account is added and announced if it
     /// belongs to an *importer*: a client of another account that imports a stream. Requests and
@@ -37,7 +45,7 @@ impl AccountId {
     #[inline]
     pub(crate) fn split(self) -> (Self, bool) {
         (
-            Self(self.0 & !Self::IMPORTERS_BIT),
+            Self(self.0 & !(Self::IMPORTERS_BIT | Self::LEAF_MEMBERS_BIT)),
             self.0 >= Self::IMPORTERS_BIT,
         )
     }

@@ -63,6 +63,10 @@ impl<T> PatternIndex<T> {
         }
     }
 
+    pub(super) fn patterns(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries.iter().map(|entry| &*entry.pattern)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -22,7 +22,7 @@ impl Engine {
     /// Starts serving an accepted connection. INFO is sent before any input is read.
     ///
     /// # Panics
-    /// Panics if the connection is a route and this shard does not own the routes.
+    /// Panics if the connection is that of a server, and this shard does not own such connections.
     pub fn open(&mut self, edge: &mut impl Edge, key: ConnKey, accepted: NewConnection, now: Time) {
         let Parts {
             cx, connections, ..
@@ -35,6 +35,11 @@ impl Engine {
                 .as_mut()
                 .expect("a route on the shard for routes");
             routes.open(&mut self.parts, key, &accepted);
+            return edge.arm_read(key);
+        }
+        if connections[key].peer.is_leaf() {
+            let leaves = self.leaves.as_mut().expect("the owner of leaf connections");
+            leaves.accept(&mut self.parts, key, &accepted);
             return edge.arm_read(key);
         }
         cx.log
@@ -255,33 +260,37 @@ impl Engine {
             return;
         };
         connection.wake(cx, Wait::Login, Class::Busy);
+        let peer = connection.peer;
+        let routes = self.routes.as_mut().filter(|_| peer.is_route());
         if login.is_from_jwts() {
             // A token may be valid only once, so new options cause no second request.
             connections.complete_jwt_login(cx, interest, edge, key, login);
         } else if connections.is_outdated(&connections[key]) {
             // The options have changed since the check began, so its result no longer counts.
-            match &mut self.routes {
+            match routes {
                 Some(routes) => routes.update(&mut self.parts, edge, key),
                 None => connections.update_client(cx, interest, edge, key),
             }
         } else if connections.complete_login(cx, interest, key, login)
-            && let Some(routes) = &mut self.routes
+            && let Some(routes) = routes
         {
             routes.finish_connect(&mut self.parts, key);
+        }
+        if let Some(leaves) = self.leaves.as_mut().filter(|_| peer.is_leaf()) {
+            leaves.follow_login(&mut self.parts, key);
         }
         self.finish_ends(edge);
     }
 
-    /// Returns the ids of all open client connections, in no particular order.
+    /// Returns the ids of all open clients and accepted leaves, in no particular order.
     ///
     /// # Cost
     /// Visits all connections in one turn. Only an operator can cause this call.
     pub fn client_ids(&self) -> Vec<u64> {
-        let clients = self
-            .parts
-            .connections
-            .iter_from(0)
-            .filter(|c| c.is_open() && c.is_client());
+        let clients =
+            self.parts.connections.iter_from(0).filter(|c| {
+                c.is_open() && (c.is_client() || c.peer.is_leaf() && !c.peer.is_dialled())
+            });
         clients.map(|c| c.peer.cid).collect()
     }
 
@@ -351,6 +360,9 @@ impl Engine {
         self.parts.cx.now = now;
         if let Some(routes) = &mut self.routes {
             routes.start(&self.parts.cx);
+        }
+        if let Some(leaves) = &mut self.leaves {
+            leaves.start();
         }
     }
 

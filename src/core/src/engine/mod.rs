@@ -19,7 +19,8 @@
 //! | `output` | writes to sockets |
 //! | `deliver` | the delivery pipeline |
 //! | `imports` | mappings, and requests and replies between accounts |
-//! | `routes` | other servers |
+//! | `routes` | other members of the cluster |
+//! | `leaves` | leaf nodes and hubs |
 //! | `report` | state for monitoring and for the simulator |
 //! | `reload` | switch to new options |
 //! | `input` | reads from sockets and lanes |
@@ -27,7 +28,7 @@
 //! | `stop` | stages of a shard that stops |
 //! | `halt` | stages in which connections move between shards |
 //! | `control` | calls of the caller between two turns |
-//! | `leaf_control` | such calls for leaf connections |
+//! | `leaf_control` | such calls about hubs |
 //! | `turn` | the order of a turn |
 
 mod connections;
@@ -40,6 +41,7 @@ mod imports;
 mod input;
 mod interface;
 mod leaf_control;
+mod leaves;
 mod output;
 mod parts;
 mod peers;
@@ -79,6 +81,7 @@ use context::Context;
 use deliver::Deliveries;
 use halt::Halt;
 use imports::Imports;
+use leaves::Leaves;
 use parts::Parts;
 use peers::Peers;
 use report::{ClosedConnections, Events, Ledger};
@@ -93,6 +96,8 @@ pub struct Engine {
     imports: Imports,
     /// Routes to other servers. `None` on shards that serve clients.
     routes: Option<Box<Routes>>,
+    /// Leaf connections. `None` unless the shard has `routes` and the server a block `leafnodes`.
+    leaves: Option<Box<Leaves>>,
     memory: Memory,
     closed: ClosedConnections,
     ledger: Ledger,
@@ -124,20 +129,20 @@ impl Engine {
         if shards > 1 {
             interest.record_changes();
         }
-        let routes = cx
-            .is_cluster_shard
-            .then(|| Box::new(Routes::new(&setup.config, &mut interest, seed)));
-        if routes.is_none() && setup.cluster_shard.is_some() {
+        let has_servers = cx.is_cluster_shard;
+        if !has_servers && setup.cluster_shard.is_some() {
             interest.record_clients();
         }
+        let mut parts = Parts {
+            cx,
+            connections: Connections::new(shards, setup.hash_seed),
+            interest,
+            peers: Peers::new(shard, shards, setup.cluster_shard),
+        };
         Engine {
-            routes,
-            parts: Parts {
-                cx,
-                connections: Connections::new(shards, setup.hash_seed),
-                interest,
-                peers: Peers::new(shard, shards, setup.cluster_shard),
-            },
+            routes: has_servers.then(|| Box::new(Routes::new(&mut parts, seed))),
+            leaves: has_servers.then(|| Leaves::new(&mut parts, seed)).flatten(),
+            parts,
             deliveries: Deliveries::new(shard, shards, seed),
             imports: Imports::new(seed ^ setup.hash_seed),
             memory: Memory::new(shards),

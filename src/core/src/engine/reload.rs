@@ -22,6 +22,9 @@ impl Engine {
         if let Some(routes) = &mut self.routes {
             routes.reconfigure(&mut self.parts, &config);
         }
+        if let Some(leaves) = &mut self.leaves {
+            leaves.reconfigure(&mut self.parts, &config);
+        }
         let cx = &mut self.parts.cx;
         (cx.log.config, cx.log.is_busy) = (Arc::clone(&config), true);
         if config.samples_subjects != cx.config.samples_subjects {
@@ -60,6 +63,9 @@ impl Engine {
             && let Some(routes) = &mut self.routes
         {
             routes.update_all(&mut self.parts, edge);
+            if let Some(leaves) = &mut self.leaves {
+                leaves.update_all(&mut self.parts, edge);
+            }
         }
     }
 }

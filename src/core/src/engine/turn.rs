@@ -52,6 +52,9 @@ impl Engine {
         self.deliver_pending(edge, mode);
         if let Some(routes) = self.routes.as_mut().filter(|_| mode == Mode::Serving) {
             routes.serve(&mut self.parts, edge);
+            if let Some(leaves) = &mut self.leaves {
+                leaves.serve(&mut self.parts, edge, routes);
+            }
         }
         let mut has_changed = false;
         if is_interrupted {
@@ -215,6 +218,20 @@ impl Engine {
         self.finish_ends(edge);
     }
 
+    /// Returns when the routes or the leaf connections need a turn, or `None` if they do now.
+    #[inline(never)]
+    fn next_for_servers(&mut self) -> Option<Time> {
+        let routes = self.routes.as_ref();
+        let leaves = self.leaves.as_ref();
+        let has_work = routes.is_some_and(|it| it.has_work())
+            || leaves.is_some_and(|it| it.has_work(&mut self.parts));
+        let times = [
+            routes.and_then(|it| it.next_deadline()),
+            leaves.and_then(|it| it.next_deadline()),
+        ];
+        (!has_work).then(|| times.into_iter().flatten().fold(Time::NEVER, Time::min))
+    }
+
     /// Decides whether the shard may sleep (rule K5). It `is_interrupted` by a halt or a stop.
     #[inline(always)]
     fn next(&mut self, edge: &mut impl Edge, mode: Mode, is_interrupted: bool) -> Next {
@@ -229,19 +246,24 @@ impl Engine {
             };
             deadline = until.unwrap_or(deadline);
         }
+        let is_serving = mode == Mode::Serving;
+        if is_serving && self.routes.is_some() {
+            match self.next_for_servers() {
+                Some(due) => deadline = deadline.min(due),
+                None => return Next::Again,
+            }
+        }
         let Parts {
             cx,
             connections,
             interest,
             peers,
         } = &mut self.parts;
-        let (is_serving, routes) = (mode == Mode::Serving, self.routes.as_ref());
         if is_serving && self.memory.trim(cx.now, connections)
             || mode != Mode::Halted && !cx.ready.is_empty()
             || !cx.jobs.is_empty() && cx.jobs.has(|job| job.runs_in(mode))
             || !connections.output().is_empty()
             || !peers.is_idle()
-            || is_serving && routes.is_some_and(|routes| routes.has_work())
         {
             return Next::Again;
         }
@@ -250,10 +272,7 @@ impl Engine {
             if timer <= cx.now {
                 return Next::Again;
             }
-            let dial = routes.and_then(|routes| routes.next_deadline());
-            deadline = (deadline.min(timer))
-                .min(self.memory.next_check())
-                .min(dial.unwrap_or(Time::NEVER));
+            deadline = deadline.min(timer).min(self.memory.next_check());
         }
         match peers.request_room(cx, interest, edge, is_serving) {
             true => Next::Again,

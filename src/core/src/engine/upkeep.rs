@@ -1,7 +1,7 @@
 //! Work of a turn that no input starts: pending deliveries, jobs, timers, and the rest of a
 //! connection's end.
 
-use super::connections::{Due, Ended, Wait};
+use super::connections::{Due, Ended, Protocol, Wait};
 use super::output::{check_write_deadline, flush, flush_log, resume_publishers};
 use super::parts::Parts;
 use super::refs::Source;
@@ -107,20 +107,32 @@ impl Engine {
         let start = self.parts.cx.quota.spent();
         self.parts.cx.quota.begin(Share::Timers);
         while self.parts.connections.next_timer() <= self.parts.cx.now {
-            let Engine { parts, routes, .. } = self;
+            let Engine {
+                parts,
+                routes,
+                leaves,
+                ..
+            } = self;
             parts.cx.quota.charge(STEP_WORK);
             match parts.connections.pop_timer(&mut parts.cx) {
                 Some(Due::Deadline(key)) => {
-                    if let Some(routes) = routes {
-                        routes.check_deadline(parts, edge, key);
+                    match (parts.connections[key].peer.protocol(), routes, leaves) {
+                        (Protocol::Route, Some(routes), _) => {
+                            routes.check_deadline(parts, edge, key)
+                        }
+                        (Protocol::Leaf, _, Some(leaves)) => leaves.check_deadline(parts, key),
+                        _ => {}
                     }
                     check_write_deadline(parts, edge, key);
                 }
                 Some(Due::Ping(key)) => {
                     // For a client, traffic in either direction delays a PING, as in gnatsd 1.2.0.
-                    let activity = match routes {
-                        Some(routes) => routes.is_opening(key).then_some(parts.cx.now),
-                        None => Some(parts.connections[key].last_activity),
+                    // A server gets none before its handshake has ended, and then nothing delays
+                    // it, because only a PONG proves that both directions work.
+                    let activity = match parts.connections[key].peer.protocol() {
+                        Protocol::Client => Some(parts.connections[key].last_activity),
+                        _ if parts.connections.wires().get(key).is_some() => None,
+                        Protocol::Route | Protocol::Leaf => Some(parts.cx.now),
                     };
                     parts
                         .connections
@@ -153,6 +165,7 @@ impl Engine {
             parts,
             imports,
             routes,
+            leaves,
             closed,
             ledger,
             events,
@@ -198,9 +211,14 @@ impl Engine {
                 .connections
                 .start_removal(&mut parts.cx, &mut parts.interest, key);
             edge.ended(key, reason);
-            match routes {
-                Some(routes) => routes.forget(parts, key, reason),
-                None => {
+            match (
+                parts.connections[key].peer.protocol(),
+                &mut *routes,
+                &mut *leaves,
+            ) {
+                (Protocol::Route, Some(routes), _) => routes.forget(parts, key, reason),
+                (Protocol::Leaf, _, Some(leaves)) => leaves.forget(parts, key, reason),
+                _ => {
                     let text = format_args!("Client connection closed");
                     let peer = &parts.connections[key].peer;
                     parts.cx.log.add(Level::Debug, peer, text);

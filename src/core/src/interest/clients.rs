@@ -5,7 +5,8 @@
 //!
 //! - [`Dialect::Two`]: one line for each account, subject and queue group, with the number of
 //!   subscriptions. Several changes of a subject in one turn are combined. Our own servers get
-//!   a line of its own for the importers of a stream.
+//!   a line of its own for the importers of a stream, and newer servers one for each origin of
+//!   accepted leaves.
 //! - [`Dialect::One`]: one line for each subscription of the default account.
 //!
 //! The methods that write lines for a route take a function `name`. It returns the word for an
@@ -16,13 +17,14 @@
 //! know the entry, and the others get it later with its latest value. The lines about one entry are
 //! therefore always in order.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use super::AccountId;
 use super::arena::Arena;
 use super::client_changes::ClientChange;
 use super::hash::{Hashes, fold, spread};
 use super::split_table::{Hashed, SplitTable};
+use super::{AccountId, Sub, SubId};
 use crate::permissions::Permissions;
 use crate::proto::route::{Dialect, IMPORTERS_ORIGIN, RouteInfo, write};
 
@@ -32,42 +34,69 @@ const USER_INFO_SUBJECT: &[u8] = b"$SYS.REQ.USER.*.INFO";
 /// Number of bytes that an entry counts as if a new route gets no line for it.
 const SKIPPED_ENTRY_BYTES: usize = 4;
 
-/// Numbers for the own clients of an account, and for its [importers](AccountId::for_importers).
-type Weights = [u32; 2];
+/// Numbers of the subscriptions of each [`Kind`].
+type Weights = [u32; 3];
+
+/// Whom a subscription belongs to.
+#[derive(Clone, Copy, Debug, Default)]
+enum Kind {
+    /// A client of the account.
+    #[default]
+    Own,
+    /// An [importer](AccountId::for_importers).
+    Importer,
+    /// A leaf that this server has accepted.
+    Leaf,
+}
+
+/// What a server tells apart from the clients of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Distinction {
+    Nothing,
+    /// Each origin of leaves.
+    Leaves,
+    LeavesAndImporters,
+}
 
 /// Servers that get a line about a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Audience {
-    /// All servers, because the subject has no importers.
+    /// All servers, because the subject has neither importers nor leaves.
     All,
-    /// Servers that do not distinguish importers from other subscribers.
-    Joined,
-    /// Servers that distinguish importers. The line is about the importers if the flag is set.
-    Apart(bool),
+    /// These servers. The line is about all subscribers that they do not tell apart.
+    Only(Distinction),
+    /// Servers that tell importers apart. The line is about the importers.
+    OfImporters,
+    /// Servers that tell leaves apart. The line is about one origin, whose name has this length.
+    OfLeaves(u16),
 }
 
 impl Audience {
     /// Returns the origin that the line names for a route, or `None` if the route does not get it.
-    fn origin(self, progress: Progress) -> Option<&'static [u8]> {
-        match (self, progress.keeps_importers_apart) {
-            (Audience::Apart(true), true) => Some(IMPORTERS_ORIGIN),
-            (Audience::All, _) | (Audience::Joined, false) | (Audience::Apart(_), true) => {
-                Some(b"")
+    /// `of_leaves` is the origin of its entry.
+    fn origin(self, progress: Progress, of_leaves: &[u8]) -> Option<&[u8]> {
+        let own = progress.distinction;
+        match self {
+            Audience::All => Some(b""),
+            Audience::Only(distinction) => (own == distinction).then_some(b""),
+            Audience::OfImporters => {
+                (own == Distinction::LeavesAndImporters).then_some(IMPORTERS_ORIGIN)
             }
-            (Audience::Joined, true) | (Audience::Apart(_), false) => None,
+            Audience::OfLeaves(_) => (own >= Distinction::Leaves).then_some(of_leaves),
         }
     }
 }
 
-/// Aggregate of all client subscriptions that share an account, a subject and a queue group.
+/// Aggregate of all client subscriptions that share an account, a subject and a queue group. Each
+/// origin of leaves has a further entry with only its own subscriptions.
 #[derive(Debug, Default)]
 struct Subject {
     account: AccountId,
-    /// The subject immediately followed by the queue group name.
+    /// The origin, the subject and the name of the queue group, without separators.
     text: Box<[u8]>,
+    origin_len: u16,
     subject_len: u32,
     hash: u32,
-    /// Number of subscriptions of the account's own clients, and that of its importers.
     counts: Weights,
     /// Weights that were last announced to other servers. See [`Subject::weights`].
     announced: Weights,
@@ -79,11 +108,15 @@ struct Subject {
 
 impl Subject {
     fn parts(&self) -> (&[u8], &[u8]) {
-        self.text.split_at(self.subject_len as usize)
+        self.text[usize::from(self.origin_len)..].split_at(self.subject_len as usize)
+    }
+
+    fn origin(&self) -> &[u8] {
+        &self.text[..usize::from(self.origin_len)]
     }
 
     fn is_queue(&self) -> bool {
-        self.text.len() > self.subject_len as usize
+        self.text.len() > usize::from(self.origin_len) + self.subject_len as usize
     }
 
     /// Returns whether the subscriptions are announced in [`Dialect::One`], which has no accounts.
@@ -110,17 +143,22 @@ impl Subject {
 
     /// Returns the audience and the weight of each line that changes the weights `old` into `new`.
     fn lines(&self, old: Weights, new: Weights) -> impl Iterator<Item = (Audience, u32)> + use<> {
-        let has_importers = old[1] > 0 || new[1] > 0;
-        let sum = |[own, importers]: Weights| self.capped(own + importers);
-        let lines = [
-            (Audience::All, sum(old), sum(new)),
-            (Audience::Joined, sum(old), sum(new)),
-            (Audience::Apart(false), old[0], new[0]),
-            (Audience::Apart(true), old[1], new[1]),
-        ];
-        lines.into_iter().filter_map(move |(audience, old, new)| {
-            (old != new && has_importers != (audience == Audience::All)).then_some((audience, new))
-        })
+        let is_mixed = old[1..] != [0; 2] || new[1..] != [0; 2];
+        let line = |audience, kinds: Range<usize>| {
+            let [old, new] = [old, new].map(|it| self.capped(it[kinds.clone()].iter().sum()));
+            (old != new).then_some((audience, new))
+        };
+        let lines = match self.origin_len {
+            0 if is_mixed => [
+                line(Audience::Only(Distinction::Nothing), 0..3),
+                line(Audience::Only(Distinction::Leaves), 0..2),
+                line(Audience::Only(Distinction::LeavesAndImporters), 0..1),
+                line(Audience::OfImporters, 1..2),
+            ],
+            0 => [line(Audience::All, 0..1), None, None, None],
+            len => [line(Audience::OfLeaves(len), 2..3), None, None, None],
+        };
+        lines.into_iter().flatten()
     }
 
     /// Appends the [`lines`](Self::lines) for one route. `account` is the word for the account.
@@ -136,7 +174,7 @@ impl Subject {
     ) {
         let (subject, queue) = self.parts();
         for (audience, weight) in self.lines(old, new) {
-            if let Some(origin) = audience.origin(progress) {
+            if let Some(origin) = audience.origin(progress, self.origin()) {
                 write::interest_from(out, [origin, account], subject, queue, weight);
             }
         }
@@ -148,7 +186,7 @@ struct Subscription {
     cid: u64,
     sid: Box<[u8]>,
     subject: u32,
-    is_importer: bool,
+    kind: Kind,
     /// Whether the subscription has been announced to peers that speak the 1.x route protocol.
     is_announced: bool,
 }
@@ -209,8 +247,7 @@ const LINES_BYTES_KEPT: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     dialect: Dialect,
-    /// Whether the peer gets the interest of importers apart from that of other subscribers.
-    keeps_importers_apart: bool,
+    distinction: Distinction,
     /// Index of the first table entry not yet sent to the peer, or `u32::MAX` once all have been
     /// sent.
     known: u32,
@@ -221,7 +258,7 @@ impl Progress {
     pub fn new(dialect: Dialect) -> Self {
         Progress {
             dialect,
-            keeps_importers_apart: false,
+            distinction: Distinction::Nothing,
             known: 0,
         }
     }
@@ -229,7 +266,11 @@ impl Progress {
     /// Like [`new`](Self::new), for the server that has sent `info`.
     pub fn of(info: &RouteInfo) -> Self {
         Progress {
-            keeps_importers_apart: info.imports,
+            distinction: match (info.imports, info.lnocu || info.ln) {
+                (true, _) => Distinction::LeavesAndImporters,
+                (false, true) => Distinction::Leaves,
+                (false, false) => Distinction::Nothing,
+            },
             ..Progress::new(info.dialect())
         }
     }
@@ -267,7 +308,8 @@ pub struct ClientSubscriptions {
     subscription_keys: SplitTable<Key>,
     /// Subjects whose number of subscriptions has changed since the last announcement.
     changed: Vec<u32>,
-    /// Lines of [`Dialect::Two`], without the names of their accounts.
+    /// Lines of [`Dialect::Two`], without the names of their accounts. An origin of leaves precedes
+    /// its line.
     subject_lines: Lines,
     subscription_lines: Lines,
     /// Permissions that restrict which subscriptions are announced to cluster peers. `None` allows
@@ -389,12 +431,55 @@ impl ClientSubscriptions {
         self.len() == 0
     }
 
-    /// Returns the queue group of a client's subscription. Returns `None` if the subscription does
-    /// not exist or has no queue group.
-    pub(super) fn queue(&self, hashes: &Hashes, cid: u64, sid: &[u8]) -> Option<&[u8]> {
+    /// Returns the account, the subject and the queue group of a subscription, if it exists.
+    pub(super) fn interest_of(
+        &self,
+        hashes: &Hashes,
+        cid: u64,
+        sid: &[u8],
+    ) -> Option<(AccountId, &[u8], &[u8])> {
         let at = self.find(subscription_hash(hashes, cid, sid), cid, sid)?;
-        let (_, queue) = self.subjects[self.subscriptions[at].subject].parts();
-        (!queue.is_empty()).then_some(queue)
+        let entry = &self.subjects[self.subscriptions[at].subject];
+        let (subject, queue) = entry.parts();
+        Some((entry.account, subject, queue))
+    }
+
+    /// Adds or removes the subscription `id` of the accepted leaf with the id `cid`.
+    pub(super) fn count_leaf(
+        &mut self,
+        hashes: &Hashes,
+        (cid, id): (u64, SubId),
+        sub: &Sub,
+        origin: &[u8],
+        is_added: bool,
+    ) {
+        let sid = id.index().to_string();
+        let kind = if sub.is_importer() {
+            Kind::Importer
+        } else {
+            Kind::Leaf
+        };
+        match is_added {
+            true => self.add(
+                hashes,
+                (sub.account(), kind),
+                cid,
+                sid.as_bytes(),
+                sub.subject(),
+                sub.queue_name(),
+            ),
+            false => self.remove(hashes, cid, sid.as_bytes()),
+        }
+        if let Kind::Leaf = kind {
+            let at = self.find_or_add_subject(
+                hashes,
+                sub.account(),
+                [origin, sub.subject(), sub.queue_name()],
+            );
+            let count = &mut self.subjects[at].counts[kind as usize];
+            *count = if is_added { *count + 1 } else { *count - 1 };
+            self.mark_changed(at);
+        }
     }
 
     pub(super) fn apply(&mut self, hashes: &Hashes, change: ClientChange<'_>) {
@@ -405,7 +490,15 @@ impl ClientSubscriptions {
                 sid,
                 subject,
                 queue,
-            } => self.add(hashes, account, cid, sid, subject, queue),
+            } => {
+                let (account, is_importer) = account.split();
+                let kind = if is_importer {
+                    Kind::Importer
+                } else {
+                    Kind::Own
+                };
+                self.add(hashes, (account, kind), cid, sid, subject, queue);
+            }
             ClientChange::Ended { cid, sid } => self.remove(hashes, cid, sid),
         }
     }
@@ -413,7 +506,7 @@ impl ClientSubscriptions {
     fn add(
         &mut self,
         hashes: &Hashes,
-        account: AccountId,
+        (account, kind): (AccountId, Kind),
         cid: u64,
         sid: &[u8],
         subject: &[u8],
@@ -424,16 +517,15 @@ impl ClientSubscriptions {
             debug_assert!(false, "a subscription has started twice");
             return;
         }
-        let (account, is_importer) = account.split();
-        let subject_at = self.find_or_add_subject(hashes, account, subject, queue);
-        self.subjects[subject_at].counts[usize::from(is_importer)] += 1;
+        let subject_at = self.find_or_add_subject(hashes, account, [b"", subject, queue]);
+        self.subjects[subject_at].counts[kind as usize] += 1;
         self.mark_changed(subject_at);
         let is_announced = self.subjects[subject_at].is_in_dialect_one();
         let at = self.subscriptions.insert(Subscription {
             cid,
             sid: sid.into(),
             subject: subject_at,
-            is_importer,
+            kind,
             is_announced,
         });
         self.subscription_keys.insert(Key { hash, at });
@@ -444,19 +536,24 @@ impl ClientSubscriptions {
         }
     }
 
-    /// Returns the index of the entry for a subject and queue group.
+    /// Returns the index of the entry for an origin, a subject and a queue group.
     fn find_or_add_subject(
         &mut self,
         hashes: &Hashes,
         account: AccountId,
-        subject: &[u8],
-        queue: &[u8],
+        [origin, subject, queue]: [&[u8]; 3],
     ) -> u32 {
-        let hash = fold(hashes.pair(subject, queue)) ^ account.0.wrapping_mul(0x9e37_79b9);
+        let mut hash = fold(hashes.pair(subject, queue)) ^ account.0.wrapping_mul(0x9e37_79b9);
+        if !origin.is_empty() {
+            hash ^= fold(hashes.text(origin));
+        }
         let subjects = &self.subjects;
         let found = self.subject_keys.find(spread(hash), |key| {
             let entry = &subjects[key.at];
-            key.hash == hash && entry.account == account && entry.parts() == (subject, queue)
+            key.hash == hash
+                && entry.account == account
+                && entry.parts() == (subject, queue)
+                && entry.origin() == origin
         });
         match found {
             Some(key) => key.at,
@@ -465,7 +562,9 @@ impl ClientSubscriptions {
                 let at = self.subjects.insert(Subject {
                     account,
                     is_private,
-                    text: [subject, queue].concat().into(),
+                    text: [origin, subject, queue].concat().into(),
+                    // The login of a leaf limits the length of its origin.
+                    origin_len: origin.len() as u16,
                     subject_len: subject.len() as u32,
                     hash,
                     ..Subject::default()
@@ -486,7 +585,7 @@ impl ClientSubscriptions {
             .remove(spread(hash), |key| key.at == at);
         let subscription = self.subscriptions.remove(at, Subscription::default());
         let subject = &mut self.subjects[subscription.subject];
-        subject.counts[usize::from(subscription.is_importer)] -= 1;
+        subject.counts[subscription.kind as usize] -= 1;
         let is_queue = subject.is_queue();
         self.mark_changed(subscription.subject);
         if subscription.is_announced {
@@ -529,10 +628,11 @@ impl ClientSubscriptions {
                 let (name, queue) = subject.parts();
                 self.subject_lines
                     .push(at, (subject.account, audience), |out| {
+                        out.extend_from_slice(subject.origin());
                         write::interest(out, b"", name, queue, weight)
                     });
             }
-            if subject.counts == [0; 2] {
+            if subject.counts == [0; 3] {
                 let hash = subject.hash;
                 self.subject_keys.remove(spread(hash), |key| key.at == at);
                 self.subjects.remove(at, Subject::default());
@@ -556,7 +656,11 @@ impl ClientSubscriptions {
             return lines.for_each(|(_, line)| out.extend_from_slice(line));
         }
         for ((account, audience), line) in self.subject_lines.below(progress.known) {
-            if let Some((origin, account)) = audience.origin(progress).zip(name(account)) {
+            let (origin, line) = match audience {
+                Audience::OfLeaves(len) => line.split_at(len.into()),
+                _ => line.split_at(0),
+            };
+            if let Some((origin, account)) = audience.origin(progress, origin).zip(name(account)) {
                 write::interest_in(out, [origin, account], line);
             }
         }
@@ -577,7 +681,7 @@ impl ClientSubscriptions {
         for at in known.filter(|&at| self.subjects.contains(at)) {
             let subject = &self.subjects[at];
             if let Some(account) = name(subject.account) {
-                subject.write([subject.announced, [0; 2]], progress, account, out);
+                subject.write([subject.announced, [0; 3]], progress, account, out);
             }
         }
     }
@@ -621,7 +725,7 @@ impl ClientSubscriptions {
                 Dialect::Two if self.subjects.contains(at) => {
                     let subject = &self.subjects[at];
                     if let Some(account) = name(subject.account) {
-                        subject.write([[0; 2], subject.weights()], *progress, account, out);
+                        subject.write([[0; 3], subject.weights()], *progress, account, out);
                     }
                 }
                 _ => {}

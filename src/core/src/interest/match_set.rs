@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use super::filters::{Filter, Filters};
 use super::hash::{Hashes, fold, spread};
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{AccountId, ConnKey, Owner, Sub, SubId, Subs};
+use super::subs::{AccountId, ConnKey, Owner, Sub, SubId, Subs, is_behind_leaf};
 use crate::bytes::bytes_equal;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, FILTER_WORK, GROUP_WORK, Meter, MeteredVec, RECEIVER_WORK,
@@ -59,6 +59,8 @@ const _: () = assert!(size_of::<Target>() == 16);
 pub struct Group {
     /// Members of the queue group on this shard.
     pub members: MeteredVec<Target>,
+    /// Number of the `members` that are behind leaf connections.
+    pub leaf_members: u32,
     /// Members of the queue group on other shards. `members` and `remote` are never both empty.
     pub remote: Vec<RemoteMembers>,
     /// Total number of queue group members on other shards.
@@ -119,7 +121,8 @@ impl Group {
 pub struct RemoteMembers {
     /// Index of the shard that hosts these queue group members.
     pub shard: u16,
-    /// Number of queue group members that this entry represents.
+    /// Number of queue group members that this entry represents. It is 0 for those behind leaf
+    /// connections, which are only chosen if there are no others.
     pub weight: u32,
     sub: SubId,
 }
@@ -594,7 +597,9 @@ impl MatchSet {
         } else {
             self.members += 1;
             let at = self.group_for(queue, last_group, buffers, meter);
-            &mut self.groups[at].members
+            let group = &mut self.groups[at];
+            group.leaf_members += u32::from(is_behind_leaf(receiver.sid));
+            &mut group.members
         };
         list.push(target);
         Some(list.len() - 1)
@@ -634,6 +639,7 @@ impl MatchSet {
         meter.charge(GROUP_WORK + name.len());
         self.groups.push(Group {
             members: buffers.lists.pop().unwrap_or_default(),
+            leaf_members: 0,
             remote: Vec::new(),
             remote_weight: 0,
             only_remote_shard: None,
@@ -802,7 +808,7 @@ impl MatchSet {
             if let Some(shard) = group.only_remote_shard {
                 let is_there = |remote: &RemoteMembers| remote.shard == shard;
                 assert!(
-                    weight > 0 && group.remote.iter().all(is_there),
+                    !group.remote.is_empty() && group.remote.iter().all(is_there),
                     "shard of a group"
                 );
             }

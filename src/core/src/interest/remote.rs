@@ -12,7 +12,7 @@ use super::hash::{fold, spread};
 use super::labels::Label;
 use super::match_set::Receiver;
 use super::split_table::{Hashed, SplitTable};
-use super::subs::{AccountId, ConnSubs, Owner, SubId};
+use super::subs::{AccountId, ConnSubs, LEAF_MARK, Owner, SubId};
 use super::{Interest, SidKey};
 use crate::meter::REMOTE_CHANGE_WORK;
 use crate::shard_set::ShardSet;
@@ -183,9 +183,11 @@ impl Interest {
         queue: &[u8],
         weight: u32,
     ) {
+        let is_distant = account == account.for_leaf_members();
+        let sid = if is_distant { LEAF_MARK } else { b"" };
         let owner = Owner::Shard {
             shard: from,
-            weight,
+            weight: if is_distant { 0 } else { weight },
         };
         let hash =
             self.hashes.sid(from.into(), subject, queue) ^ fold(self.hashes.account(account));
@@ -208,13 +210,13 @@ impl Interest {
         let of_shard = &mut self.remotes.shards[usize::from(from)].subs;
         let id = self
             .subs
-            .insert(account, owner, of_shard, subject, b"", queue);
+            .insert(account, owner, of_shard, subject, sid, queue);
         self.remotes.texts.insert(SidKey { hash, sub: id });
         let (account, is_importer) = account.split();
         let receiver = Receiver {
             sub: id,
             owner,
-            sid: b"",
+            sid,
             queue,
             account,
             filter: None,

@@ -103,9 +103,8 @@ impl Interest {
         };
         self.meter
             .charge(REMOVAL_WORK + pattern.len() + sid.len() + queue.len());
-        let announced_account = account.for_importers();
         let id = self.subs.insert(
-            announced_account,
+            account.for_importers(),
             owner,
             &mut self.shadows.records,
             pattern,
@@ -113,6 +112,7 @@ impl Interest {
             &queue,
         );
         self.subs[id].set_parent(parent);
+        let announced_account = self.subs[id].announced_account();
         let receiver = Receiver {
             sub: id,
             owner,
@@ -142,6 +142,9 @@ impl Interest {
                 pattern,
                 &queue,
             );
+        }
+        if self.leaves.is_some() {
+            self.pass_on(conn_subs.cid(), id, None);
         }
         self.counts.count_insert(account, conn_subs);
         id

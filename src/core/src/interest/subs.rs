@@ -49,6 +49,15 @@ const SHADOW_BIT: u32 = 1 << 29;
 /// Flag in `Sub::sid_len` marking a shadow, or the record of shadows on another shard or server.
 const IMPORTER_BIT: u32 = 1 << 28;
 
+/// Start of the sid of a subscription behind a leaf connection. No client can send it.
+pub(super) const LEAF_MARK: &[u8] = b" ";
+
+/// Returns whether the subscriber with this sid is behind a leaf connection.
+#[inline]
+pub(crate) fn is_behind_leaf(sid: &[u8]) -> bool {
+    sid.first() == LEAF_MARK.first()
+}
+
 /// A client subscription.
 ///
 /// The record fills exactly one cache line, so counting a delivery touches only that line. Its
@@ -179,11 +188,18 @@ impl Sub {
     }
 
     /// Returns the number under which other shards know the subscription, see
-    /// [`AccountId::for_importers`].
+    /// [`AccountId::for_importers`] and [`AccountId::for_leaf_members`].
     pub(super) fn announced_account(&self) -> AccountId {
-        match self.is_importer() {
+        if self.is_plain() {
+            return self.account;
+        }
+        let account = match self.is_importer() {
             true => self.account.for_importers(),
             false => self.account,
+        };
+        match is_behind_leaf(self.sid()) && self.queue().is_some() {
+            true => account.for_leaf_members(),
+            false => account,
         }
     }
 

@@ -1,9 +1,13 @@
-//! The hubs that this server dials as a leaf node.
+//! The hubs that this server dials, and the subjects that may cross a leaf connection.
 //!
 //! A *leaf connection* joins one account of this server to one account of another. The *leaf*
 //! dials, and the *hub* accepts. A [`Remote`] describes one such connection at the leaf. This module
 //! does not depend on sockets or a clock.
 
+mod dialler;
+mod lists;
 mod remote;
 
+pub(crate) use dialler::Dialler;
+pub(crate) use lists::{entry, outbound, rules_of_hub, stays_local, told_lists};
 pub use remote::{HubDial, HubGreeting, HubUrl, LeafConfig, Remote, RemoteLogin};

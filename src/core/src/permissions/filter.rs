@@ -10,7 +10,9 @@ use crate::subject;
 pub struct DeliveryFilter {
     /// Subjects that the user may not receive.
     denied: Arc<PatternTree>,
-    /// Queue group of the subscription, if the deny list names any queue groups.
+    /// The only subjects that it may receive. `None` if these cover the subscription.
+    allowed: Option<Arc<PatternTree>>,
+    /// Queue group of the subscription, if a list may name queue groups.
     queue: Option<Box<[u8]>>,
 }
 
@@ -18,7 +20,16 @@ impl DeliveryFilter {
     pub(super) fn new(denied: Arc<PatternTree>, queue: Option<&[u8]>) -> Self {
         DeliveryFilter {
             denied,
+            allowed: None,
             queue: queue.map(Box::from),
+        }
+    }
+
+    /// Also blocks the subjects that are not `allowed`.
+    pub(super) fn within(self, allowed: &Arc<PatternTree>) -> Self {
+        DeliveryFilter {
+            allowed: Some(Arc::clone(allowed)),
+            ..self
         }
     }
 
@@ -27,8 +38,13 @@ impl DeliveryFilter {
     /// # Cost
     /// One deny list lookup, typically tens of nanoseconds.
     pub fn denies(&self, subject: &[u8]) -> bool {
+        let queue = self.queue.as_deref();
         self.denied
-            .matching(subject, |scope| applies_to(scope, self.queue.as_deref()))
+            .matching(subject, |scope| applies_to(scope, queue))
+            || self
+                .allowed
+                .as_ref()
+                .is_some_and(|list| !is_covered(list, subject, queue))
     }
 }
 
@@ -41,4 +57,18 @@ pub(super) fn applies_to(denial: &QueueScope, queue: Option<&[u8]>) -> bool {
             let is_match = |pattern: &[u8]| pattern == queue || subject::matches(pattern, queue);
             denial.queues.iter().any(|pattern| is_match(pattern))
         })
+}
+
+/// Returns whether an allow list permits a subscription to `subject` in the queue group `queue`.
+pub(super) fn is_covered(list: &PatternTree, subject: &[u8], queue: Option<&[u8]>) -> bool {
+    let Some(queue) = queue else {
+        return list.covering(subject, |scope| scope.is_plain);
+    };
+    let (mut is_plain, mut names_queues) = (false, false);
+    let fits = |pattern: &[u8]| pattern == queue || subject::covers(pattern, queue);
+    list.covering(subject, |scope| {
+        is_plain |= scope.is_plain;
+        names_queues |= !scope.queues.is_empty();
+        scope.queues.iter().any(|pattern| fits(pattern))
+    }) || (is_plain && !names_queues)
 }

@@ -41,10 +41,8 @@ pub use permits::{PermitMemory, ReplyCopy, ReplySubject};
 pub use publish_checker::PublishChecker;
 pub use rules::{AccessLists, Entry, Responses, Rules};
 
-use filter::applies_to;
+use filter::{applies_to, is_covered};
 use pattern_tree::PatternTree;
-
-use crate::subject;
 
 /// A user's permissions, compiled from [`Rules`] and shared by all of the user's connections.
 pub struct Permissions {
@@ -59,14 +57,14 @@ pub struct Permissions {
 /// Allow and deny lists, compiled for fast lookup.
 struct CompiledLists {
     /// Allowed subjects. `None` allows all subjects.
-    allow: Option<PatternTree>,
+    allow: Option<Arc<PatternTree>>,
     deny: Arc<PatternTree>,
 }
 
 impl CompiledLists {
     fn new(side: &AccessLists) -> Self {
         CompiledLists {
-            allow: side.allow.as_deref().map(PatternTree::new),
+            allow: side.allow.as_deref().map(PatternTree::new).map(Arc::new),
             deny: Arc::new(PatternTree::new(&side.deny)),
         }
     }
@@ -141,6 +139,38 @@ impl Permissions {
         (self.subscribe.deny).matching(subject, |scope| applies_to(scope, queue))
     }
 
+    /// Returns whether the lists may allow publishing to some of the subjects that match `pattern`.
+    pub fn may_publish_some(&self, pattern: &[u8]) -> bool {
+        let CompiledLists { allow, deny } = &self.publish;
+        allow
+            .as_ref()
+            .is_none_or(|list| list.overlap(pattern, |_| true))
+            && !deny.covering(pattern, |_| true)
+    }
+
+    /// Checks the interest of a leaf connection, which may be wider than the allow list. Returns
+    /// `None` if it can receive nothing, and otherwise the filter that it needs, if any.
+    pub fn narrow(
+        &self,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+    ) -> Option<Option<Arc<DeliveryFilter>>> {
+        let CompiledLists { allow, deny } = &self.subscribe;
+        if deny.covering(subject, |scope| applies_to(scope, queue)) {
+            return None;
+        }
+        let Some(allow) = allow
+            .as_ref()
+            .filter(|list| !is_covered(list, subject, queue))
+        else {
+            return Some(self.filter_for(subject, queue));
+        };
+        let filter = || DeliveryFilter::new(Arc::clone(deny), queue).within(allow);
+        allow
+            .overlap(subject, |_| true)
+            .then(|| Some(Arc::new(filter())))
+    }
+
     /// Returns the size of the subscribe deny list in tokens, which determines the cost of
     /// [`filter_for`](Self::filter_for) on a wildcard subject.
     pub fn denied_tokens(&self) -> usize {
@@ -160,20 +190,6 @@ impl Permissions {
                 Some(_) => Arc::new(DeliveryFilter::new(Arc::clone(deny), queue)),
             })
     }
-}
-
-/// Returns whether an allow list permits a subscription to `subject` in the queue group `queue`.
-fn is_covered(list: &PatternTree, subject: &[u8], queue: Option<&[u8]>) -> bool {
-    let Some(queue) = queue else {
-        return list.covering(subject, |scope| scope.is_plain);
-    };
-    let (mut is_plain, mut names_queues) = (false, false);
-    let fits = |pattern: &[u8]| pattern == queue || subject::covers(pattern, queue);
-    list.covering(subject, |scope| {
-        is_plain |= scope.is_plain;
-        names_queues |= !scope.queues.is_empty();
-        scope.queues.iter().any(|pattern| fits(pattern))
-    }) || (is_plain && !names_queues)
 }
 
 impl fmt::Debug for Permissions {

@@ -147,6 +147,7 @@ mod tests {
             api_lvl: None,
             domain: String::new(),
             connect_urls: Vec::new(),
+            ..ServerInfo::default()
         };
         let line = String::from_utf8(info.line(7, IpAddr::V4(Ipv4Addr::LOCALHOST), None)).unwrap();
         assert_eq!(

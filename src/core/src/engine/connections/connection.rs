@@ -113,7 +113,24 @@ pub(crate) struct Peer {
     pub(crate) encryption: Option<Encryption>,
 }
 
+/// Protocol that a connection speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Client,
+    Route,
+    Leaf,
+}
+
 impl Peer {
+    #[inline]
+    pub(crate) fn protocol(&self) -> Protocol {
+        match self.kind {
+            PortKind::Monitor | PortKind::Client | PortKind::WebSocket => Protocol::Client,
+            PortKind::Route => Protocol::Route,
+            PortKind::Leaf => Protocol::Leaf,
+        }
+    }
+
     /// Returns whether the peer is another member of the cluster.
     pub(crate) fn is_route(&self) -> bool {
         self.kind == PortKind::Route

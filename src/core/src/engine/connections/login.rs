@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::{FinalRead, LoginGate};
-use super::{Connections, Farewell, Wait};
+use super::{Connections, Farewell, Protocol, Wait};
 use crate::auth::{Login, LoginName, Notice, Refusal, User};
 use crate::client::CloseReason;
 use crate::engine::context::Context;
@@ -27,10 +27,11 @@ use crate::time::Time;
 const CREDENTIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Connections {
-    /// Starts the login timeout of a new connection, if a login is required.
+    /// Starts the login timeout of a new connection, if a login is required. A leaf must always
+    /// send CONNECT.
     pub(crate) fn start_login_deadline(&mut self, cx: &Context, key: ConnKey) {
         let auth = self[key].auth(cx);
-        if auth.is_required {
+        if auth.is_required || self[key].peer.is_leaf() {
             let until = cx.now + auth.timeout;
             self[key].gate = LoginGate::AwaitingConnect { until };
             self.schedule_timer(key, until);
@@ -53,7 +54,7 @@ impl Connections {
             return true;
         }
         let anonymous = self[key].auth(cx).anonymous.clone();
-        let login = match anonymous.filter(|_| !self[key].peer.is_route()) {
+        let login = match anonymous.filter(|_| self[key].peer.protocol() == Protocol::Client) {
             Some(user) => Login::Granted(user),
             None => Login::Refused(Refusal::default()),
         };
@@ -94,6 +95,10 @@ impl Connections {
         if let Some(cookies) = edge.take_cookies(key) {
             connection.client.fill_credentials(cookies);
         }
+        if connection.peer.is_leaf() {
+            // The versions of the protocol between servers are not those of clients.
+            connection.client.protocol = 0;
+        }
         connection.client.headers &= cx.config.info.headers;
         self.check_login(cx, interest, edge, key)
     }
@@ -128,6 +133,7 @@ impl Connections {
         match self[key].gate {
             // The result of the first check came after the options had changed.
             LoginGate::Checking { .. } => return self.check_login(cx, interest, edge, key),
+            LoginGate::AwaitingConnect { .. } if self[key].peer.is_leaf() => {}
             _ if !self[key].auth(cx).is_required => drop(self.set_user(cx, interest, key, None)),
             LoginGate::AwaitingConnect { .. } => {}
             LoginGate::Open | LoginGate::CheckingAgain { .. } => {
@@ -256,7 +262,7 @@ impl Connections {
             self.refuse(cx, key, error.wire_text(), reason);
             return false;
         }
-        if !self[key].peer.is_route() {
+        if self[key].peer.protocol() == Protocol::Client {
             self.confirm(cx, key);
         }
         true
@@ -264,7 +270,7 @@ impl Connections {
 
     /// Opens the gate of a connection, and gives it the account and the permissions of `user`.
     /// Returns `false` if the connection has been closed.
-    fn set_user(
+    pub(crate) fn set_user(
         &mut self,
         cx: &mut Context,
         interest: &mut Interest,

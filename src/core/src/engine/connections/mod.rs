@@ -21,6 +21,7 @@ mod terms;
 mod throttle;
 mod timers;
 mod waits;
+mod wires;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -32,7 +33,7 @@ use crate::meter::count_call;
 use crate::permissions::PermitMemory;
 use crate::port::PortKind;
 pub(crate) use close::{Ended, Farewell};
-pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, Role};
+pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, Protocol, Role};
 use deadlines::Deadlines;
 pub(crate) use input::{HeldInput, InputBuffers, PARTIAL_INPUT_COPIED_BYTES_MAX};
 pub(crate) use internal::INTERNAL_LIMITS;
@@ -41,9 +42,10 @@ pub(crate) use memory::Memory;
 pub use moves::MovedConnection;
 pub(crate) use output::Output;
 use reload::Reload;
-pub(crate) use rights::{may_export, subscription_filter};
+pub(crate) use rights::subscription_filter;
 pub(crate) use timers::Due;
 pub(crate) use waits::Wait;
+pub(crate) use wires::{Side, Wire, Wires};
 
 /// Owner of all connections of a shard.
 #[derive(Debug)]
@@ -59,6 +61,7 @@ pub(crate) struct Connections {
     ended: VecDeque<Ended>,
     reload: Reload,
     internal: InternalClients,
+    wires: Wires,
     /// Clients that have logged in since the events were recorded. `None` if none are recorded.
     new_logins: Option<VecDeque<ConnKey>>,
     /// Memory of the reply permits of all connections.
@@ -132,6 +135,7 @@ impl Connections {
             ended: VecDeque::new(),
             reload: Reload::default(),
             internal: InternalClients::default(),
+            wires: Wires::default(),
             new_logins: None,
             permits: PermitMemory::default(),
             hash_seed,
@@ -168,6 +172,7 @@ impl Connections {
         let slots = &mut self.table.slots;
         let removed = slots[key.0 as usize].take().expect("a key in use");
         self.reload.remove_member(&removed);
+        self.wires.remove(key);
         while let Some(None) = slots.last() {
             slots.pop();
         }
@@ -210,12 +215,13 @@ impl Connections {
         wanted.map(|c| c.id.key()).collect()
     }
 
-    /// Returns the key of the open client with the id `cid`.
+    /// Returns the key of the open client or leaf connection with the id `cid`.
     ///
     /// # Cost
     /// Visits all connections. Only an operator can cause this call.
     pub(crate) fn find_client(&self, cid: u64) -> Option<ConnKey> {
-        self.open_keys(|c| c.is_client() && c.peer.cid == cid).pop()
+        self.open_keys(|c| (c.is_client() || c.peer.is_leaf()) && c.peer.cid == cid)
+            .pop()
     }
 
     #[inline]

@@ -293,13 +293,14 @@ impl Connection {
 /// Linear in the length of `lines`, which were charged when they were sent.
 #[cold]
 fn trace_sent(log: &mut Log, peer: &Peer, lines: &[u8]) {
-    let count = if peer.is_route() { usize::MAX } else { 1 };
+    let is_server = !peer.kind.has_clients();
+    let count = if is_server { usize::MAX } else { 1 };
     for line in lines.split(|&byte| byte == b'\n').take(count) {
         let line = line.trim_ascii_end();
         if line.is_empty() || line.starts_with(b"INFO ") || line.starts_with(b"CONNECT ") {
             continue;
         }
-        let text = match peer.is_route() {
+        let text = match is_server {
             true => Printable(line).to_string(),
             false => {
                 let line = line.strip_prefix(b"+").unwrap_or(line);

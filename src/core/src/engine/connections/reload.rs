@@ -117,6 +117,13 @@ impl Reload {
     }
 }
 
+impl Connection {
+    /// Returns whether INFO has changed since it was sent, and forgets that.
+    pub(crate) fn take_missed_info(&mut self) -> bool {
+        mem::take(&mut self.misses_info)
+    }
+}
+
 impl Connections {
     /// Marks the connections as outdated that the options `new` concern, and queues the job that
     /// updates them.
@@ -210,6 +217,13 @@ impl Connections {
         };
         if self[key].is_internal() {
             return self.update_internal(cx, interest, key);
+        }
+        if self[key].peer.is_dialled() {
+            // A hub does not log in, but its account may have changed.
+            if let Some(user) = self[key].user.clone() {
+                self.set_user(cx, interest, key, Some(user));
+            }
+            return;
         }
         let kind = self[key].peer.kind;
         if !cx.config.serves(kind) {

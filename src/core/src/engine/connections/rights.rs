@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Connection, Connections, Wait};
+use super::{Connection, Connections, Protocol, Wait};
 use crate::accounts::StreamImport;
 use crate::engine::Level;
 use crate::engine::context::Context;
@@ -17,7 +17,7 @@ use crate::engine::schedule::{Class, Job, Step};
 use crate::interest::{ConnKey, Interest, Sub, SubId};
 use crate::permissions::{DeliveryFilter, Permissions, PublishChecker, ReplySubject};
 use crate::quote::{Printable, Quoted};
-use crate::subject::{has_wildcard, is_valid_subscription};
+use crate::subject::{has_wildcard, is_loop_subject, is_valid_subscription};
 use crate::time::Time;
 
 /// Prefix of the subjects that only the server publishes to. Clients can subscribe to them. Source:
@@ -51,21 +51,30 @@ pub(crate) fn subscription_filter(
         .then(|| permissions.filter_for(subject, queue))
 }
 
-/// Checks a subscription of another server. An invalid subject passes, and is reported elsewhere.
-pub(crate) fn may_export(cx: &Context, subject: &[u8], queue: Option<&[u8]>) -> Verdict {
-    let export = cx.config.cluster.as_ref().and_then(|c| c.export.as_deref());
-    match export.filter(|_| is_valid_subscription(subject)) {
-        None => Some(None),
-        Some(export) => export
-            .may_subscribe(subject, queue)
-            .then(|| export.filter_for(subject, queue)),
-    }
-}
-
 impl Connection {
     #[inline]
     pub(crate) fn has_permissions(&self) -> bool {
         self.rights.is_some()
+    }
+
+    /// Returns the permissions of the connection's user.
+    pub(crate) fn permissions(&self) -> Option<&Arc<Permissions>> {
+        self.rights.as_ref().map(|rights| rights.permissions())
+    }
+
+    /// Counts and logs a message with `len` bytes that is too large for this leaf connection. The
+    /// connection serves many clients, so it stays open.
+    #[cold]
+    pub(crate) fn drop_oversized(&self, cx: &mut Context, subject: &[u8], len: usize) {
+        cx.stats.oversized_for_hubs += 1;
+        cx.quota
+            .charge(REFUSAL_WORK + subject.len() * QUOTED_BYTE_WORK);
+        let subject = Quoted(subject);
+        let text = format_args!(
+            "Dropping a message that exceeds max_payload or the line limit of the leafnode \
+             connection - Subject {subject}, {len} bytes"
+        );
+        cx.log.add(Level::Warn, &self.peer, text);
     }
 
     /// Returns whether the client may publish to a subject. If this is only allowed as a reply, it
@@ -144,6 +153,32 @@ impl Connection {
 }
 
 impl Connections {
+    /// Checks a subscription of another server. An invalid subject passes, and is reported
+    /// elsewhere.
+    pub(crate) fn may_export(
+        &self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        queue: Option<&[u8]>,
+    ) -> Verdict {
+        let of_leaf = self.wires.get(key).and_then(|it| it.outbound.as_deref());
+        let of_routes = cx.config.cluster.as_ref().and_then(|c| c.export.as_deref());
+        match (of_leaf, of_routes) {
+            (None, None) => Some(None),
+            _ if !is_valid_subscription(subject) => Some(None),
+            (Some(lists), _) if is_loop_subject(subject) => Some(lists.filter_for(subject, queue)),
+            (Some(lists), _) => {
+                cx.quota
+                    .charge(subject.len() + lists.denied_tokens() * DENIED_TOKEN_WORK);
+                lists.narrow(subject, queue)
+            }
+            (None, Some(export)) => export
+                .may_subscribe(subject, queue)
+                .then(|| export.filter_for(subject, queue)),
+        }
+    }
+
     /// Refuses a publish because of its subject, or because of its `reply` subject if that is set.
     #[cold]
     pub(crate) fn refuse_publish(
@@ -236,7 +271,7 @@ impl Connections {
             .as_ref()
             .is_some_and(|p| p.responses().is_some());
         connection.is_watched =
-            (connection.is_traced || has_permits) && !connection.peer.is_route();
+            (connection.is_traced || has_permits) && connection.peer.protocol() == Protocol::Client;
         let checker = |p| {
             Box::new(PublishChecker::with_memory(
                 p,
@@ -252,7 +287,10 @@ impl Connections {
     pub(super) fn review(&mut self, cx: &mut Context, interest: &mut Interest, key: ConnKey) {
         let connection = self.table.at(key);
         let (conn, count) = (connection.id, connection.subs.len());
-        if connection.waits_for(Wait::Review) {
+        if connection.peer.is_leaf() {
+            // A delivery to a server does not look for an unfinished check.
+            self.review_some(cx, interest, key, count, usize::MAX);
+        } else if connection.waits_for(Wait::Review) {
             // The unfinished check starts again.
             cx.jobs
                 .take(|job| matches!(job, Job::Review(other, _) if *other == conn));
@@ -302,9 +340,11 @@ impl Connections {
                 break;
             };
             let sub = interest.sub(id);
-            let verdict = match self[key].peer.is_route() {
-                true => may_export(cx, sub.subject(), sub.queue()),
-                false => subscription_filter(cx, &self[key], sub.subject(), sub.queue()),
+            let verdict = match self[key].peer.protocol() {
+                Protocol::Route | Protocol::Leaf => {
+                    self.may_export(cx, key, sub.subject(), sub.queue())
+                }
+                Protocol::Client => subscription_filter(cx, &self[key], sub.subject(), sub.queue()),
             };
             match verdict {
                 Some(filter) => {
@@ -326,7 +366,7 @@ impl Connections {
 
     /// Removes a subscription that is no longer allowed. A client gets an error.
     fn revoke(&mut self, cx: &mut Context, interest: &mut Interest, key: ConnKey, id: SubId) {
-        if !self[key].peer.is_route() {
+        if self[key].peer.protocol() == Protocol::Client {
             let sub = interest.sub(id);
             cx.quota
                 .charge((sub.subject().len() + sub.sid().len()) * QUOTED_BYTE_WORK);

@@ -5,7 +5,8 @@
 
 use super::Reach;
 use super::groups::{Among, Member, choose_member};
-use crate::client::ChunkPool;
+use super::servers::{Chosen, Passing};
+use crate::client::{ChunkPool, Outbox};
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
 use crate::engine::peers::{Envelope, GroupList, Requests};
@@ -46,7 +47,17 @@ pub(super) struct Scratch {
     /// Whether a full link has refused the message in this step.
     pub(super) is_refused: bool,
     /// Protocol line that is being built for one receiver.
-    line: Vec<u8>,
+    pub(super) line: Vec<u8>,
+    pub(super) servers: Chosen,
+    pub(super) passing: Passing,
+}
+
+/// The lists of [`Scratch`] that a held delivery keeps between its steps.
+#[derive(Debug, Default)]
+pub(super) struct Lists {
+    pub(super) groups: Vec<usize>,
+    pub(super) unserved: GroupList,
+    servers: Chosen,
 }
 
 impl Scratch {
@@ -64,13 +75,16 @@ impl Scratch {
             duplicate_check: 0,
             is_refused: false,
             line: Vec::new(),
+            servers: Chosen::default(),
+            passing: Passing::new(),
         }
     }
 
-    /// Exchanges `groups` and `unserved` with the lists of a held delivery.
-    pub(super) fn swap_lists(&mut self, lists: &mut (Vec<usize>, GroupList)) {
-        std::mem::swap(&mut self.groups, &mut lists.0);
-        std::mem::swap(&mut self.unserved, &mut lists.1);
+    /// Exchanges the lists with those of a held delivery.
+    pub(super) fn swap_lists(&mut self, lists: &mut Lists) {
+        std::mem::swap(&mut self.groups, &mut lists.groups);
+        std::mem::swap(&mut self.unserved, &mut lists.unserved);
+        std::mem::swap(&mut self.servers, &mut lists.servers);
     }
 }
 
@@ -114,14 +128,14 @@ type Owners<'a> = (
 
 /// One step of the delivery of messages with the same publisher and subject. It borrows what a copy
 /// changes.
-pub(crate) struct Fanout<'a> {
-    pub(crate) cx: &'a mut Context,
+pub(super) struct Fanout<'a> {
+    pub(super) cx: &'a mut Context,
     pub(super) connections: &'a mut Connections,
-    pub(crate) subs: &'a mut Subs,
-    pub(crate) set: &'a MatchSet,
+    pub(super) subs: &'a mut Subs,
+    pub(super) set: &'a MatchSet,
     pub(super) scratch: &'a mut Scratch,
     /// Work of this step.
-    pub(crate) meter: Meter,
+    pub(super) meter: Meter,
     /// Work at which the step stops in front of the next receiver.
     pub(super) stop_at: usize,
     pub(super) progress: Progress,
@@ -233,7 +247,7 @@ impl<'a> Fanout<'a> {
 
     /// Advances to the next queue group that gets the message on this shard, and returns it.
     #[inline(always)]
-    pub(crate) fn next_group(&mut self) -> Option<&'a Group> {
+    pub(super) fn next_group(&mut self) -> Option<&'a Group> {
         let mut at = self.progress.next_group;
         if !self.progress.has_all_groups {
             let Some(&listed) = self.scratch.groups.get(at) else {
@@ -249,14 +263,14 @@ impl<'a> Fanout<'a> {
 
     /// Records that no member of a queue group on this shard can receive the message.
     #[cold]
-    pub(crate) fn leave_unserved(&mut self, name_hash: u64) {
+    pub(super) fn leave_unserved(&mut self, name_hash: u64) {
         self.scratch.unserved.push(name_hash);
         self.has_effects = true;
     }
 
     /// Chooses a member of a queue group on this shard, and returns its position.
     #[inline(always)]
-    pub(crate) fn choose_here(&mut self, group: &Group) -> Option<usize> {
+    pub(super) fn choose_here(&mut self, group: &Group) -> Option<usize> {
         self.meter.charge(CHOICE_WORK);
         let among = Among::this_shard(self.no_echo_to());
         match choose_member(group, among, &mut self.scratch.rng, &mut self.meter)? {
@@ -421,29 +435,19 @@ impl<'a> Fanout<'a> {
             })
     }
 
-    /// Lets `push` write one message to the outbox of a route, and return the size of its body.
+    /// Lets `push` write to the outbox of another server, and counts `count` messages. It gets
+    /// [`Scratch::line`], and returns the size of the bodies. Returns `false` if the server cannot
+    /// receive anything.
     #[inline(always)]
-    pub(crate) fn append_to_route(
+    pub(super) fn append_to_server(
         &mut self,
-        target: &Target,
-        push: impl FnOnce(&mut Connection, &mut ChunkPool) -> usize,
+        key: ConnKey,
+        count: u64,
+        push: impl FnOnce(&mut Outbox, &mut ChunkPool, &[u8]) -> usize,
     ) -> bool {
-        self.append(target, 1, |connection, pool, _, _| push(connection, pool))
-    }
-
-    /// Takes the last copy for a route out of the counters. Its payload has `payload_bytes`.
-    #[cold]
-    pub(crate) fn uncount(&mut self, target: &Target, payload_bytes: usize) {
-        let traffic = &mut self.connections[target.conn].traffic;
-        traffic.out_msgs -= 1;
-        traffic.out_bytes -= payload_bytes as u64;
-        self.copies -= 1;
-        self.payload_bytes -= payload_bytes as u64;
-    }
-
-    /// Returns the context together with the connection of a receiver.
-    pub(crate) fn split(&mut self, target: &Target) -> (&mut Context, &Connection) {
-        (self.cx, &self.connections[target.conn])
+        self.append_for(key, None, count, |connection, pool, scratch, _| {
+            push(&mut connection.outbox, pool, &scratch.line)
+        })
     }
 
     /// Delivers up to `count` messages to one subscription. Returns `false` if it cannot receive
@@ -455,33 +459,44 @@ impl<'a> Fanout<'a> {
     pub(super) fn append(
         &mut self,
         target: &Target,
+        count: u64,
+        push: impl FnOnce(&mut Connection, &mut ChunkPool, &mut Scratch, usize) -> usize,
+    ) -> bool {
+        self.append_for(target.conn, Some(&target.sub), count, push)
+    }
+
+    /// Implements [`append`](Self::append). The copy for another server has no single subscription.
+    #[inline(always)]
+    fn append_for(
+        &mut self,
+        key: ConnKey,
+        id: Option<&SubId>,
         mut count: u64,
         push: impl FnOnce(&mut Connection, &mut ChunkPool, &mut Scratch, usize) -> usize,
     ) -> bool {
-        let (connection, output) = self.connections.with_output(target.conn);
+        let (connection, output) = self.connections.with_output(key);
         let before = connection.outbox.pending_bytes();
         let is_overfull =
             before > self.pending_bytes_max && connection.is_full(&self.cx.config.limits);
-        if !connection.is_open() || self.excluded == target.conn || is_overfull {
+        if !connection.is_open() || self.excluded == key || is_overfull {
             self.meter.charge(SKIP_WORK);
-            return is_overfull && self.skip_overfull(target.conn, count);
+            return is_overfull && self.skip_overfull(key, count);
         }
-        let sub = &mut self.subs[target.sub];
-        if sub.max == 0 {
-            sub.delivered += count;
-        } else {
-            let (id, expired) = (
-                sub.parent().unwrap_or(target.sub),
-                &mut self.scratch.expired,
-            );
-            let work;
-            (count, work) = count_towards_max(&mut self.subs[id], count);
-            if count == 0 {
-                return false;
-            }
-            if work > 0 {
-                expired.push(id);
-                (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(work));
+        if let Some(&id) = id {
+            let sub = &mut self.subs[id];
+            if sub.max == 0 {
+                sub.delivered += count;
+            } else {
+                let id = sub.parent().unwrap_or(id);
+                let work;
+                (count, work) = count_towards_max(&mut self.subs[id], count);
+                if count == 0 {
+                    return false;
+                }
+                if work > 0 {
+                    self.scratch.expired.push(id);
+                    (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(work));
+                }
             }
         }
         let payload_bytes = push(connection, output.pool(), self.scratch, count as usize) as u64;
@@ -497,12 +512,12 @@ impl<'a> Fanout<'a> {
         if pending > 0 && output.mark_dirty(connection) {
             self.meter.charge(output.pool().take_work());
         }
-        if connection.is_watched() {
-            self.scratch.watched.push(target.sub);
+        if let Some(&id) = id.filter(|_| connection.is_watched()) {
+            self.scratch.watched.push(id);
             (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(TRACE_WORK));
         }
         if pending >= self.early_flush_bytes {
-            self.handle_large_outbox(target.conn, pending);
+            self.handle_large_outbox(key, pending);
         }
         true
     }

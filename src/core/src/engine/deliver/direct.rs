@@ -3,7 +3,7 @@
 
 use super::{Feed, Reach};
 use crate::engine::Edge;
-use crate::engine::connections::Connection;
+use crate::engine::connections::{Connection, Wires};
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, Permit};
 use crate::engine::schedule::policy::early_flush_bytes;
@@ -117,11 +117,11 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
 ) -> bool {
     let (cx, connections, interest) = (&mut parts.cx, &mut parts.connections, &mut parts.interest);
     let is_simple =
-        F::REACH != Reach::OtherShards && is_only_copied(message) && !connections.is_reloading();
+        F::REACH != Reach::Relayed && is_only_copied(message) && !connections.is_reloading();
     let Some(sub) = interest.only_receiver(receivers).filter(|_| is_simple) else {
         return false;
     };
-    let (connection, output) = connections.with_output(sub.conn());
+    let (connection, output, wires) = connections.with_wires(sub.conn());
     if !connection.is_open()
         || connection.is_watched()
         || sub.max != 0
@@ -130,12 +130,25 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         return false;
     }
     let mut buffer = None;
-    let Some((start, sid)) = line_parts(feed, message, connection, sub, &mut buffer) else {
+    let line = match feed.reaches_servers(cx) {
+        false => client_line(message, connection, sub),
+        // Where the message of another server may go depends on that server.
+        true if message.origin.shard == cx.shard || connection.is_traced() => None,
+        true => server_line(message, wires, sub, &mut buffer),
+    };
+    let Some(Line {
+        start,
+        sid,
+        bytes_max,
+    }) = line
+    else {
         return false;
     };
     let each = start.len() + message.subject.len() + sid.len() + DELIVERY_WORK;
     let pending = connection.outbox.pending_bytes();
-    let mut work_max = early_flush_bytes(&cx.config.limits).saturating_sub(pending);
+    let mut work_max = early_flush_bytes(&cx.config.limits)
+        .saturating_sub(pending)
+        .min(bytes_max);
     let (mut copies, mut payload_bytes, mut work) = (0, 0, 0);
     let is_done = loop {
         let next = work + each + message.tail.len();
@@ -171,32 +184,50 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
     is_done
 }
 
-/// Returns what stands before and after the subject in the line for `sub`. Returns `None` if the
-/// rest is not the tail of the message.
-#[inline(always)]
-fn line_parts<'a, 'b>(
-    feed: &mut impl Feed<'a>,
-    message: &Envelope<'a>,
-    connection: &Connection,
-    sub: &'b Sub,
-    buffer: &'b mut Option<LineStart>,
-) -> Option<(&'b [u8], &'b [u8])> {
-    match feed.wire() {
-        None if message.headers_len == 0 => Some((b"MSG ", sub.sid())),
-        None if connection.client.headers => Some((b"HMSG ", sub.sid())),
-        Some(_) if connection.is_traced() => None,
-        Some(wire) if is_only_content(message) => {
-            let has_headers = message.headers_len > 0;
-            Some((
-                wire.start_of_line(sub.conn(), message.account, has_headers, buffer)?,
-                &[],
-            ))
-        }
-        _ => None,
-    }
+/// What stands before and after the subject in the line for a receiver. The tail follows.
+struct Line<'a> {
+    start: &'a [u8],
+    sid: &'a [u8],
+    /// Size in bytes up to which a message needs no check against the receiver's limits.
+    bytes_max: usize,
 }
 
-/// Delivers the message of a route if its only receivers are the members of a queue group on one
+/// Returns the line for a client, or `None` if the tail must be changed.
+#[inline(always)]
+fn client_line<'a>(
+    message: &Envelope<'_>,
+    connection: &Connection,
+    sub: &'a Sub,
+) -> Option<Line<'a>> {
+    let start: &[u8] = match message.headers_len {
+        0 => b"MSG ",
+        _ if connection.client.headers => b"HMSG ",
+        _ => return None,
+    };
+    Some(Line {
+        start,
+        sid: sub.sid(),
+        bytes_max: usize::MAX,
+    })
+}
+
+/// Like [`client_line`], for another server. The start may be in `buffer`.
+#[inline(always)]
+fn server_line<'a>(
+    message: &Envelope<'_>,
+    wires: &Wires,
+    sub: &Sub,
+    buffer: &'a mut Option<LineStart>,
+) -> Option<Line<'a>> {
+    let wire = wires.get(sub.conn()).filter(|_| is_only_content(message))?;
+    Some(Line {
+        start: wires.verbatim_start(wire, message.account, message.headers_len > 0, buffer)?,
+        sid: &[],
+        bytes_max: wire.body_bytes_max,
+    })
+}
+
+/// Delivers the message of a server if its only receivers are the members of a queue group on one
 /// other shard. Returns `false` for any other message.
 #[inline(always)]
 fn send_to_only_group<'a, F: Feed<'a>>(
@@ -207,10 +238,11 @@ fn send_to_only_group<'a, F: Feed<'a>>(
     feed: &mut F,
 ) -> bool {
     let (set, _) = parts.interest.matched(found);
-    if F::REACH == Reach::OtherShards
+    if F::REACH == Reach::Relayed
         && !message.groups.is_empty()
         && !set.may_deliver_twice()
         && let Some(shard) = set.groups[0].only_remote_shard()
+        && (!parts.connections.wires().has_leaves() || set.groups[0].members.is_empty())
         && is_only_sent(message, ShardSet::one(shard))
     {
         let bytes = parts
@@ -240,19 +272,18 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
     message: &Envelope<'a>,
     feed: &mut F,
 ) -> bool {
-    let (has_here, shards) = (
-        F::REACH == Reach::AllShards,
-        parts.interest.shards(receivers),
-    );
+    let is_published = F::REACH == Reach::AllShards;
+    let has_here = || is_published || parts.connections.wires().has_leaves();
+    let shards = parts.interest.shards(receivers);
     let is_elsewhere = match receivers {
         Receivers::Set(found) => {
             let (set, _) = parts.interest.matched(found);
             match set.groups.is_empty() {
-                true => set.plain.is_empty() || !has_here,
+                true => set.plain.is_empty() || !has_here(),
                 false => return send_to_only_group(parts, edge, found, message, feed),
             }
         }
-        Receivers::One(_) => !has_here,
+        Receivers::One(_) => !has_here(),
         Receivers::Shards(_) | Receivers::Pattern(..) => true,
     };
     let is_simple = F::REACH != Reach::ThisShard && is_elsewhere && is_only_sent(message, shards);
@@ -271,7 +302,7 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         parts.cx.quota.charge(bytes);
         parts.cx.stats.crossed_out += 1;
     }
-    parts.cx.stats.msgs_without_subscribers += u64::from(has_here && shards.is_empty());
+    parts.cx.stats.msgs_without_subscribers += u64::from(is_published && shards.is_empty());
     feed.consume(message);
     if parts.peers.has_full_batch() {
         send_batches(parts, edge);

@@ -1,12 +1,9 @@
-//! What the pipeline needs to know about the source of a message, and about routes as receivers.
+//! What the pipeline needs to know about the source of a message.
 
-use super::Fanout;
-use crate::accounts::AccountId;
+use crate::engine::context::Context;
 use crate::engine::peers::Envelope;
 use crate::engine::refs::Source;
-use crate::interest::ConnKey;
 use crate::proto::Run;
-use crate::proto::route::write::LineStart;
 
 /// Shards on which the messages of a feed are still to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,8 +12,8 @@ pub(crate) enum Reach {
     AllShards,
     /// Another shard has sent them.
     ThisShard,
-    /// Another server has sent them. The subscriptions of this shard belong to routes, too.
-    OtherShards,
+    /// Another server has sent them. They name their queue groups.
+    Relayed,
 }
 
 /// Source of messages for the pipeline, positioned at the current message. A *series* consists of
@@ -71,25 +68,15 @@ pub(crate) trait Feed<'a> {
         self.next(message)
     }
 
-    /// Returns the routes if they are the receivers on this shard.
+    /// Returns whether the receivers on this shard are other servers.
     #[inline(always)]
-    fn wire(&mut self) -> Option<&mut dyn Wire> {
-        None
+    fn reaches_servers(&self, _cx: &Context) -> bool {
+        false
     }
-}
 
-/// Receivers that are other servers. They get a message once for all of their subscriptions.
-pub(crate) trait Wire {
-    /// Returns what precedes the subject of a message for `route` that names no queue group. It may
-    /// be in `buffer`. Returns `None` if the subject and the tail are not the rest of it.
-    fn start_of_line<'b>(
-        &self,
-        route: ConnKey,
-        account: AccountId,
-        has_headers: bool,
-        buffer: &'b mut Option<LineStart>,
-    ) -> Option<&'b [u8]>;
-
-    /// Copies `message`, or the `run` that it begins, to the routes.
-    fn copy(&mut self, fanout: &mut Fanout<'_>, message: &Envelope<'_>, run: Option<&Run<'_>>);
+    /// Returns the cluster of leaves that a route names as the origin of its message, or nothing.
+    #[inline(always)]
+    fn routed_origin(&self) -> &[u8] {
+        &[]
+    }
 }

@@ -54,9 +54,9 @@ pub(super) fn forward(
     if way.forwards >= FORWARDS_MAX {
         return false;
     }
-    way.forwards += u16::from(reach != Reach::OtherShards);
+    way.forwards += u16::from(reach != Reach::Relayed);
     let mut groups = GroupList::default();
-    let to = if reach == Reach::OtherShards || ending == Ending::FinishedLate {
+    let to = if reach == Reach::Relayed || ending == Ending::FinishedLate {
         Some(own)
     } else if parts.peers.others().is_empty() {
         None

@@ -1,7 +1,7 @@
 //! Chooses the member of a queue group that receives a message.
 //!
 //! All members on all shards have the same chance, except for those of a publisher whose `echo`
-//! option is off.
+//! option is off. Members behind leaf connections are only chosen if there are no others.
 
 use crate::interest::{ConnKey, Group, Target};
 use crate::meter::{Meter, SKIP_WORK, VISIT_WORK, count_steps};
@@ -9,7 +9,7 @@ use crate::rng::Rng;
 use crate::shard_set::ShardSet;
 
 /// Most random draws that may hit an excluded member before the group is searched.
-const DRAWS_MAX: usize = 32;
+pub(super) const DRAWS_MAX: usize = 32;
 
 /// Members of a group that may be chosen.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +67,11 @@ pub(super) fn choose_member(
         0
     };
     let pick = match among.excluded.filter(|_| among.is_here) {
-        None => (here + remote > 0).then(|| rng.below(here + remote))?,
-        Some(own) => pick_other_member(group, remote, own, rng, meter)?,
+        None => (here + remote > 0).then(|| rng.below(here + remote)),
+        Some(own) => pick_other_member(group, remote, own, rng, meter),
+    };
+    let Some(pick) = pick else {
+        return shard_of_leaf_members(group, among.skipped, meter);
     };
     if pick < here {
         return Some(Member::Here(pick));
@@ -78,6 +81,16 @@ pub(super) fn choose_member(
         group.pick_remote(pick - here, among.skipped)
     });
     shard.map(Member::OnShard)
+}
+
+/// Returns the shard for servers if it has members behind leaf connections. They have no weight.
+#[cold]
+fn shard_of_leaf_members(group: &Group, skipped: ShardSet, meter: &mut Meter) -> Option<Member> {
+    meter.charge(group.remote.len() * VISIT_WORK);
+    group
+        .untried(skipped)
+        .next()
+        .map(|remote| Member::OnShard(remote.shard))
 }
 
 /// Returns a random index into the members on this shard, followed by `remote` others. Members of

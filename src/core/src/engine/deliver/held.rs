@@ -17,14 +17,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::copy::{Ending, Progress, Scratch};
+use super::copy::{Ending, Lists, Progress, Scratch};
 use super::settle::{check_permit, settle};
 use super::{Blocked, Fanout};
 use crate::engine::Edge;
 use crate::engine::connections::{HeldInput, Wait};
 use crate::engine::output::{flush_large, flush_log};
 use crate::engine::parts::{Parts, send_batches};
-use crate::engine::peers::{Envelope, GroupList, Groups};
+use crate::engine::peers::{Envelope, Groups};
 use crate::engine::refs::{ConnRef, Source};
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::{Class, Job, Step};
@@ -54,8 +54,7 @@ struct Held {
     /// Memory of `receivers` at the start, in bytes.
     receiver_bytes: usize,
     progress: Progress,
-    /// The delivery's own [`Scratch::groups`] and [`Scratch::unserved`].
-    lists: (Vec<usize>, GroupList),
+    lists: Lists,
     /// Reply subject for the permits that the steps grant.
     reply_copy: ReplyCopy,
     /// Revision of the options at the start.
@@ -360,8 +359,8 @@ impl HeldDeliveries {
     pub(super) fn bytes(&self) -> usize {
         let (mut lists, mut results) = (0, BTreeMap::new());
         for held in self.deliveries.values() {
-            lists +=
-                (held.lists.0.capacity() + held.lists.1.groups().iter().len()) * size_of::<u64>();
+            lists += (held.lists.groups.capacity() + held.lists.unserved.groups().iter().len())
+                * size_of::<u64>();
             let set = held.receivers.set();
             results.insert(std::ptr::from_ref(set), set.bytes());
         }
@@ -455,6 +454,9 @@ impl Held {
         (fanout.progress, fanout.stop_at) = (self.progress, work);
         let is_done = match &run {
             Some(run) => fanout.copy_run(edge, &message, run, true, Some(&guard)),
+            None if fanout.cx.is_cluster_shard => {
+                fanout.continue_to_servers(&message, Some(&guard))
+            }
             None => fanout.copy(&message, Some(&guard)),
         };
         self.progress = fanout.finish();

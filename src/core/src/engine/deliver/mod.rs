@@ -1,5 +1,5 @@
 //! The delivery pipeline. Every message passes through it, whether it comes from a client, a lane
-//! or a route.
+//! or another server (`relay.rs`).
 //!
 //! ```text
 //!   match ──> reserve ──> choose groups, send to shards ──> copy to receivers ──> settle
@@ -8,6 +8,7 @@
 //! ```
 //!
 //! `direct.rs` has the short way for a message that needs only one copy, or only other shards.
+//! On the shard for servers, `servers/` takes the place of `copy.rs`.
 //!
 //! The pipeline does not predict whether a delivery is long. It starts on the stack with borrowed
 //! bytes, and moves to the heap only if its share of the turn ends (`held.rs`).
@@ -20,7 +21,9 @@ mod groups;
 mod held;
 mod picks;
 mod pipeline;
+mod relay;
 mod runs;
+mod servers;
 mod settle;
 
 use super::Edge;
@@ -29,11 +32,12 @@ use super::peers::Unanswered;
 use super::refs::Source;
 use super::schedule::Step;
 use crate::interest::SearchId;
-pub(crate) use copy::Fanout;
+use copy::Fanout;
 use copy::Scratch;
-pub(crate) use feed::{Feed, Reach, Wire};
+pub(crate) use feed::{Feed, Reach};
 use held::HeldDeliveries;
 pub(crate) use pipeline::{Blocked, Outcome};
+pub(crate) use relay::{Relay, Relayed};
 
 /// Owner of the deliveries of a shard.
 #[derive(Debug)]

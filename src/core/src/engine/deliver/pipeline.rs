@@ -299,18 +299,22 @@ fn copy_series<'a, F: Feed<'a>>(
             }
             is_repeat = !is_local && spread_run(fanout, peers, message, run);
             feed.consume_run(run);
-            match feed.wire() {
-                Some(wire) => wire.copy(fanout, message, Some(run)),
-                None if fanout.copy_planned(edge, message, &plan) => {}
-                None => return Stop::InMessage(Some(*run)),
+            let is_done = match feed.reaches_servers(fanout.cx) {
+                true => fanout.copy_to_servers(message, Some(run), feed.routed_origin()),
+                false => fanout.copy_planned(edge, message, &plan),
+            };
+            if !is_done {
+                return Stop::InMessage(Some(*run));
             }
         } else {
             is_repeat = !is_local && spread(fanout, peers, message, F::REACH, is_repeat);
             feed.consume(message);
-            match feed.wire() {
-                Some(wire) => wire.copy(fanout, message, None),
-                None if fanout.copy(message, None) => {}
-                None => return Stop::InMessage(None),
+            let is_done = match feed.reaches_servers(fanout.cx) {
+                true => fanout.copy_to_servers(message, None, feed.routed_origin()),
+                false => fanout.copy(message, None),
+            };
+            if !is_done {
+                return Stop::InMessage(None);
             }
         }
         let goes_on = !fanout.needs_settling(message)
@@ -413,22 +417,30 @@ fn spread_with_choices(
 fn choose_shards(fanout: &mut Fanout<'_>, message: &Envelope<'_>, reach: Reach) -> ShardSet {
     let (set, mut shards) = (fanout.set, ShardSet::NONE);
     let among = Among {
-        is_here: reach == Reach::AllShards,
+        is_here: true,
         excluded: fanout
             .no_echo_to()
             .filter(|_| !fanout.cx.is_mutant(Mutant::EchoOffWeights)),
         skipped: ShardSet::NONE,
     };
     let mut choose = |fanout: &mut Fanout<'_>, at: usize| {
-        let (group, scratch) = (&set.groups[at], &mut *fanout.scratch);
+        let group = &set.groups[at];
         fanout.meter.charge(CHOICE_WORK);
-        match choose_member(group, among, &mut scratch.rng, &mut fanout.meter) {
+        let member = match fanout.cx.is_cluster_shard {
+            true => Some(
+                fanout
+                    .choose_shard_of_clients(group, message)
+                    .map_or(Member::Here(0), Member::OnShard),
+            ),
+            false => choose_member(group, among, &mut fanout.scratch.rng, &mut fanout.meter),
+        };
+        let scratch = &mut *fanout.scratch;
+        match member {
             Some(Member::Here(_)) => scratch.groups.push(at),
             Some(Member::OnShard(shard)) => {
                 scratch.chosen[usize::from(shard)].push(group.name_hash);
                 shards.insert(shard);
             }
-            None if reach == Reach::OtherShards => fanout.leave_unserved(group.name_hash),
             None => {}
         }
     };

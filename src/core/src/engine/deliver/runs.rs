@@ -285,7 +285,7 @@ impl Fanout<'_> {
 
     /// Copies a run to the outbox of one receiver, with `head` before each tail.
     #[inline(always)]
-    pub(crate) fn append_run(&mut self, target: &Target, head: &[u8], run: &Run<'_>) {
+    pub(super) fn append_run(&mut self, target: &Target, head: &[u8], run: &Run<'_>) {
         self.append(target, run.count() as u64, |connection, pool, _, count| {
             let run = run.first(count);
             connection.outbox.push_run(pool, head, &run);

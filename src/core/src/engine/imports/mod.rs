@@ -37,6 +37,7 @@ use measurements::Measurements;
 pub(crate) use measurements::{measured_shard, measurement_subject};
 pub(crate) use plan::ImportPlan;
 use replies::{Replies, ReplyId};
+pub(crate) use request_info::bind_to_account;
 
 /// Largest capacity in bytes of a buffer that is kept for the next message.
 const BUFFER_BYTES_KEPT: usize = 256 * 1024;
@@ -68,6 +69,11 @@ impl Feed<'_> for Single {
 
     fn source(&self) -> Source {
         self.0
+    }
+
+    #[inline(always)]
+    fn reaches_servers(&self, cx: &Context) -> bool {
+        cx.is_cluster_shard
     }
 }
 

@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 
 use serde::Serialize;
+use serde_json::{Map, Value};
 
 use crate::auth::ShownOrigin;
 use crate::engine::Edge;
@@ -92,7 +93,7 @@ impl<'a> RequestInfo<'a> {
                 name_tag: account
                     .filter(|it| it.terms().is_some())
                     .map(|it| it.name_tag()),
-                kind: "Client",
+                kind: connection.peer.kind.peer_name(),
                 client_type: connection.peer.kind.client_type(),
             }),
         }
@@ -161,6 +162,26 @@ pub(super) fn write_headers(out: &mut Vec<u8>, headers: &[u8], info: &impl Seria
         push_line(out, line);
     }
     out.extend_from_slice(b"\r\n");
+}
+
+/// Returns `headers` with `account` in the header of the requester, or `None` if they lack that
+/// header. A leaf connection speaks only for its own account.
+///
+/// # Cost
+/// Linear in the length of `headers`, which the caller charges.
+pub(crate) fn bind_to_account(headers: &[u8], account: &str) -> Option<Vec<u8>> {
+    let line = lines(headers).find(|line| line.len() >= NAME.len() && is_forged(line))?;
+    let value = line
+        .splitn(2, |&byte| byte == b':')
+        .nth(1)
+        .unwrap_or_default();
+    let mut info: Map<String, Value> = serde_json::from_slice(value).unwrap_or_default();
+    // JetStream acts for `svc` if that is there, and Go ignores the case of these names.
+    info.retain(|name, _| name.is_ascii() && !matches!(&*name.to_ascii_lowercase(), "acc" | "svc"));
+    info.insert("acc".to_owned(), account.into());
+    let mut bound = Vec::new();
+    write_headers(&mut bound, headers, &info);
+    Some(bound)
 }
 
 #[cfg(test)]

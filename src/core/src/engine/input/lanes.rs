@@ -2,8 +2,10 @@
 //! (rule K3).
 
 use crate::engine::connections::{CatchUp, Wait};
-use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach, Wire};
+use crate::engine::context::Context;
+use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach};
 use crate::engine::imports::Imports;
+use crate::engine::leaves::Leaves;
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::peers::{Envelope, Notice, Reader, Record};
@@ -19,7 +21,6 @@ use crate::proto::{Op, Run};
 struct Records<'a, 'b> {
     from: u16,
     reader: &'b mut Reader<'a>,
-    routes: Option<&'b mut Routes>,
     /// Number of consumed messages.
     messages: u64,
 }
@@ -69,12 +70,29 @@ impl<'a> Feed<'a> for Records<'a, '_> {
     }
 
     #[inline(always)]
-    fn wire(&mut self) -> Option<&mut dyn Wire> {
-        self.routes.as_deref_mut().map(|routes| routes as _)
+    fn reaches_servers(&self, cx: &Context) -> bool {
+        cx.is_cluster_shard
+    }
+}
+
+/// Tells the other servers the changes of interest. They must know the subscription for a reply
+/// before they get the request.
+#[inline(always)]
+fn announce(parts: &mut Parts, routes: &mut Option<Box<Routes>>, leaves: &mut Option<Box<Leaves>>) {
+    if let Some(routes) = routes {
+        routes.announce_changes(parts);
+        if let Some(leaves) = leaves {
+            leaves.announce_changes(parts);
+        }
     }
 }
 
 impl Engine {
+    /// Calls [`announce`].
+    pub(super) fn announce_changes(&mut self) {
+        announce(&mut self.parts, &mut self.routes, &mut self.leaves);
+    }
+
     /// Delivers messages from the lanes. Each has a share of its own.
     #[inline]
     pub(in crate::engine) fn receive_batches(&mut self, edge: &mut impl Edge, mode: Mode) {
@@ -167,13 +185,13 @@ impl Engine {
             deliveries,
             imports,
             routes,
+            leaves,
             ..
         } = self;
-        let (start, routes) = (parts.cx.quota.spent(), routes.as_deref_mut());
+        let start = parts.cx.quota.spent();
         let mut feed = Records {
             from,
             reader,
-            routes,
             messages: 0,
         };
         let needs_preload = parts.interest.needs_preload();
@@ -182,6 +200,9 @@ impl Engine {
         loop {
             let label = feed.reader.read_label();
             if !feed.reader.read(&mut message) {
+                if feed.reader.is_at_detour() {
+                    announce(parts, routes, leaves);
+                }
                 match handle_other((imports, deliveries), parts, edge, from, feed.reader) {
                     true => continue,
                     false => break,
@@ -196,9 +217,7 @@ impl Engine {
                 // left.
                 apply_interest(parts, edge);
             }
-            if let Some(routes) = &mut feed.routes {
-                routes.announce_changes(parts);
-            }
+            announce(parts, routes, leaves);
             let (source, account, subject) = (feed.source(), message.account, message.subject);
             let found = if message.is_imported {
                 imports.note_request(parts, &{ message });
@@ -331,7 +350,14 @@ fn handle_other(
     match reader.read_other() {
         None => return false,
         Some(Record::Notice(notice)) => handle_notice(parts, from, notice),
-        Some(Record::Client(change)) => parts.interest.apply_client_change(change),
+        Some(Record::Client(change)) => {
+            parts.interest.apply_client_change(change);
+            // Only the announcements to leaf connections are charged, because there can be many.
+            if let work @ 1.. = parts.interest.take_work() {
+                parts.cx.quota.charge(work);
+                return !parts.cx.quota.is_spent(edge);
+            }
+        }
         Some(Record::Unanswered(report)) => {
             deliveries.handle_unanswered(parts, edge, &report);
             return !parts.cx.quota.is_spent(edge);

@@ -1,6 +1,7 @@
 //! Reads and handles the operations of clients and the batches of other shards.
 
 mod lanes;
+mod leaves;
 mod links;
 mod operations;
 mod publish;

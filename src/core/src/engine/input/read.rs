@@ -6,7 +6,7 @@ use super::translated::handle_translated;
 use super::{Handled, links, operations, publish};
 use crate::client::CloseReason;
 use crate::engine::connections::{
-    CatchUp, Farewell, INTERNAL_LIMITS, PARTIAL_INPUT_COPIED_BYTES_MAX, Wait,
+    CatchUp, Farewell, INTERNAL_LIMITS, PARTIAL_INPUT_COPIED_BYTES_MAX, Protocol, Wait,
 };
 use crate::engine::deliver::Blocked;
 use crate::engine::imports;
@@ -381,8 +381,10 @@ impl Engine {
         {
             return Handled::Done(0);
         }
-        if parts.connections[key].peer.is_route() {
-            return self.handle_route_operation(edge, key, input);
+        match parts.connections[key].peer.protocol() {
+            Protocol::Client => {}
+            Protocol::Route => return self.handle_route_operation(edge, key, input),
+            Protocol::Leaf => return self.handle_leaf_operation(edge, key, input),
         }
         let (imports, deliveries) = (&mut self.imports, &mut self.deliveries);
         if parts.connections[key].is_link()
@@ -437,6 +439,10 @@ impl Engine {
         key: ConnKey,
         input: &[u8],
     ) -> Handled {
+        if self.leaves.is_some() && input.get(1) != Some(&b'S') {
+            // Unless this is more interest, it may be a request that goes on to a leaf.
+            self.announce_changes();
+        }
         if let Some(routes) = &mut self.routes {
             match routes.relay(&mut self.deliveries, &mut self.parts, edge, key, input) {
                 Ok(0) => {}

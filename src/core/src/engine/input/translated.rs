@@ -34,14 +34,27 @@ pub(super) fn handle_translated(
         }
     };
     let result = run_plan((imports, deliveries), parts, edge, key, op, &mut plan);
+    Some(conclude(imports, parts, (key, op.len), plan, result))
+}
+
+/// Ends the plan of an operation with `len` bytes if `result` says that it is finished, and keeps
+/// it otherwise.
+#[inline(always)]
+pub(super) fn conclude(
+    imports: &mut Imports,
+    parts: &mut Parts,
+    (key, len): (ConnKey, usize),
+    plan: ImportPlan,
+    result: Result<bool, Blocked>,
+) -> Handled {
     match result {
         Ok(true) => imports.finish(plan),
         _ => imports.interrupt(parts, key, plan),
     }
-    Some(match result {
-        Ok(is_finished) => Handled::Done(if is_finished { op.len } else { 0 }),
+    match result {
+        Ok(is_finished) => Handled::Done(if is_finished { len } else { 0 }),
         Err(blocked) => Handled::Blocked(blocked),
-    })
+    }
 }
 
 /// Checks the permissions, which apply to the mapped `subject`. Returns whether the message is
@@ -71,6 +84,27 @@ fn admit(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>, subject: &[u8])
     is_allowed
 }
 
+/// Runs the steps of a plan. Returns `false` if the connection must wait, or if the budget is spent
+/// first.
+#[inline(always)]
+pub(super) fn run_steps(
+    (imports, deliveries): (&mut Imports, &mut Deliveries),
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    (key, publish): (ConnKey, &Publish<'_>),
+    plan: &mut ImportPlan,
+) -> Result<bool, Blocked> {
+    while parts.connections[key].is_active()
+        && imports.run_step(deliveries, parts, edge, (key, publish), plan)?
+    {
+        flush_large(parts, edge);
+        if parts.cx.quota.is_spent(edge) {
+            return Ok(false);
+        }
+    }
+    Ok(parts.connections[key].is_active())
+}
+
 /// Runs the steps of a plan, and then delivers the message in its own account. Returns `false` if
 /// the connection must wait, or if the budget is spent first.
 fn run_plan(
@@ -81,18 +115,11 @@ fn run_plan(
     op: Operation<'_>,
     plan: &mut ImportPlan,
 ) -> Result<bool, Blocked> {
-    while parts.connections[key].is_active()
-        && imports.run_step(deliveries, parts, edge, (key, &op.publish), plan)?
-    {
-        flush_large(parts, edge);
-        if parts.cx.quota.is_spent(edge) {
-            return Ok(false);
-        }
-    }
-    let (publisher, subject) = (&parts.connections[key], plan.subject());
-    if !publisher.is_active() {
+    if !run_steps((imports, deliveries), parts, edge, (key, &op.publish), plan)? {
         return Ok(false);
     }
+    let publisher = &parts.connections[key];
+    let subject = plan.subject();
     let conn = publisher.id();
     let source = Source::Conn(conn);
     let found = deliveries.find_receivers(parts, source, publisher.account(), subject)?;

@@ -69,5 +69,6 @@ fn write_to_full_socket(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) -
     let sent = edge.buffered_bytes_sent(key).saturating_sub(sent_before);
     let accepted = accepted.max(usize::try_from(sent).unwrap_or(usize::MAX));
     // The end of a route loses the messages of many clients, so any progress keeps it open.
-    accepted >= before.min(LAST_WRITE_BYTES_MIN) || accepted > 0 && connection.peer.is_route()
+    accepted >= before.min(LAST_WRITE_BYTES_MIN)
+        || accepted > 0 && !connection.peer.kind.has_clients()
 }

@@ -238,6 +238,24 @@ impl GroupList {
         self.bytes.extend_from_slice(&name_hash.to_le_bytes());
     }
 
+    /// Removes the groups that are listed twice.
+    ///
+    /// # Cost
+    /// Sorts the list, whose entries the caller has charged.
+    #[inline]
+    pub(crate) fn dedup(&mut self) {
+        if self.bytes.len() > HASH_BYTES {
+            let (hashes, _) = self.bytes.as_chunks_mut::<HASH_BYTES>();
+            hashes.sort_unstable();
+            let mut last = 0;
+            for at in 1..hashes.len() {
+                last += usize::from(hashes[at] != hashes[last]);
+                hashes[last] = hashes[at];
+            }
+            self.bytes.truncate((last + 1) * HASH_BYTES);
+        }
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty()

@@ -402,6 +402,12 @@ impl<'a> Reader<'a> {
         true
     }
 
+    /// Returns whether the next record is a message that takes a detour.
+    #[inline]
+    pub(crate) fn is_at_detour(&self) -> bool {
+        self.rest.first() == Some(&DETOUR)
+    }
+
     /// Returns the next record, which must not be a message, or `None` at the end of the batch.
     #[inline]
     pub(crate) fn read_other(&mut self) -> Option<Record<'a>> {

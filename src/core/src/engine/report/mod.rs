@@ -4,6 +4,7 @@ mod closed;
 mod events;
 #[cfg(feature = "mutants")]
 pub mod held;
+mod leaves;
 mod ledger;
 mod pages;
 mod uncounted;

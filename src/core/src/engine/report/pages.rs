@@ -21,7 +21,7 @@ use crate::time::Time;
 const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 /// Memory limit for the subjects in a connection snapshot, in bytes. It also applies,
 /// approximately, to a whole page of snapshots. Copying this much takes up to 0.3 ms.
-const SUBJECT_BYTES_MAX: usize = 64 * 1024;
+pub(super) const SUBJECT_BYTES_MAX: usize = 64 * 1024;
 /// Amount of pending data from which a connection with a full socket is called slow, in bytes.
 const SLOW_BYTES: usize = 1024 * 1024;
 /// Time without progress from which a connection with a full socket is called slow.
@@ -242,10 +242,9 @@ impl Engine {
     pub fn has_events(&self) -> bool {
         let members = self.routes.as_ref().map(|routes| routes.member_count());
         self.events.has_news(&self.parts.connections, members)
-            || self
-                .routes
-                .as_ref()
-                .is_some_and(|it| it.has_wanted_accounts())
+            || self.routes.as_ref().is_some_and(|it| {
+                it.has_wanted_accounts() || self.leaves.as_ref().is_some_and(|it| it.has_joined())
+            })
     }
 
     /// Removes and returns the events since the last call.
@@ -257,6 +256,8 @@ impl Engine {
             .iter_mut()
             .flat_map(|it| it.take_wanted_accounts());
         events.extend(wanted.map(SystemEvent::WantedAccount));
+        let has_joined = self.leaves.as_mut().is_some_and(|it| it.take_joined());
+        events.extend(has_joined.then_some(SystemEvent::LeafJoined));
         events
     }
 

@@ -296,6 +296,10 @@ impl Routes {
         let mut changed = new.accounts.changed_since(&old);
         if !changed.is_empty() {
             self.names.update(&new.accounts, &changed);
+            parts
+                .connections
+                .wires_mut()
+                .update_accounts(&new.accounts, &changed);
             if let Some(clients) = parts.interest.clients() {
                 clients.set_system_account(new.accounts.system().map(|account| account.id()));
                 self.has_more_to_announce = true;

@@ -14,7 +14,7 @@ use crate::quote::Printable;
 use crate::route::{Address, Dial, DialId, Failure, Plan};
 
 impl ErrorReports {
-    fn selects(self, failure: Failure) -> bool {
+    pub(crate) fn selects(self, failure: Failure) -> bool {
         let interval = if failure.is_reconnect {
             self.reconnect
         } else {
@@ -184,7 +184,7 @@ pub(super) fn log_dial(cx: &mut Context, dial: &Dial) {
 }
 
 /// Returns the words of nats-server 2.x for the end of a route.
-fn route_reason(reason: CloseReason) -> &'static str {
+pub(crate) fn route_reason(reason: CloseReason) -> &'static str {
     match reason {
         CloseReason::ClientClosed => "Client Closed",
         other => other.text(),

@@ -4,39 +4,19 @@
 use super::Routes;
 use crate::accounts::AccountId;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Feed, Outcome, Reach};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relayed};
 use crate::engine::imports::{is_special, measured_shard, reply_shard};
-use crate::engine::parts::{Parts, send_batches};
-use crate::engine::peers::{Detour, Envelope, FullLane, GroupList, Groups, Needs, RequestId};
-use crate::engine::refs::{Origin, Source};
+use crate::engine::parts::Parts;
+use crate::engine::peers::{Detour, FullLane, Needs};
+use crate::engine::refs::Source;
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
-use crate::interest::{ConnKey, MatchRef, Receivers};
-use crate::meter::CHOICE_WORK;
-use crate::proto::encode::push_decimal;
+use crate::interest::ConnKey;
 use crate::proto::is_trace_only;
-use crate::proto::route::{Recipients, RoutedMessage, split_stream_reply};
+use crate::proto::route::{Recipients, RoutedMessage};
 use crate::quote::Quoted;
 use crate::shard_set::ShardSet;
 use crate::subject::is_service_reply;
-
-/// Prefix of queue subscription ids in the gnatsd 1.x route protocol.
-const QUEUE_SID_PREFIX: &[u8] = b"QRSID:";
-
-/// Largest capacity in bytes of the buffer for a tail that is kept for the next message.
-const LINE_BYTES_KEPT: usize = 256 * 1024;
-
-/// Message of a route. It is never part of a [series](Feed), because each line names its own
-/// receivers.
-struct Routed(Source);
-
-impl<'a> Feed<'a> for Routed {
-    const REACH: Reach = Reach::OtherShards;
-
-    fn source(&self) -> Source {
-        self.0
-    }
-}
 
 impl Routes {
     /// Delivers a message from another server to the clients of this one. `op` is the whole
@@ -51,7 +31,7 @@ impl Routes {
         routed: &RoutedMessage<'_>,
         op: &[u8],
     ) -> Result<Outcome, Blocked> {
-        let (shard, conn) = (parts.cx.shard, parts.connections[key].id());
+        let conn = parts.connections[key].id();
         let (is_imported, source) = (is_imported(routed), Source::Conn(conn));
         let found = match is_imported {
             true => deliveries.find_own_receivers(parts, source, account, routed.subject)?,
@@ -72,51 +52,16 @@ impl Routes {
         {
             return Ok(Outcome::Plain);
         }
-        let Some(to_plain) = find_groups(parts, found, routed, &mut self.groups) else {
-            return Ok(Outcome::Plain);
-        };
-        let (shards, buffers) = (parts.interest.shards(found), parts.connections.input());
-        let is_shared = op.len() >= parts.cx.config.limits.large_message_bytes
-            && buffers.is_worth_sharing(op, shards, &parts.cx.config.limits);
-        let shared_body =
-            is_shared.then(|| buffers.share_body(&mut parts.cx, op, routed.body.len()));
-        let tail = match routed.tail.filter(|_| routed.headers_len != Some(0)) {
-            Some(tail) if is_shared => &tail[..tail.len() - routed.body.len() - 2],
-            Some(tail) => tail,
-            None => encode_tail(&mut self.line, routed, is_shared),
-        };
-        let origin = Origin { shard, conn };
-        let mut message = Envelope {
-            headers_len: routed.headers_len.unwrap_or(0),
-            shared_body: shared_body.as_ref(),
-            is_from_stream: routed.reply.and_then(split_stream_reply).is_some(),
+        let relayed = Relayed {
+            conn,
+            account,
+            routed,
+            op,
             is_imported,
-            to_plain,
-            groups: self.groups.groups(),
-            ..Envelope::plain(account, origin, routed.subject, tail, routed.body.len())
+            is_for_all_groups: false,
+            requester,
         };
-        if let Some((shard, detour)) = requester.filter(|_| to_plain) {
-            let groups = Groups::default();
-            let copy = Envelope { groups, ..message };
-            parts.peers.push_detour(&mut parts.cx, shard, detour, &copy);
-        }
-        if let Some(via) = routed.via {
-            message.request = RequestId::decode(via.request);
-            self.passing.restore(&mut message, via);
-        }
-        let outcome = deliveries.deliver(parts, edge, found, message, &mut Routed(source));
-        if requester.is_some() && parts.peers.has_full_batch() {
-            send_batches(parts, edge);
-        }
-        self.trim_line();
-        Ok(outcome)
-    }
-
-    #[inline]
-    fn trim_line(&mut self) {
-        if self.line.capacity() > LINE_BYTES_KEPT {
-            self.line = Vec::new();
-        }
+        Ok(self.relay.deliver(deliveries, parts, edge, found, relayed))
     }
 }
 
@@ -143,7 +88,10 @@ fn reserve_for_requester(
             measured_shard(parts, (account, routed.subject), payload).zip(Some(Detour::Measurement))
         }
     };
-    let requester = requester.filter(|&(shard, _)| shard != parts.cx.shard);
+    if requester.is_some_and(|(shard, _)| shard == parts.cx.shard) {
+        // The request has come from a leaf connection.
+        return parts.peers.reserve_own(&parts.cx).map(|()| requester);
+    }
     let needs = Needs {
         message: requester.map_or(ShardSet::NONE, |(shard, _)| ShardSet::one(shard)),
         ..Needs::default()
@@ -154,79 +102,9 @@ fn reserve_for_requester(
     Ok(requester)
 }
 
-/// Encodes the tail of a message whose line has more than that. The body is left out if it is
-/// shared.
-fn encode_tail<'a>(out: &'a mut Vec<u8>, routed: &RoutedMessage<'_>, is_shared: bool) -> &'a [u8] {
-    out.clear();
-    if let Some(reply) = routed.reply {
-        out.extend_from_slice(reply);
-        out.push(b' ');
-    }
-    if let Some(len @ 1..) = routed.headers_len {
-        push_decimal(out, len);
-        out.push(b' ');
-    }
-    push_decimal(out, routed.body.len());
-    out.extend_from_slice(b"\r\n");
-    if !is_shared {
-        out.extend_from_slice(routed.body);
-        out.extend_from_slice(b"\r\n");
-    }
-    out
-}
-
-/// Replaces `groups` with the queue groups that get a message, and returns whether the other
-/// subscriptions get it, too. Returns `None` if it is for nobody.
-#[inline(always)]
-fn find_groups(
-    parts: &mut Parts,
-    found: Receivers,
-    routed: &RoutedMessage<'_>,
-    groups: &mut GroupList,
-) -> Option<bool> {
-    groups.clear();
-    // Other receivers have no queue groups, like the default result.
-    let found = match found {
-        Receivers::Set(found) => found,
-        _ => MatchRef::default(),
-    };
-    let is_passed_on = routed.via.is_some_and(|via| via.forwards > 0);
-    match routed.recipients {
-        Recipients::Interest { queues, .. } if queues.is_empty() => {}
-        Recipients::Interest { queues, .. } => {
-            let (set, _) = parts.interest.matched(found);
-            for group in queues.iter().filter_map(|queue| set.group_named(queue)) {
-                parts.cx.quota.charge(CHOICE_WORK);
-                groups.push(group.name_hash);
-            }
-        }
-        Recipients::Sid(sid) => {
-            if let Some(text) = sid.strip_prefix(QUEUE_SID_PREFIX) {
-                // The text is `<cid>:<sid>` of a subscription, which may have ended.
-                let colon = memchr::memchr(b':', text)?;
-                let cid = std::str::from_utf8(&text[..colon]).ok()?.parse().ok()?;
-                let queue = parts
-                    .interest
-                    .client_queue(cid, &text[colon + 1..])?
-                    .to_vec();
-                groups.push(
-                    parts
-                        .interest
-                        .matched(found)
-                        .0
-                        .group_named(&queue)?
-                        .name_hash,
-                );
-                return Some(false);
-            }
-        }
-    }
-    Some(!is_passed_on)
-}
-
 /// Returns whether a message must be dropped, because clients could read other subjects in its
 /// protocol line. A nats-server lets its clients publish such messages.
-pub(super) fn has_line_break(routed: &RoutedMessage<'_>) -> bool {
+pub(crate) fn has_line_break(routed: &RoutedMessage<'_>) -> bool {
     invalid_subject(routed).is_some()
 }
 
@@ -243,7 +121,7 @@ fn invalid_subject<'a>(routed: &RoutedMessage<'a>) -> Option<&'a [u8]> {
 
 /// Counts and logs a message that [has a line break](has_line_break).
 #[cold]
-pub(super) fn ignore_message(parts: &mut Parts, key: ConnKey, routed: &RoutedMessage<'_>) {
+pub(crate) fn ignore_message(parts: &mut Parts, key: ConnKey, routed: &RoutedMessage<'_>) {
     let (cx, connection) = (&mut parts.cx, &mut parts.connections[key]);
     let subject = invalid_subject(routed).unwrap_or_default();
     let text = format_args!(

@@ -38,7 +38,7 @@ const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
 };
 /// Returns the parser limits for an authenticated peer server. It may send everything that a server
 /// with the options `limits` accepts from its clients.
-fn route_limits(limits: &Limits) -> RouteLimits {
+pub(crate) fn route_limits(limits: &Limits) -> RouteLimits {
     let line_bytes_max = limits.control_line_bytes_max.saturating_mul(LINE_MULTIPLE);
     // Without a limit, a payload can have the largest size that `max_payload` can be set to.
     let payload_bytes_max = usize::try_from(limits.payload_bytes_max).unwrap_or(i32::MAX as usize);
@@ -261,7 +261,7 @@ fn is_of_dialect_one(op: &RouteOp<'_>) -> bool {
 /// Logs an operation in the format of gnatsd 1.4.1, for example `->> [RS+ $G foo]`. INFO is never
 /// logged, and PING and CONNECT are logged elsewhere.
 #[cold]
-fn trace(parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>, bytes: &[u8]) {
+pub(crate) fn trace(parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>, bytes: &[u8]) {
     let (log, peer) = (&mut parts.cx.log, &parts.connections[key].peer);
     if !matches!(op, RouteOp::Connect(_) | RouteOp::Info(_) | RouteOp::Ping) {
         let line = bytes.split(|&byte| byte == b'\n').next();

@@ -1,15 +1,14 @@
-//! Stores the interest of other servers as subscriptions of their routes.
+//! Stores the interest of other servers as subscriptions of their connections.
 
 use super::names::Names;
 use super::unknown::Wanted;
 use crate::accounts::AccountId;
-use crate::engine::connections::may_export;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, SUBSCRIPTION_WORK};
 use crate::engine::{Edge, Level};
-use crate::interest::ConnKey;
-use crate::proto::route::{IMPORTERS_ORIGIN, write};
+use crate::interest::{ConnKey, Inserted, is_behind_leaf, origin_in, server_sid};
+use crate::proto::route::IMPORTERS_ORIGIN;
 use crate::quote::Quoted;
 
 /// Most members that are stored for one queue group on a route.
@@ -18,7 +17,7 @@ const GROUP_MEMBERS_MAX: u32 = 4096;
 /// gets fewer members, so that a single line cannot use hundreds of megabytes.
 const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
 
-/// Adds a subscription of another server, if the permissions of routes allow it.
+/// Adds a subscription of another server, if the permissions allow it.
 pub(super) fn add_interest(
     parts: &mut Parts,
     edge: &mut impl Edge,
@@ -34,11 +33,16 @@ pub(super) fn add_interest(
         interest,
         peers,
     } = parts;
-    let Some(filter) = may_export(cx, subject, queue) else {
+    let Some(filter) = connections.may_export(cx, key, subject, queue) else {
         return Ok(());
     };
     let connection = &mut connections[key];
-    let announcement = interest.needs_announcement(account, subject, queue);
+    let account = match queue.is_some() && is_behind_leaf(sid) {
+        true => account.for_leaf_members(),
+        false => account,
+    };
+    let has_imports = !connection.streams().is_empty();
+    let announcement = has_imports || interest.needs_announcement(account, subject, queue);
     peers.reserve(
         cx,
         interest,
@@ -50,22 +54,16 @@ pub(super) fn add_interest(
     )?;
     cx.quota.charge(SUBSCRIPTION_WORK);
     connection.last_activity = cx.now;
-    if interest
-        .subscribe_filtered(
-            account,
-            key,
-            &mut connection.subs,
-            subject,
-            queue,
-            sid,
-            filter,
-        )
-        .is_err()
-    {
-        // A Go server closes a route on which it gets `-ERR`, and announces the subject again.
-        let text = format_args!("Ignoring interest in invalid subject {}", Quoted(subject));
-        cx.log.add(Level::Warn, &connection.peer, text);
-        cx.quota.charge(subject.len() * QUOTED_BYTE_WORK);
+    let subs = &mut connection.subs;
+    match interest.subscribe_filtered(account, key, subs, subject, queue, sid, filter) {
+        Ok(Inserted::New(id)) if has_imports => connection.update_shadows(interest, id, true),
+        Ok(_) => {}
+        Err(_) => {
+            // A Go server closes a route on which it gets `-ERR`, and announces the subject again.
+            let text = format_args!("Ignoring interest in invalid subject {}", Quoted(subject));
+            cx.log.add(Level::Warn, &connection.peer, text);
+            cx.quota.charge(subject.len() * QUOTED_BYTE_WORK);
+        }
     }
     Ok(())
 }
@@ -92,7 +90,7 @@ pub(super) fn remove_interest(parts: &mut Parts, key: ConnKey, sid: &[u8]) {
 ///
 /// # Cost
 /// Adds or removes at most [`GROUP_MEMBERS_MAX`] subscriptions.
-pub(super) fn set_weight(
+pub(crate) fn set_weight(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
@@ -111,14 +109,15 @@ pub(super) fn set_weight(
         _ => id,
     };
     let group = (!queue.is_empty()).then_some(queue);
-    if weight > 0 && may_export(&parts.cx, subject, group).is_none() {
+    if weight > 0
+        && parts
+            .connections
+            .may_export(&mut parts.cx, key, subject, group)
+            .is_none()
+    {
         return Ok(());
     }
-    let sid = |number: u32| {
-        let mut sid = origin.to_vec();
-        write::interest(&mut sid, account, subject, queue, number + 1);
-        sid
-    };
+    let sid = |number: u32| server_sid([origin, account, subject, queue], number);
     // Without a queue group there is one subscription. A server may announce it repeatedly.
     let members_max = match queue {
         b"" => 1,
@@ -170,12 +169,8 @@ pub(super) fn remove_account(
         .collect::<Vec<_>>()
     {
         let sub = interest.sub(id);
-        // The first word of the sid is the origin with `RS+` behind it. See `set_weight`.
-        let first = sub.sid().split(|&byte| byte == b' ').next();
         removed(Wanted {
-            origin: first
-                .and_then(|word| word.strip_suffix(b"RS+"))
-                .unwrap_or_default(),
+            origin: origin_in(sub.sid()),
             account: names.name(sub.account()).unwrap_or_default().as_bytes(),
             subject: sub.subject(),
             queue: sub.queue().unwrap_or_default(),

@@ -5,12 +5,12 @@
 //! therefore pass through the same lanes and follow the same rules.
 //!
 //! ```text
-//!   clients -> shard -> lane -> cluster shard -> route -> other server      (to_routes.rs)
+//!   clients -> shard -> lane -> cluster shard -> route -> other server      (deliver/servers)
 //!   other server -> route -> cluster shard -> lane -> shard -> clients      (from_routes.rs)
 //! ```
 //!
 //! Every server has a route to every other one, so that a message needs only one hop. It is sent to
-//! another route only for a queue group that has no member left here (`passing.rs`).
+//! another route only for a queue group that has no member left here.
 //!
 //! - `input.rs` handles the operations of other servers, and `interest.rs` stores their interest.
 //! - `accounts.rs` follows changes of the accounts, `names.rs` has their names, and `unknown.rs`
@@ -29,37 +29,39 @@ mod input;
 mod interest;
 mod name;
 mod names;
-mod passing;
 mod probe;
 mod register;
 mod reload;
 mod session;
-mod to_routes;
 mod unknown;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::context::Context;
+use super::deliver::Relay;
 use super::parts::Parts;
-use super::peers::GroupList;
 use super::snapshot::{ConnSnapshot, RouteSnapshot};
-use super::{Edge, EngineConfig, Level, Mutant};
+use super::{Edge, Level, Mutant};
 use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
-use crate::interest::{ConnKey, Interest};
+use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
 use crate::route::{Address, ClientUrls, Membership, Mesh, Task};
 use crate::time::Time;
 use accounts::{Replies, all_ids, mesh_config};
+pub(crate) use dials::route_reason;
+pub(crate) use from_routes::{has_line_break, ignore_message};
+pub(crate) use input::{route_limits, trace};
+pub(crate) use interest::set_weight;
 use names::Names;
-use passing::Passing;
+pub(crate) use session::shown;
 use session::{Session, Stage};
-use to_routes::Receiver;
+pub(crate) use unknown::Wanted;
 
 /// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
 /// The remaining subscriptions follow as the data is sent.
-const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
+pub(crate) const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
 /// Number of client subjects or subscriptions rechecked per turn after the route permissions
 /// change.
 const IMPORTS_PER_TURN: u32 = 4096;
@@ -98,25 +100,26 @@ pub(crate) struct Routes {
     recalls_resume_at: Option<Time>,
     /// Accounts that other servers have announced, and that the resolver should load.
     wanted_accounts: Vec<Box<str>>,
-    passing: Passing,
-    /// Reusable list of the remote subscriptions that receive the current message.
-    receivers: Vec<Receiver>,
-    /// Reusable buffer for the start of a protocol line, or for the tail of a message.
-    line: Vec<u8>,
-    /// Reusable list of the queue groups that a message of another server names.
-    groups: GroupList,
+    relay: Relay,
 }
 
 impl Routes {
-    /// Creates the routes, and lets `interest` collect the subscriptions of all clients.
-    pub(crate) fn new(config: &EngineConfig, interest: &mut Interest, seed: u64) -> Self {
+    /// Creates the routes, and lets the interest table collect the subscriptions of all clients.
+    pub(crate) fn new(parts: &mut Parts, seed: u64) -> Self {
+        let config = &parts.cx.config;
+        let interest = &mut parts.interest;
         let cluster = config.cluster.as_ref();
         interest.collect_clients(cluster.and_then(|cluster| cluster.import.clone()));
         if let Some(clients) = interest.clients() {
             clients.set_system_account(config.accounts.system().map(|account| account.id()));
         }
         let mut names = Names::default();
-        names.update(&config.accounts, &all_ids(&config.accounts));
+        let ids = all_ids(&config.accounts);
+        names.update(&config.accounts, &ids);
+        parts
+            .connections
+            .wires_mut()
+            .update_accounts(&config.accounts, &ids);
         let info = cluster.map(|cluster| cluster.info.clone());
         let mut info = info.unwrap_or_default();
         info.cluster_dynamic |= info.cluster.is_empty();
@@ -138,10 +141,7 @@ impl Routes {
             recalls: Vec::new(),
             recalls_resume_at: None,
             wanted_accounts: Vec::new(),
-            passing: Passing::new(),
-            receivers: Vec::new(),
-            line: Vec::new(),
-            groups: GroupList::default(),
+            relay: Relay::default(),
         }
     }
 
@@ -356,14 +356,14 @@ impl Routes {
     }
 }
 
-/// Closes a route after its pending data.
-fn end(parts: &mut Parts, key: ConnKey, reason: CloseReason) {
+/// Closes the connection to another server after its pending data.
+pub(crate) fn end(parts: &mut Parts, key: ConnKey, reason: CloseReason) {
     parts
         .connections
         .end(&mut parts.cx, key, reason, Farewell::Flush);
 }
 
-/// Logs a line about a route.
-fn log(parts: &mut Parts, level: Level, key: ConnKey, text: std::fmt::Arguments<'_>) {
+/// Logs a line about the connection to another server.
+pub(crate) fn log(parts: &mut Parts, level: Level, key: ConnKey, text: std::fmt::Arguments<'_>) {
     parts.cx.log.add(level, &parts.connections[key].peer, text);
 }

@@ -5,12 +5,31 @@
 //! invented is *dynamic*. It gives way to a configured name, or to a greater dynamic one.
 
 use super::Routes;
+use crate::interest::ConnKey;
 use crate::quote::Printable;
 
 /// Maximum length in bytes of a name that the server adopts. It must fit into CONNECT.
 const NAME_BYTES_MAX: usize = 1024;
 
 impl Routes {
+    /// Returns the name under which hubs know this cluster. All members must use the same one, so
+    /// the lowest id of a member stands in for a missing name.
+    ///
+    /// # Cost
+    /// Linear in the number of connections if the cluster has no name.
+    pub(crate) fn origin(&self) -> &str {
+        if !self.info.cluster.is_empty() {
+            return &self.info.cluster;
+        }
+        let members = self
+            .sessions
+            .keys()
+            .filter_map(|&key| self.mesh.info(ConnKey(key)));
+        members
+            .map(|info| &*info.server_id)
+            .fold(&self.info.server_id, Ord::min)
+    }
+
     /// Returns the error message if the cluster name of a peer conflicts with the local one.
     pub(super) fn name_conflict(&self, name: &str, is_dynamic: bool) -> Option<String> {
         let own = &self.info.cluster;

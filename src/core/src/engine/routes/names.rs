@@ -4,21 +4,12 @@ use std::sync::Arc;
 
 use crate::accounts::{AccountId, Accounts};
 use crate::bytes::bytes_equal;
-use crate::proto::route::write::{self, LineStart};
-
-/// Name of an account, and the start of the lines of its messages.
-#[derive(Debug)]
-struct Entry {
-    name: Arc<str>,
-    /// `None` if the name is too long for a [`LineStart`].
-    start: Option<LineStart>,
-}
 
 /// Names of the accounts.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// Entries by account id. That of a removed account stays, because its subscriptions end later.
-    by_id: Vec<Option<Entry>>,
+    /// Names by account id. That of a removed account stays, because its subscriptions end later.
+    by_id: Vec<Option<Arc<str>>>,
     /// Name and id of the account that was found last.
     last: Option<(Arc<str>, AccountId)>,
     system: Option<AccountId>,
@@ -37,10 +28,7 @@ impl Names {
             if self.by_id.len() <= at {
                 self.by_id.resize_with(at + 1, || None);
             }
-            self.by_id[at] = Some(Entry {
-                name: Arc::clone(account.name()),
-                start: LineStart::new(account.name().as_bytes()),
-            });
+            self.by_id[at] = Some(Arc::clone(account.name()));
         }
     }
 
@@ -62,15 +50,10 @@ impl Names {
         Some(account.id())
     }
 
-    #[inline]
-    fn entry(&self, id: AccountId) -> Option<&Entry> {
-        self.by_id.get(id.0 as usize)?.as_ref()
-    }
-
     /// Returns the name of an account that the server has or has had.
     #[inline]
     pub(super) fn name(&self, id: AccountId) -> Option<&str> {
-        self.entry(id).map(|entry| &*entry.name)
+        self.by_id.get(id.index())?.as_deref()
     }
 
     /// Returns whether `id` is the system account. The counters of routes leave it out, so that
@@ -81,47 +64,6 @@ impl Names {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.by_id.iter().flatten().map(|entry| &*entry.name)
-    }
-
-    /// Returns what precedes the subject in a message of the account `id`. It may be in `buffer`.
-    /// Returns `None` if it does not fit there.
-    #[inline(always)]
-    pub(super) fn message_start<'a>(
-        &self,
-        id: AccountId,
-        is_pinned: bool,
-        has_headers: bool,
-        buffer: &'a mut Option<LineStart>,
-    ) -> Option<&'a [u8]> {
-        if is_pinned {
-            Some(write::message_verb(has_headers))
-        } else if id == AccountId::DEFAULT {
-            Some(write::message_start(has_headers))
-        } else {
-            Some(buffer.insert(self.entry(id)?.start?).text(has_headers))
-        }
-    }
-
-    /// Appends what precedes the subject in a message of the account `id`.
-    #[inline(always)]
-    pub(super) fn write_message_start(
-        &self,
-        line: &mut Vec<u8>,
-        id: AccountId,
-        is_pinned: bool,
-        has_headers: bool,
-    ) {
-        if id == AccountId::DEFAULT && !is_pinned {
-            return line.extend_from_slice(write::message_start(has_headers));
-        }
-        match self.message_start(id, is_pinned, has_headers, &mut None) {
-            Some(start) => line.extend_from_slice(start),
-            None => {
-                line.extend_from_slice(write::message_verb(has_headers));
-                line.extend_from_slice(self.name(id).unwrap_or_default().as_bytes());
-                line.push(b' ');
-            }
-        }
+        self.by_id.iter().flatten().map(|name| &**name)
     }
 }

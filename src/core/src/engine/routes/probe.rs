@@ -34,12 +34,6 @@ pub(super) fn schedule_first_ping(parts: &mut Parts, key: ConnKey) {
 }
 
 impl Routes {
-    /// Returns whether a route is not registered yet, so that it gets no PING. Nothing delays the
-    /// PING of a registered one, because only a PONG proves that both directions work.
-    pub(crate) fn is_opening(&mut self, key: ConnKey) -> bool {
-        self.session(key).stage != Stage::Registered
-    }
-
     /// Returns whether the peer on a route has stopped answering. The route stays open until
     /// `ping_max` is reached, and its messages may be lost in this time.
     pub(super) fn is_silent(&self, parts: &Parts, key: ConnKey, now: Time) -> bool {

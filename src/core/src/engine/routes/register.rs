@@ -9,7 +9,7 @@ use super::probe::schedule_first_ping;
 use super::session::{Held, Stage, shown};
 use super::{Routes, end, log};
 use crate::client::CloseReason;
-use crate::engine::connections::{Peer, Wait};
+use crate::engine::connections::{Peer, Wait, Wire};
 use crate::engine::parts::Parts;
 use crate::engine::schedule::Class;
 use crate::engine::{Edge, Level};
@@ -132,11 +132,11 @@ impl Routes {
             }
             Registration::Refused(rejection) => return self.reject(parts, key, &rejection),
         };
-        let has_headers = info.headers && self.info.headers;
+        let wire = Wire::of_route(info, is_pinned, info.headers && self.info.headers);
+        parts.connections.wires_mut().insert(key, wire);
         let session = self.session(key);
         (session.stage, session.held, session.last_input) = (Stage::Registered, None, now);
         (session.is_main, session.is_pinned) = (is_main, is_pinned);
-        session.has_headers = has_headers;
         session.accepts_updates = info.proto >= PROTO_WITH_UPDATES;
         session.progress = Progress::of(info);
         // INFO may have changed since it was sent.

@@ -75,7 +75,7 @@ impl Routes {
     pub(crate) fn update_all(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
         for key in parts
             .connections
-            .open_keys(|c| parts.connections.is_outdated(c))
+            .open_keys(|c| c.peer.is_route() && parts.connections.is_outdated(c))
         {
             self.update(parts, edge, key);
         }

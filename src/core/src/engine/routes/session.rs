@@ -79,8 +79,6 @@ pub(super) struct Session {
     pub(super) system_subscriptions: usize,
     /// Whether the peer accepts INFO updates.
     pub(super) accepts_updates: bool,
-    /// Whether both servers support message headers.
-    pub(super) has_headers: bool,
     /// Progress of announcing local subscriptions to the peer.
     pub(super) progress: Progress,
     /// Progress of re-announcing all local subscriptions to a peer that may have ignored some of
@@ -108,7 +106,7 @@ pub(super) struct Held {
 }
 
 /// Returns the printable start of a text of another server.
-pub(super) fn shown(text: &[u8]) -> Printable<'_> {
+pub(crate) fn shown(text: &[u8]) -> Printable<'_> {
     Printable(&text[..text.len().min(TEXT_BYTES_MAX)])
 }
 
@@ -153,7 +151,6 @@ impl Routes {
             heard_of: BTreeSet::new(),
             system_subscriptions: 0,
             accepts_updates: false,
-            has_headers: false,
             progress: Progress::new(Dialect::One),
             repetition: None,
             last_input: now,

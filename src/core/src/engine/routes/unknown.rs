@@ -25,16 +25,16 @@ pub(super) struct UnknownInterest {
 
 /// Interest of another server in a subject.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted<'a> {
+pub(crate) struct Wanted<'a> {
     /// Cluster of leaf nodes. Empty for the clients of the server itself.
-    pub(super) origin: &'a [u8],
-    /// Name of the account.
-    pub(super) account: &'a [u8],
-    pub(super) subject: &'a [u8],
+    pub(crate) origin: &'a [u8],
+    /// Name of the account. Empty on a leaf connection.
+    pub(crate) account: &'a [u8],
+    pub(crate) subject: &'a [u8],
     /// Name of the queue group. Empty if there is none.
-    pub(super) queue: &'a [u8],
+    pub(crate) queue: &'a [u8],
     /// Number of subscriptions. 0 ends the interest.
-    pub(super) weight: u32,
+    pub(crate) weight: u32,
 }
 
 impl<'a> Wanted<'a> {

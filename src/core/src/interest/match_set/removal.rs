@@ -5,7 +5,7 @@
 
 use super::{MatchSet, Receiver, Target};
 use crate::interest::hash::spread;
-use crate::interest::subs::{Owner, SubId};
+use crate::interest::subs::{Owner, SubId, is_behind_leaf};
 use crate::meter::{Meter, MeteredVec, RECEIVER_WORK, VISIT_WORK};
 
 impl MatchSet {
@@ -104,6 +104,7 @@ impl MatchSet {
         let group_at = group_at?;
         let group = &mut self.groups[group_at];
         let moved = if is_local {
+            group.leaf_members -= u32::from(is_behind_leaf(receiver.sid));
             remove_target(&mut group.members)
         } else {
             let removed = group.remote.swap_remove(at);

@@ -9,8 +9,8 @@ use crate::proto::error::ParseError;
 use crate::proto::line::{is_canonical, without_padding};
 use crate::proto::parser::unknown_operation;
 
-/// Message received from a cluster peer.
-#[derive(Debug, PartialEq, Eq)]
+/// Message received from another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoutedMessage<'a> {
     /// Subject of the message. It has not been validated.
     pub subject: &'a [u8],
@@ -27,6 +27,8 @@ pub struct RoutedMessage<'a> {
     pub tail: Option<&'a [u8]>,
     /// Identity and history of the message, if its sender has passed them on.
     pub via: Option<Via>,
+    /// Cluster of the leaf that has sent the message to another member, or empty.
+    pub origin: &'a [u8],
 }
 
 impl<'a> RoutedMessage<'a> {
@@ -152,7 +154,18 @@ pub fn parse_routed<'a>(
     is_pinned: bool,
     limits: &RouteLimits,
 ) -> Option<(RoutedMessage<'a>, usize)> {
-    let (arguments, has_headers) = match buf.strip_prefix(b"RMSG ") {
+    parse_canonical(buf, b"RMSG ", is_pinned, limits)
+}
+
+/// Implements [`parse_routed`]. `verb` begins a message without headers.
+#[inline(always)]
+pub(in crate::proto) fn parse_canonical<'a>(
+    buf: &'a [u8],
+    verb: &[u8; 5],
+    is_pinned: bool,
+    limits: &RouteLimits,
+) -> Option<(RoutedMessage<'a>, usize)> {
+    let (arguments, has_headers) = match buf.strip_prefix(verb) {
         Some(arguments) => (arguments, false),
         None => (buf.strip_prefix(b"HMSG ")?, true),
     };
@@ -179,6 +192,7 @@ pub fn parse_routed<'a>(
             .get(buf.len() - tail.len()..len)
             .filter(|_| queues.is_empty()),
         via: None,
+        origin: &[],
     };
     Some((message, len))
 }
@@ -257,6 +271,7 @@ pub(super) fn parse<'a>(
         },
         reply: header.reply,
         via: header.via,
+        origin: header.origin,
         headers_len: headers_len.filter(|_| !is_without_headers),
         body: &buf[line.end..end_at],
         tail: is_canonical.then(|| &buf[tail_at..needed]),
@@ -277,12 +292,14 @@ struct Header<'a> {
     /// Offset of the arguments that follow the subject and the subscription ID or account.
     tail_at: usize,
     via: Option<Via>,
+    origin: &'a [u8],
 }
 
 impl<'a> Header<'a> {
     fn read(arguments: &'a [u8], mut form: Form, is_pinned: bool) -> Option<Self> {
         let mut words = Words::new(arguments);
         let mut via = None;
+        let mut origin = &[][..];
         if form == Form::Via {
             let (request, forwards) = (number(words.next()?)?, number(words.next()?)?);
             let word = words.next()?;
@@ -298,8 +315,7 @@ impl<'a> Header<'a> {
                 _ => return None,
             };
         } else if form == Form::Leaf {
-            // The origin only matters to a server that has leaf nodes itself.
-            words.next()?;
+            origin = words.next()?;
             form = Form::Headers;
         }
         let (first, second) = (
@@ -326,6 +342,7 @@ impl<'a> Header<'a> {
             size_text,
             tail_at,
             via,
+            origin,
         })
     }
 

@@ -30,6 +30,7 @@ pub use message::{Queues, Recipients, RoutedMessage, Via, parse_routed, split_st
 use super::error::ParseError;
 use super::parser::{find_line_end, unknown_operation};
 use message::Form;
+pub(super) use message::parse_canonical;
 use words::{Words, is_blank};
 
 /// Name of the default account, which is the only one in [`Dialect::One`].
@@ -119,7 +120,7 @@ pub enum RouteOp<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verb {
+pub(super) enum Verb {
     Connect,
     Info,
     Ping,
@@ -173,7 +174,7 @@ const VERBS: [(Verb, &[u8]); 19] = [
 ///
 /// One pass over the protocol line. Allocates only on error.
 pub fn parse_route<'a>(buf: &'a [u8], limits: &RouteLimits) -> Result<ParsedRoute<'a>, ParseError> {
-    parse(buf, false, limits)
+    parse(buf, &VERBS, false, limits)
 }
 
 /// Parses an operation of a pinned connection like [`parse_route`].
@@ -185,15 +186,17 @@ pub fn parse_pinned<'a>(
     buf: &'a [u8],
     limits: &RouteLimits,
 ) -> Result<ParsedRoute<'a>, ParseError> {
-    parse(buf, true, limits)
+    parse(buf, &VERBS, true, limits)
 }
 
-fn parse<'a>(
+/// Parses an operation with one of the `verbs`.
+pub(super) fn parse<'a>(
     buf: &'a [u8],
+    verbs: &[(Verb, &[u8])],
     is_pinned: bool,
     limits: &RouteLimits,
 ) -> Result<ParsedRoute<'a>, ParseError> {
-    let Some((verb, verb_len)) = match_verb(buf)? else {
+    let Some((verb, verb_len)) = match_verb(buf, verbs)? else {
         return Ok(ParsedRoute::More);
     };
     let end = find_line_end(&buf[verb_len..]);
@@ -241,9 +244,9 @@ fn parse<'a>(
 
 /// Returns the verb at the start of `buf` and its length. Returns `None` if more bytes are needed
 /// to identify it.
-fn match_verb(buf: &[u8]) -> Result<Option<(Verb, usize)>, ParseError> {
+fn match_verb(buf: &[u8], verbs: &[(Verb, &[u8])]) -> Result<Option<(Verb, usize)>, ParseError> {
     let mut longest = 0;
-    for (verb, name) in VERBS {
+    for &(verb, name) in verbs {
         let pairs = name.iter().zip(buf);
         let matched = pairs.take_while(|(n, b)| n.eq_ignore_ascii_case(b)).count();
         if matched == name.len() {

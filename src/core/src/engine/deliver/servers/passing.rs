@@ -8,13 +8,15 @@
 //! | this implementation | [`Via`] | The message has been passed on fewer than ten times. |
 //! | gnatsd 1.x | `MSG` for one member | This server has told it that no member is left. |
 //! | nats-server 2.x | `RMSG` | The same, and it has no other subscriptions for the subject. |
+//! | a leaf or a hub | `LMSG` | It has no other subscriptions for the subject. |
 //!
 //! A Go server does not count how often a message is passed on, so it must not have a reason to
 //! return it. And nats-server delivers each `RMSG` to its subscriptions outside of queue groups.
 
+use crate::engine::connections::Wire;
 use crate::engine::peers::{Envelope, FORWARDS_MAX, Forwarded, Permit, Recent, RequestId};
 use crate::engine::refs::Origin;
-use crate::proto::route::{RouteInfo, Via};
+use crate::proto::route::Via;
 use crate::shard_set::ShardSet;
 
 /// Amount that a forward to another server adds to the count of forwards. A message is thus dropped
@@ -31,12 +33,12 @@ struct Publisher {
 
 /// Publishers of recent messages that another server may pass back.
 #[derive(Debug)]
-pub(super) struct Passing {
+pub(in crate::engine::deliver) struct Passing {
     publishers: Recent<RequestId, Publisher>,
 }
 
 impl Passing {
-    pub(super) fn new() -> Self {
+    pub(in crate::engine::deliver) fn new() -> Self {
         Passing {
             publishers: Recent::new(),
         }
@@ -64,7 +66,7 @@ impl Passing {
 
     /// Stores how often another server has passed a message on. If it was published on this server,
     /// this also restores its publisher.
-    pub(super) fn restore(&self, message: &mut Envelope<'_>, via: Via) {
+    pub(in crate::engine::deliver) fn restore(&self, message: &mut Envelope<'_>, via: Via) {
         if via.forwards == 0 {
             return;
         }
@@ -82,17 +84,13 @@ impl Passing {
 }
 
 /// Returns what a server of this implementation must know about a message besides its content, or
-/// `None` if there is nothing. `info` returns the INFO of the receiving server.
+/// `None` if there is nothing.
 #[inline]
-pub(super) fn via_of<'a>(
-    message: &Envelope<'_>,
-    info: impl FnOnce() -> Option<&'a RouteInfo>,
-) -> Option<Via> {
+pub(super) fn via_of(message: &Envelope<'_>, wire: &Wire) -> Option<Via> {
     let forwards = message.forwarded.map(|way| way.forwards);
     let has_history = message.request.is_some() || forwards.is_some();
-    let info = (has_history || message.is_imported).then(info)??;
-    let is_imported = message.is_imported && info.imports;
-    (info.via && (has_history || is_imported)).then(|| Via {
+    let is_imported = message.is_imported && wire.has_imports;
+    (wire.has_via && (has_history || is_imported)).then(|| Via {
         request: RequestId::encode(message.request),
         forwards: forwards.map_or(0, |forwards| forwards.saturating_add(ROUTE_FORWARDS)),
         is_imported,

@@ -1,0 +1,220 @@
+//! What a delivery must know about the connections to other servers.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::{Connection, Connections, Output};
+use crate::accounts::{AccountId, Accounts};
+use crate::interest::ConnKey;
+use crate::permissions::Permissions;
+use crate::proto::route::write::{self, LineStart};
+use crate::proto::route::{Dialect, RouteInfo};
+
+/// What the other server is to this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    /// A member of the same cluster.
+    Route,
+    /// A leaf node that this server has accepted.
+    Leaf,
+    /// A hub that this server has dialled.
+    Hub,
+}
+
+/// The form in which another server takes messages. It gets each of them once for all of its
+/// subscriptions.
+#[derive(Debug)]
+pub(crate) struct Wire {
+    pub(crate) side: Side,
+    /// Whether both servers support message headers.
+    pub(crate) has_headers: bool,
+    /// Largest body that the server takes, in bytes.
+    pub(crate) body_bytes_max: usize,
+    /// Dialect of a route. A leaf connection resembles the second one.
+    pub(crate) dialect: Dialect,
+    /// Whether the lines name no account.
+    pub(crate) is_pinned: bool,
+    /// Whether a route understands `VIA`.
+    pub(crate) has_via: bool,
+    /// Whether a route understands the mark of an imported message.
+    pub(crate) has_imports: bool,
+    /// Whether a route understands `LMSG`.
+    pub(crate) has_origins: bool,
+    /// Cluster at the other end of a leaf connection, or empty.
+    pub(crate) origin: Rc<[u8]>,
+    /// Subscribe permissions with the subjects that may leave on a leaf connection.
+    pub(crate) outbound: Option<Arc<Permissions>>,
+    /// Number of the last message for which the connection was chosen.
+    pub(crate) chosen_for: Cell<u64>,
+}
+
+impl Wire {
+    /// Returns the wire of the member that has sent `info`.
+    pub(crate) fn of_route(info: &RouteInfo, is_pinned: bool, has_headers: bool) -> Self {
+        Wire {
+            dialect: info.dialect(),
+            is_pinned,
+            has_via: info.via,
+            has_imports: info.imports,
+            has_origins: info.lnoc || info.ln,
+            ..Wire::new(Side::Route, has_headers)
+        }
+    }
+
+    /// Returns a wire for one account, without limits or extensions.
+    pub(crate) fn new(side: Side, has_headers: bool) -> Self {
+        Wire {
+            side,
+            has_headers,
+            body_bytes_max: usize::MAX,
+            dialect: Dialect::Two,
+            is_pinned: true,
+            has_via: false,
+            has_imports: false,
+            has_origins: false,
+            origin: Rc::default(),
+            outbound: None,
+            chosen_for: Cell::new(0),
+        }
+    }
+}
+
+/// Name of an account, and the start of the lines of its messages on a route.
+#[derive(Debug)]
+struct AccountStart {
+    name: Arc<str>,
+    /// `None` if the name is too long for a [`LineStart`].
+    start: Option<LineStart>,
+}
+
+/// Wires of a shard. A connection has one from the end of its handshake until it is released.
+#[derive(Debug, Default)]
+pub(crate) struct Wires {
+    by_key: Vec<Option<Wire>>,
+    /// Number of wires that are no routes.
+    leaves: usize,
+    /// Entries by account id. That of a removed account stays, because its subscriptions end later.
+    accounts: Vec<Option<AccountStart>>,
+    system: Option<AccountId>,
+}
+
+impl Wires {
+    #[inline]
+    pub(crate) fn get(&self, key: ConnKey) -> Option<&Wire> {
+        self.by_key.get(key.0 as usize)?.as_ref()
+    }
+
+    pub(crate) fn get_mut(&mut self, key: ConnKey) -> Option<&mut Wire> {
+        self.by_key.get_mut(key.0 as usize)?.as_mut()
+    }
+
+    pub(crate) fn insert(&mut self, key: ConnKey, wire: Wire) {
+        let at = key.0 as usize;
+        self.by_key
+            .resize_with(self.by_key.len().max(at + 1), || None);
+        self.leaves += usize::from(wire.side != Side::Route);
+        self.by_key[at] = Some(wire);
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, key: ConnKey) {
+        if let Some(wire) = self.by_key.get_mut(key.0 as usize).and_then(Option::take) {
+            self.leaves -= usize::from(wire.side != Side::Route);
+        }
+    }
+
+    /// Returns whether there are leaf connections. Otherwise the message of a server is only for
+    /// clients.
+    #[inline]
+    pub(crate) fn has_leaves(&self) -> bool {
+        self.leaves > 0
+    }
+
+    /// Adds the names of new accounts.
+    ///
+    /// # Cost
+    /// Linear in the number of `changed` accounts.
+    pub(crate) fn update_accounts(&mut self, accounts: &Accounts, changed: &[AccountId]) {
+        self.system = accounts.system().map(|account| account.id());
+        for account in changed.iter().filter_map(|&id| accounts.get(id)) {
+            let at = account.id().index();
+            self.accounts
+                .resize_with(self.accounts.len().max(at + 1), || None);
+            self.accounts[at] = Some(AccountStart {
+                name: Arc::clone(account.name()),
+                start: LineStart::new(account.name().as_bytes()),
+            });
+        }
+    }
+
+    /// Returns the name of an account that the server has or has had.
+    pub(crate) fn account_name(&self, id: AccountId) -> &[u8] {
+        let entry = self.accounts.get(id.index()).and_then(Option::as_ref);
+        entry.map_or(&[], |entry| entry.name.as_bytes())
+    }
+
+    /// Returns whether the counters leave out the messages of an account on `wire`. Those of routes
+    /// show only the traffic of clients.
+    #[inline(always)]
+    pub(crate) fn is_uncounted(&self, wire: &Wire, id: AccountId) -> bool {
+        id != AccountId::DEFAULT && self.system == Some(id) && wire.side == Side::Route
+    }
+
+    /// Returns what precedes the subject in a message of the account `id`. It may be in `buffer`.
+    /// Returns `None` if it does not fit there.
+    #[inline(always)]
+    pub(crate) fn message_start<'a>(
+        &self,
+        wire: &Wire,
+        id: AccountId,
+        has_headers: bool,
+        buffer: &'a mut Option<LineStart>,
+    ) -> Option<&'a [u8]> {
+        if wire.is_pinned {
+            Some(match wire.side {
+                Side::Leaf | Side::Hub if !has_headers => b"LMSG ",
+                _ => write::message_verb(has_headers),
+            })
+        } else if id == AccountId::DEFAULT {
+            Some(write::message_start(has_headers))
+        } else {
+            let start = self.accounts.get(id.index())?.as_ref()?.start?;
+            Some(buffer.insert(start).text(has_headers))
+        }
+    }
+
+    /// Like [`message_start`](Self::message_start), but also returns `None` unless the subject and
+    /// the tail are the rest of the message, and the message is counted.
+    #[inline(always)]
+    pub(crate) fn verbatim_start<'a>(
+        &self,
+        wire: &Wire,
+        id: AccountId,
+        has_headers: bool,
+        buffer: &'a mut Option<LineStart>,
+    ) -> Option<&'a [u8]> {
+        let is_verbatim = wire.dialect == Dialect::Two && (wire.has_headers || !has_headers);
+        match is_verbatim && !self.is_uncounted(wire, id) {
+            true => self.message_start(wire, id, has_headers, buffer),
+            false => None,
+        }
+    }
+}
+
+impl Connections {
+    #[inline]
+    pub(crate) fn wires(&self) -> &Wires {
+        &self.wires
+    }
+
+    pub(crate) fn wires_mut(&mut self) -> &mut Wires {
+        &mut self.wires
+    }
+
+    /// Like [`with_output`](Self::with_output), and also returns the wires.
+    #[inline]
+    pub(crate) fn with_wires(&mut self, key: ConnKey) -> (&mut Connection, &mut Output, &Wires) {
+        (self.table.at(key), &mut self.output, &self.wires)
+    }
+}

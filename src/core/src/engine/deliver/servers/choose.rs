@@ -1,0 +1,252 @@
+//! Decides which other servers get a message.
+//!
+//! | message of | routes | accepted leaves | hubs |
+//! | --- | --- | --- | --- |
+//! | a client, or an accepted leaf | yes | yes | yes |
+//! | a hub | no: each member gets its own copy | yes | yes |
+//! | a route | only if [passed on](super::passing) | yes | only replies of imports |
+//!
+//! No message returns to its connection, or to the cluster of leaves that it has come from. In a
+//! queue group, the clients of this cluster come before those behind leaf connections.
+
+use std::rc::Rc;
+
+use super::Receiver;
+use crate::engine::connections::{Connections, Side, Wire};
+use crate::engine::deliver::groups::{Among, DRAWS_MAX, Member, choose_member};
+use crate::engine::deliver::{Fanout, Reach};
+use crate::engine::peers::Envelope;
+use crate::interest::{ConnKey, Group, Subs, Target, is_behind_leaf, origin_in};
+use crate::meter::{CHOICE_WORK, SKIP_WORK};
+use crate::proto::route::Dialect;
+use crate::shard_set::ShardSet;
+use crate::subject::is_service_reply;
+
+/// Where a message may go, which follows from its sender.
+#[derive(Clone, Copy, Debug)]
+struct Ways<'a> {
+    to_routes: bool,
+    to_hubs: bool,
+    /// Leaf connection that has sent the message.
+    sender: Option<ConnKey>,
+    /// Whether a service import has made a new message from that of `sender`.
+    is_imported: bool,
+    /// Cluster from which the message has come over a leaf connection, or empty.
+    origin: &'a [u8],
+}
+
+impl Ways<'_> {
+    /// Ways of a message of this server or its clients.
+    const ALL: Ways<'static> = Ways {
+        to_routes: true,
+        to_hubs: true,
+        sender: None,
+        is_imported: false,
+        origin: b"",
+    };
+
+    fn is_from_hub(&self) -> bool {
+        self.sender.is_some() && !self.to_routes
+    }
+
+    /// Returns the wire of `target` if the message may go there.
+    #[inline(always)]
+    fn wire_to<'w>(
+        &self,
+        target: &Target,
+        connections: &'w Connections,
+        subs: &Subs,
+    ) -> Option<&'w Wire> {
+        let wire = connections.wires().get(target.conn)?;
+        let is_allowed = match wire.side {
+            Side::Route => {
+                self.to_routes
+                    && (self.origin.is_empty()
+                        || self.is_imported
+                        || self.origin != origin_in(subs[target.sub].sid()))
+            }
+            Side::Hub if !self.to_hubs => false,
+            Side::Leaf | Side::Hub => {
+                let is_same = *self.origin == *wire.origin;
+                let is_unknown = self.origin.is_empty() || wire.origin.is_empty();
+                let is_echo = match self.is_imported || subs[target.sub].parent().is_some() {
+                    false => is_same && !is_unknown,
+                    // With imports at both ends, a message could circle between a hub and its leaf.
+                    true => self.is_from_hub() && wire.side == Side::Hub && (is_same || is_unknown),
+                };
+                self.sender != Some(target.conn) && !is_echo && connections[target.conn].is_open()
+            }
+        };
+        is_allowed.then_some(wire)
+    }
+}
+
+impl<'a> Fanout<'a> {
+    /// Returns the ways of a message without its origin, and the origin of its leaf connection.
+    #[inline(always)]
+    fn ways(&self, message: &Envelope<'_>) -> (Ways<'static>, Option<Rc<[u8]>>) {
+        let is_relayed = self.progress.reach == Reach::Relayed;
+        if !is_relayed && message.origin.shard != self.cx.shard {
+            return (Ways::ALL, None);
+        }
+        let key = message.origin.conn.key();
+        let is_forwarded = message.forwarded.is_some();
+        let of_route = Ways {
+            to_routes: !is_relayed,
+            to_hubs: is_service_reply(message.subject),
+            ..Ways::ALL
+        };
+        let sender = self.connections.find(message.origin.conn);
+        match sender.and_then(|_| self.connections.wires().get(key)) {
+            // A message that a route passes back has its first publisher again.
+            _ if is_relayed && is_forwarded => (of_route, None),
+            Some(wire) if wire.side != Side::Route => {
+                let ways = Ways {
+                    to_routes: wire.side == Side::Leaf,
+                    sender: Some(key),
+                    is_imported: message.is_imported,
+                    ..Ways::ALL
+                };
+                (ways, Some(Rc::clone(&wire.origin)))
+            }
+            Some(_) if is_relayed || is_forwarded => (of_route, None),
+            // The reply of a route has passed an import, and is new in its account.
+            _ => (Ways::ALL, None),
+        }
+    }
+
+    /// Chooses the shard for a queue group of a message that enters the server on this shard.
+    /// Returns `None` for this shard itself.
+    pub(in crate::engine::deliver) fn choose_shard_of_clients(
+        &mut self,
+        group: &Group,
+        message: &Envelope<'_>,
+    ) -> Option<u16> {
+        let on_routes = group.members.len() - group.leaf_members as usize;
+        let may_leave = on_routes > 0
+            && self.connections.wires().has_leaves()
+            && self.ways(message).0.to_routes;
+        let rng = &mut self.scratch.rng;
+        if may_leave && rng.below(on_routes + group.remote_weight as usize) < on_routes {
+            return None;
+        }
+        let among = Among {
+            is_here: false,
+            excluded: None,
+            skipped: ShardSet::NONE,
+        };
+        match choose_member(group, among, rng, &mut self.meter)? {
+            Member::OnShard(shard) => Some(shard),
+            Member::Here(_) => None,
+        }
+    }
+
+    /// Lists the connections and the members of queue groups that receive a message.
+    #[inline(always)]
+    pub(super) fn choose_servers(&mut self, message: &Envelope<'_>, routed_origin: &[u8]) {
+        let set = self.set;
+        let (ways, origin) = self.ways(message);
+        let ways = Ways {
+            origin: origin.as_deref().unwrap_or(routed_origin),
+            ..ways
+        };
+        self.scratch.servers.receivers.clear();
+        self.scratch.servers.served = 0;
+        self.scratch.duplicate_check += 1;
+        let check = self.scratch.duplicate_check;
+        // The subscriptions outside of queue groups have got such a message in another copy.
+        let is_second_copy = message.forwarded.is_some()
+            || !message.to_plain && self.progress.reach == Reach::Relayed;
+        if message.to_plain || is_second_copy {
+            for target in set.plain.walk(&mut self.meter) {
+                if let Some(wire) = ways.wire_to(target, self.connections, self.subs)
+                    && (wire.chosen_for.replace(check) != check
+                        || self.subs[target.sub].parent().is_some())
+                    && message.to_plain
+                {
+                    self.add_receiver(target, None);
+                }
+            }
+        }
+        while let Some(group) = self.next_group() {
+            let may_return = message.origin.shard == self.cx.shard && group.remote_weight > 0;
+            // The module `passing` has these rules.
+            let takes = |wire: &Wire| {
+                let is_exact = wire.dialect == Dialect::One || wire.chosen_for.get() != check;
+                !is_second_copy
+                    || wire.has_via
+                    || is_exact && !(may_return && wire.side == Side::Route)
+            };
+            match self.choose_server_member(group, ways, takes) {
+                Some(target) => self.add_receiver(target, Some(group.name_hash)),
+                None => self.leave_unserved(group.name_hash),
+            }
+        }
+        let chosen = &mut self.scratch.servers;
+        // The cluster has not seen what an import has made of its message.
+        chosen.origin = origin.filter(|it| !it.is_empty() && !message.is_imported);
+        if chosen.receivers.len() > 1 {
+            chosen
+                .receivers
+                .sort_by_key(|receiver| receiver.copy_key(set));
+        }
+    }
+
+    #[inline(always)]
+    fn add_receiver(&mut self, target: &Target, group: Option<u64>) {
+        let sub = &mut self.subs[target.sub];
+        sub.delivered += 1;
+        self.scratch.servers.receivers.push(Receiver {
+            target: *target,
+            conn: self.connections[target.conn].id(),
+            group,
+            is_shadow: sub.parent().is_some(),
+        });
+    }
+
+    /// Chooses a random member that `ways` lead to, and whose server `takes` the message.
+    ///
+    /// # Cost
+    /// The group is searched only if almost none of its members can be chosen. That is charged.
+    #[inline(always)]
+    fn choose_server_member(
+        &mut self,
+        group: &'a Group,
+        ways: Ways<'_>,
+        takes: impl Fn(&Wire) -> bool,
+    ) -> Option<&'a Target> {
+        self.meter.charge(CHOICE_WORK);
+        let members = &group.members;
+        let distant = group.leaf_members as usize;
+        let near = if ways.to_routes {
+            members.len() - distant
+        } else {
+            0
+        };
+        for (is_distant, count) in [(false, near), (true, distant)] {
+            if count == 0 {
+                continue;
+            }
+            let fits = |member: &&Target| {
+                (count == members.len()
+                    || is_behind_leaf(self.subs[member.sub].sid()) == is_distant)
+                    && ways
+                        .wire_to(member, self.connections, self.subs)
+                        .is_some_and(&takes)
+            };
+            for _ in 0..DRAWS_MAX.min(members.len()) {
+                let member = &members[self.scratch.rng.below(members.len())];
+                if fits(&member) {
+                    return Some(member);
+                }
+                self.meter.charge(SKIP_WORK);
+            }
+            self.meter.charge(members.len() * SKIP_WORK);
+            let mut fitting = members.walk(&mut self.meter).iter().filter(fits);
+            if let count @ 1.. = fitting.clone().count() {
+                return fitting.nth(self.scratch.rng.below(count));
+            }
+        }
+        None
+    }
+}

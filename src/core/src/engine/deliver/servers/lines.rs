@@ -1,0 +1,219 @@
+//! Writes a message to the outbox of another server.
+//!
+//! A leaf connection or a route of dialect two gets a message once, with the names of the queue
+//! groups for which one of its members was chosen. A route of dialect one gets it once for its
+//! subscriptions outside queue groups, and once more for each chosen member.
+
+use super::Receiver;
+use super::passing::via_of;
+use crate::engine::connections::Side;
+use crate::engine::deliver::Fanout;
+use crate::engine::peers::Envelope;
+use crate::interest::ConnKey;
+use crate::proto::Run;
+use crate::proto::leaf::LINE_BYTES_MAX;
+use crate::proto::route::{Dialect, write};
+
+/// How the line for a server ends.
+#[derive(Clone, Copy, Debug)]
+struct Form {
+    has_headers: bool,
+    /// Whether the line has a size of the headers even if there are none.
+    has_both_sizes: bool,
+    is_counted: bool,
+    /// Largest body in bytes that a leaf connection takes. `None` for a route.
+    body_bytes_max: Option<usize>,
+}
+
+impl Fanout<'_> {
+    /// Sends the `run` that begins with the plain `message` to the `receivers` of one connection.
+    ///
+    /// # Cost
+    /// Each copy is charged.
+    pub(super) fn send_run(
+        &mut self,
+        receivers: &[Receiver],
+        message: &Envelope<'_>,
+        run: &Run<'_>,
+    ) {
+        let set = self.set;
+        let first = &receivers[0];
+        let key = first.target.conn;
+        self.subs[first.target.sub].delivered += run.count() as u64 - 1;
+        let wires = self.connections.wires();
+        let mut buffer = None;
+        if !first.is_shadow
+            && !self.connections[key].is_traced()
+            && let Some(wire) = wires
+                .get(key)
+                .filter(|it| run.bodies_len() <= it.body_bytes_max)
+            && let Some(start) = wires.verbatim_start(wire, message.account, false, &mut buffer)
+        {
+            self.scratch.line.clear();
+            for part in [start, message.subject, b" "] {
+                self.scratch.line.extend_from_slice(part);
+            }
+            self.append_to_server(key, run.count() as u64, |outbox, pool, line| {
+                outbox.push_run(pool, line, run);
+                run.bodies_len()
+            });
+            return;
+        }
+        for (tail, body_len) in run.messages() {
+            let message = Envelope {
+                tail,
+                body_len,
+                ..*message
+            };
+            for receivers in receivers.chunk_by(|a, b| a.copy_key(set) == b.copy_key(set)) {
+                self.send(receivers, &message, None);
+            }
+        }
+    }
+
+    /// Sends a message to the `receivers` of one copy. `origin` is its cluster of leaves.
+    ///
+    /// # Cost
+    /// Each copy is charged.
+    #[inline]
+    pub(super) fn send(
+        &mut self,
+        receivers: &[Receiver],
+        message: &Envelope<'_>,
+        origin: Option<&[u8]>,
+    ) {
+        let key = receivers[0].target.conn;
+        let wires = self.connections.wires();
+        let Some(wire) = wires.get(key) else {
+            return;
+        };
+        // `VIA` cannot name an origin, and only a message that is passed on depends on it.
+        let has_origin = |_: &_| wire.has_origins && !(wire.has_via && message.forwarded.is_some());
+        let origin = origin.filter(has_origin);
+        let form = Form {
+            has_headers: message.headers_len > 0 && wire.has_headers,
+            has_both_sizes: origin.is_some(),
+            is_counted: !wires.is_uncounted(wire, message.account),
+            body_bytes_max: (wire.side != Side::Route).then_some(wire.body_bytes_max),
+        };
+        if wire.dialect == Dialect::One {
+            return self.send_to_each(receivers, message, form);
+        }
+        let line = &mut self.scratch.line;
+        line.clear();
+        let account = || wires.account_name(message.account);
+        if let Some(origin) = origin {
+            let words = [&b"LMSG"[..], origin]
+                .into_iter()
+                .chain((!wire.is_pinned).then(account));
+            words.for_each(|word| push_word(line, word));
+        } else {
+            if let Some(via) = via_of(message, wire) {
+                write::via(line, via);
+            }
+            match wires.message_start(wire, message.account, form.has_headers, &mut None) {
+                Some(start) => line.extend_from_slice(start),
+                None => {
+                    line.extend_from_slice(write::message_verb(form.has_headers));
+                    push_word(line, account());
+                }
+            }
+        }
+        push_word(
+            line,
+            receivers[0]
+                .imported_subject(self.set)
+                .unwrap_or(message.subject),
+        );
+        self.finish_line(key, receivers, message, form);
+    }
+
+    /// Sends a message to each of the `receivers` on a route of dialect one.
+    ///
+    /// # Cost
+    /// Each copy is charged.
+    #[inline(never)]
+    fn send_to_each(&mut self, receivers: &[Receiver], message: &Envelope<'_>, form: Form) {
+        for Receiver { target, .. } in receivers {
+            let line = &mut self.scratch.line;
+            line.clear();
+            line.extend_from_slice(self.set.start_before(target));
+            line.extend_from_slice(self.set.prefix(target));
+            // Without its first letter, the prefix is that of a MSG line.
+            line.remove(0);
+            self.finish_line(target.conn, &[], message, form);
+        }
+    }
+
+    /// Completes the line, which ends after the subject or the sid, and appends it with the body to
+    /// the outbox of `key`. The line names the groups of the members among `receivers`.
+    ///
+    /// # Cost
+    /// Linear in the appended bytes, which are charged.
+    #[inline(always)]
+    fn finish_line(
+        &mut self,
+        key: ConnKey,
+        receivers: &[Receiver],
+        message: &Envelope<'_>,
+        form: Form,
+    ) {
+        let line = &mut self.scratch.line;
+        let mut members = receivers.iter().filter(|it| it.group.is_some()).peekable();
+        let mut rest = message.tail;
+        let mut rest_of_line = message.line_len();
+        let mut skipped = 0;
+        if members.peek().is_some()
+            || !form.has_headers && (message.headers_len > 0 || form.has_both_sizes)
+        {
+            let words = message.line();
+            match (members.peek(), words.reply) {
+                (None, _) => {}
+                (Some(_), None) => line.extend_from_slice(b"| "),
+                (Some(_), Some(_)) => line.extend_from_slice(b"+ "),
+            }
+            if let Some(reply) = words.reply {
+                push_word(line, reply);
+            }
+            for member in members {
+                push_word(
+                    line,
+                    self.subs[member.target.sub].queue().unwrap_or_default(),
+                );
+            }
+            if form.has_both_sizes && !form.has_headers {
+                line.extend_from_slice(b"0 ");
+            }
+            skipped = message.write_sizes(line, &words, form.has_headers);
+            rest = rest.get(rest_of_line + skipped..).unwrap_or_default();
+            rest_of_line = 0;
+        }
+        let body_len = message.body_len - skipped;
+        if form
+            .body_bytes_max
+            .is_some_and(|max| body_len > max || line.len() + rest_of_line > LINE_BYTES_MAX)
+        {
+            return self.connections[key].drop_oversized(self.cx, message.subject, body_len);
+        }
+        let is_sent = self.append_to_server(key, form.is_counted.into(), |outbox, pool, line| {
+            outbox.push(pool, line, rest);
+            if let Some(body) = message.shared_body {
+                outbox.push_shared(pool, body, skipped);
+            }
+            if form.is_counted { body_len } else { 0 }
+        });
+        let connection = &self.connections[key];
+        if is_sent && connection.is_traced() {
+            connection.trace_sent(
+                self.cx,
+                &[&self.scratch.line, &rest[..rest_of_line]].concat(),
+            );
+        }
+    }
+}
+
+#[inline(always)]
+fn push_word(line: &mut Vec<u8>, word: &[u8]) {
+    line.extend_from_slice(word);
+    line.push(b' ');
+}

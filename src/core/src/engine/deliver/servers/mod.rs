@@ -1,0 +1,157 @@
+//! The copy stage of the pipeline on the shard for servers, whose receivers are routes and leaf
+//! connections.
+//!
+//! `choose.rs` first lists the connections that get a message, and the chosen members of its queue
+//! groups. `lines.rs` then writes one copy for each connection, which can take several turns.
+
+mod choose;
+mod lines;
+mod passing;
+
+use std::mem;
+use std::rc::Rc;
+
+use super::Fanout;
+use crate::engine::peers::Envelope;
+use crate::engine::refs::ConnRef;
+use crate::interest::{MatchSet, StillReceives, Target};
+use crate::proto::Run;
+pub(super) use passing::Passing;
+
+/// Subscription of another server that receives the current message.
+#[derive(Clone, Copy, Debug)]
+struct Receiver {
+    target: Target,
+    conn: ConnRef,
+    /// Hash of the name of its queue group.
+    group: Option<u64>,
+    /// Whether it stands for a leaf connection of another account, which imports a stream.
+    is_shadow: bool,
+}
+
+impl Receiver {
+    /// Returns the subject that the other server sees, unless that is the published one.
+    #[inline]
+    fn imported_subject<'a>(&self, set: &'a MatchSet) -> Option<&'a [u8]> {
+        let prefix = self.is_shadow.then(|| set.prefix(&self.target))?;
+        prefix.split(|&byte| byte == b' ').nth(1)
+    }
+
+    /// Returns what the receivers of one copy have in common.
+    #[inline]
+    fn copy_key<'a>(&self, set: &'a MatchSet) -> (u32, Option<&'a [u8]>) {
+        (self.target.conn.0, self.imported_subject(set))
+    }
+}
+
+/// Receivers of one message on other servers.
+#[derive(Debug, Default)]
+pub(super) struct Chosen {
+    /// Receivers in the order of their copies.
+    receivers: Vec<Receiver>,
+    /// Number of those that have got the message.
+    served: usize,
+    /// Cluster of the leaf that has sent the message, if routes must learn it.
+    origin: Option<Rc<[u8]>>,
+}
+
+impl Fanout<'_> {
+    /// Copies `message`, or the `run` that it begins, to other servers. `routed_origin` is the
+    /// cluster of leaves that a route has named. Returns `false` if the step has stopped before the
+    /// last server, which a run never does.
+    #[inline(never)]
+    pub(super) fn copy_to_servers(
+        &mut self,
+        message: &Envelope<'_>,
+        run: Option<&Run<'_>>,
+        routed_origin: &[u8],
+    ) -> bool {
+        self.choose_servers(message, routed_origin);
+        if self.scratch.servers.receivers.is_empty() {
+            return true;
+        }
+        if !message.groups.is_empty() {
+            self.scratch.passing.remember(message);
+        }
+        let Some(run) = run else {
+            // All servers get new options at once, so a reload holds no delivery here.
+            self.stop_at = self.cx.quota.delivery_work();
+            return self.continue_to_servers(message, None);
+        };
+        let chosen = mem::take(&mut self.scratch.servers);
+        for receivers in chosen
+            .receivers
+            .chunk_by(|a, b| a.target.conn == b.target.conn)
+        {
+            self.send_run(receivers, message, run);
+        }
+        self.spare_other_receivers(&chosen);
+        self.scratch.servers = chosen;
+        true
+    }
+
+    /// Copies `message` to the chosen servers that have not got it yet. A held delivery passes the
+    /// `guard` of its match result. Returns `false` if the step has stopped before the last one.
+    #[inline]
+    pub(super) fn continue_to_servers(
+        &mut self,
+        message: &Envelope<'_>,
+        guard: Option<&StillReceives<'_>>,
+    ) -> bool {
+        let set = self.set;
+        let mut chosen = mem::take(&mut self.scratch.servers);
+        let rest = &chosen.receivers[chosen.served..];
+        for receivers in rest.chunk_by(|a, b| a.copy_key(set) == b.copy_key(set)) {
+            let origin = chosen.origin.as_deref();
+            match guard {
+                None => self.send(receivers, message, origin),
+                Some(guard) => self.send_late(receivers, message, origin, guard),
+            }
+            chosen.served += receivers.len();
+            if self.work() >= self.stop_at {
+                break;
+            }
+        }
+        self.spare_other_receivers(&chosen);
+        let is_done = chosen.served == chosen.receivers.len();
+        self.scratch.servers = chosen;
+        is_done
+    }
+
+    /// Sends a held message to those of the `receivers` that are still there. One subscription
+    /// outside of queue groups stands for all of its connection, so its end does not matter.
+    #[cold]
+    fn send_late(
+        &mut self,
+        receivers: &[Receiver],
+        message: &Envelope<'_>,
+        origin: Option<&[u8]>,
+        guard: &StillReceives<'_>,
+    ) {
+        let is_open = self.connections.find_open(receivers[0].conn).is_some();
+        let mut left = Vec::new();
+        for receiver in receivers {
+            match receiver.group {
+                Some(name_hash) if !is_open || !guard.contains(self.subs, receiver.target.sub) => {
+                    self.leave_unserved(name_hash)
+                }
+                _ => left.extend(is_open.then_some(*receiver)),
+            }
+        }
+        if !left.is_empty() {
+            self.send(&left, message, origin);
+        }
+    }
+
+    /// Lets the publisher pause for an accepted leaf only if nobody else waits for its message.
+    #[inline]
+    fn spare_other_receivers(&mut self, chosen: &Chosen) {
+        self.progress.lagging.take_if(|lagging| {
+            let ends = [chosen.receivers.first(), chosen.receivers.last()];
+            let has_others = !self.set.shards().is_empty()
+                || ends.into_iter().flatten().any(|it| it.conn != *lagging);
+            let connection = self.connections.find(*lagging);
+            has_others && connection.is_some_and(|it| it.peer.is_leaf() && !it.peer.is_dialled())
+        });
+    }
+}

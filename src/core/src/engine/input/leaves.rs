@@ -1,0 +1,372 @@
+//! Divides the input of a leaf connection into operations, and admits its messages.
+//!
+//! Unlike those of a client, its permissions apply before a mapping, because the other server
+//! filters with the same lists. It may use reserved reply subjects, and gets no status 503.
+
+use super::Handled;
+use super::translated::{conclude, run_steps};
+use crate::client::CloseReason;
+use crate::engine::connections::{CatchUp, Farewell};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed};
+use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
+use crate::engine::parts::Parts;
+use crate::engine::refs::Source;
+use crate::engine::routes::{has_line_break, ignore_message, route_limits, trace};
+use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
+use crate::engine::{Edge, Engine};
+use crate::interest::ConnKey;
+use crate::leaf::stays_local;
+use crate::proto::leaf::{parse_leaf, parse_leaf_message};
+use crate::proto::route::{ParsedRoute, Recipients, RouteLimits, RouteOp, RoutedMessage};
+use crate::proto::{Headers, Publish};
+use crate::subject::{is_reserved_subject, is_service_reply, unwrap_gateway_reply};
+
+/// Parser limits for a leaf that has not logged in. Its CONNECT can have a JWT and a deny list.
+const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
+    line_bytes_max: 32 * 1024,
+    message_bytes_max: 0,
+};
+
+/// What the messages of one leaf connection work with.
+struct Arrival<'a> {
+    imports: &'a mut Imports,
+    deliveries: &'a mut Deliveries,
+    relay: &'a mut Relay,
+    key: ConnKey,
+    /// Whether the connection is in the system account.
+    is_system: bool,
+    /// Largest body that is delivered, in bytes.
+    body_bytes_max: usize,
+}
+
+impl Engine {
+    /// Handles the operation of a leaf connection at the start of `input`, or several messages.
+    #[inline(never)]
+    pub(super) fn handle_leaf_operation(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+    ) -> Handled {
+        let limits = match self.parts.connections[key].has_login() {
+            true => route_limits(&self.parts.cx.config.limits),
+            false => LIMITS_BEFORE_LOGIN,
+        };
+        if !input.starts_with(b"LS") {
+            self.announce_changes();
+        }
+        if !self.parts.cx.config.trace
+            && let Some((mut arrival, parts)) = self.arrival(key)
+            && let Some(handled) = arrival.handle_canonical(parts, edge, input, &limits)
+        {
+            return handled;
+        }
+        let (op, len) = match parse_leaf(input, &limits) {
+            Ok(ParsedRoute::Op(op, len)) => (op, len),
+            Ok(ParsedRoute::More) => return Handled::Incomplete(0),
+            Ok(ParsedRoute::Body(needed)) => return Handled::Incomplete(needed),
+            Err(error) => {
+                self.parts
+                    .connections
+                    .refuse_input(&mut self.parts.cx, key, &error);
+                return Handled::Done(0);
+            }
+        };
+        let handled = self.handle_parsed(edge, key, &op, &input[..len]);
+        if self.parts.cx.config.trace && matches!(handled, Handled::Plain(1..) | Handled::Done(1..))
+        {
+            trace(&mut self.parts, key, &op, &input[..len]);
+        }
+        handled
+    }
+
+    /// Handles the operation `op`, which was parsed from `bytes`.
+    fn handle_parsed(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        op: &RouteOp<'_>,
+        bytes: &[u8],
+    ) -> Handled {
+        if let (RouteOp::Message(routed), Some((mut arrival, parts))) = (op, self.arrival(key)) {
+            if has_line_break(routed) {
+                ignore_message(parts, key, routed);
+                return Handled::Done(bytes.len());
+            }
+            return arrival.handle_any(parts, edge, *routed, bytes);
+        }
+        if let RouteOp::Ping = op {
+            // The PONG confirms that earlier messages and subscriptions of clients have been sent.
+            if !self.catch_up(edge, key, CatchUp::Done) {
+                return Handled::Blocked(Blocked::Waiting);
+            }
+            self.announce_changes();
+        }
+        self.parts
+            .cx
+            .quota
+            .charge(bytes.len() * OPERATION_BYTE_WORK);
+        let leaves = self.leaves.as_mut().expect("the owner of leaf connections");
+        match leaves.handle(&mut self.parts, edge, key, op) {
+            Ok(()) => Handled::Done(bytes.len()),
+            Err(lane) => Handled::Blocked(lane.into()),
+        }
+    }
+
+    /// Prepares for the messages of `key`. Returns `None` if the connection is not established.
+    #[inline]
+    fn arrival(&mut self, key: ConnKey) -> Option<(Arrival<'_>, &mut Parts)> {
+        self.parts.connections.wires().get(key)?;
+        let config = &self.parts.cx.config;
+        let connection = &self.parts.connections[key];
+        // A hub does not know the limit of its leaf.
+        let limit = usize::try_from(connection.payload_bytes_max(&config.limits)).ok();
+        let arrival = Arrival {
+            imports: &mut self.imports,
+            deliveries: &mut self.deliveries,
+            relay: self.leaves.as_mut()?.relay(),
+            key,
+            is_system: config
+                .accounts
+                .system()
+                .is_some_and(|it| it.id() == connection.account()),
+            body_bytes_max: limit
+                .filter(|_| !connection.peer.is_dialled())
+                .unwrap_or(usize::MAX),
+        };
+        Some((arrival, &mut self.parts))
+    }
+}
+
+impl Arrival<'_> {
+    /// Handles the canonical messages at the start of `input`, until one has a consequence or the
+    /// share ends. Returns `None` if there is none.
+    #[inline(always)]
+    fn handle_canonical(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        input: &[u8],
+        limits: &RouteLimits,
+    ) -> Option<Handled> {
+        let is_translated = parts.connections[self.key].is_translated();
+        let mut at = 0;
+        while let Some((routed, len)) = parse_leaf_message(&input[at..], limits) {
+            let op = &input[at..at + len];
+            let is_ordinary = !is_translated
+                && routed.headers_len.is_none()
+                && routed.body.len() <= self.body_bytes_max
+                && !imports::is_special(routed.subject)
+                && routed.reply.and_then(unwrap_gateway_reply).is_none()
+                && parts.connections[self.key].may_publish(routed.subject, parts.cx.now);
+            let handled = match is_ordinary {
+                true => as_handled(self.deliver(parts, edge, &routed, op, false), len),
+                false => self.handle_any(parts, edge, routed, op),
+            };
+            match handled {
+                Handled::Plain(len)
+                    if !parts.cx.quota.is_spent(edge)
+                        && !parts.connections.output().has_large() =>
+                {
+                    at += len
+                }
+                Handled::Plain(len) | Handled::Done(len) => return Some(Handled::Done(at + len)),
+                _ if at == 0 => return Some(handled),
+                _ => break,
+            }
+        }
+        (at > 0).then_some(Handled::Done(at))
+    }
+
+    /// Handles a message that may be refused, changed, mapped or imported.
+    #[inline(never)]
+    fn handle_any(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        routed: RoutedMessage<'_>,
+        op: &[u8],
+    ) -> Handled {
+        let key = self.key;
+        let len = op.len();
+        let resumed = self.imports.resume(parts, key);
+        if resumed.is_none() && !self.admit(parts, &routed) {
+            parts.connections[key].count_received(
+                &mut parts.cx,
+                routed.subject,
+                1,
+                routed.body.len() as u64,
+            );
+            parts.cx.quota.charge(len);
+            return Handled::Done(len);
+        }
+        let bound = self.bind_requester(parts, &routed);
+        let (mut routed, op) = match &bound {
+            Some((headers_len, body)) => (
+                RoutedMessage {
+                    headers_len: Some(*headers_len),
+                    body,
+                    tail: None,
+                    ..routed
+                },
+                &[][..],
+            ),
+            None => (routed, op),
+        };
+        // No client may publish to the wrapped subject. The plain one reaches the requester, too.
+        if let Some(reply) = routed.reply.and_then(unwrap_gateway_reply) {
+            routed.reply = Some(reply);
+            routed.tail = None;
+        }
+        let publish = as_publish(&routed);
+        let may_need_plan = parts.connections[key].is_translated()
+            || imports::is_special(routed.subject)
+            || publish.is_trace_only();
+        let begin = || may_need_plan.then(|| self.imports.begin(parts, key, &publish))?;
+        let Some(mut plan) = resumed.or_else(begin) else {
+            return as_handled(self.deliver(parts, edge, &routed, op, false), len);
+        };
+        let result = self.run_plan(parts, edge, &routed, op, &mut plan);
+        conclude(self.imports, parts, (key, len), plan, result)
+    }
+
+    /// Returns whether a message may be delivered. A leaf that ignores its permissions is closed.
+    fn admit(&self, parts: &mut Parts, routed: &RoutedMessage<'_>) -> bool {
+        let Parts {
+            cx, connections, ..
+        } = parts;
+        let connection = &mut connections[self.key];
+        let subject = routed.subject;
+        if stays_local(subject, self.is_system) {
+            return false;
+        }
+        if routed.body.len() > self.body_bytes_max {
+            connection.drop_oversized(cx, subject, routed.body.len());
+            return false;
+        }
+        let is_allowed = is_service_reply(subject) || connection.may_publish(subject, cx.now);
+        if !is_allowed && !connection.peer.is_dialled() {
+            connections.refuse_publish(cx, self.key, subject, None);
+            connections.end(
+                cx,
+                self.key,
+                CloseReason::ProtocolViolation,
+                Farewell::Linger,
+            );
+        }
+        is_allowed
+    }
+
+    /// Returns the length of the new headers and the new body, if a message names its requester.
+    /// Only the system account may speak for other accounts.
+    fn bind_requester(
+        &self,
+        parts: &mut Parts,
+        routed: &RoutedMessage<'_>,
+    ) -> Option<(usize, Vec<u8>)> {
+        let (headers, payload) = routed
+            .body
+            .split_at(routed.headers_len.filter(|_| !self.is_system)?);
+        parts.cx.quota.charge(headers.len() * OPERATION_BYTE_WORK);
+        let mut body = bind_to_account(headers, parts.connections[self.key].home()?.name())?;
+        let headers_len = body.len();
+        body.extend_from_slice(payload);
+        parts.cx.quota.charge(body.len());
+        Some((headers_len, body))
+    }
+
+    /// Runs the steps of a plan, and then delivers the message in its own account. Returns `false`
+    /// if the connection must wait, or if the budget is spent first.
+    fn run_plan(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        routed: &RoutedMessage<'_>,
+        op: &[u8],
+        plan: &mut ImportPlan,
+    ) -> Result<bool, Blocked> {
+        if is_reserved_subject(plan.subject(), self.is_system) {
+            return Ok(true);
+        }
+        let owners = (&mut *self.imports, &mut *self.deliveries);
+        if !run_steps(owners, parts, edge, (self.key, &as_publish(routed)), plan)? {
+            return Ok(false);
+        }
+        let subject = plan.subject();
+        let names_no_group =
+            matches!(routed.recipients, Recipients::Interest { queues, .. } if queues.is_empty());
+        let is_for_all_groups = names_no_group && subject != routed.subject;
+        self.deliver(
+            parts,
+            edge,
+            &RoutedMessage { subject, ..*routed },
+            op,
+            is_for_all_groups,
+        )?;
+        Ok(true)
+    }
+
+    /// Delivers an admitted message in the account of its connection.
+    #[inline(always)]
+    fn deliver(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        routed: &RoutedMessage<'_>,
+        op: &[u8],
+        is_for_all_groups: bool,
+    ) -> Result<Outcome, Blocked> {
+        let connection = &parts.connections[self.key];
+        let conn = connection.id();
+        let account = connection.account();
+        let found =
+            self.deliveries
+                .find_receivers(parts, Source::Conn(conn), account, routed.subject)?;
+        self.deliveries
+            .reserve(parts, edge, Source::Conn(conn), found)?;
+        parts.connections[self.key].count_received(
+            &mut parts.cx,
+            routed.subject,
+            1,
+            routed.body.len() as u64,
+        );
+        parts.cx.charge_interest(&mut parts.interest);
+        let relayed = Relayed {
+            conn,
+            account,
+            routed,
+            op,
+            is_imported: false,
+            is_for_all_groups,
+            requester: None,
+        };
+        Ok(self
+            .relay
+            .deliver(self.deliveries, parts, edge, found, relayed))
+    }
+}
+
+/// Translates the result of the delivery of an operation with `len` bytes.
+#[inline(always)]
+fn as_handled(result: Result<Outcome, Blocked>, len: usize) -> Handled {
+    match result {
+        Ok(Outcome::Plain) => Handled::Plain(len),
+        Ok(Outcome::Settled) => Handled::Done(len),
+        Err(blocked) => Handled::Blocked(blocked),
+    }
+}
+
+/// Returns a message in the form that [`Imports`] take. They do not read the texts of its sizes.
+fn as_publish<'a>(routed: &RoutedMessage<'a>) -> Publish<'a> {
+    Publish {
+        subject: routed.subject,
+        reply: routed.reply,
+        headers: routed.headers_len.map(|len| Headers {
+            size_text: b"",
+            len,
+        }),
+        size_text: b"",
+        body: routed.body,
+        tail: routed.tail,
+    }
+}

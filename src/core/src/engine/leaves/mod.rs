@@ -1,0 +1,199 @@
+//! [Leaf connections](crate::leaf), to the leaves that this server accepts and to its hubs.
+//!
+//! They belong to the shard for servers, like routes. That shard alone has the text of all
+//! subscriptions, and gets them in order with the messages. In its account, a leaf connection acts
+//! like a client: it has permissions, its interest reaches imported streams, and its messages pass
+//! mappings and service imports (`input/leaves.rs`).
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `accept.rs` | the login of a leaf at this hub |
+//! | `dial.rs` | the login of this server at a hub |
+//! | `session.rs` | what both ends do when a connection is established, and when it ends |
+//! | `operations.rs` | the operations other than messages, and loops |
+//! | `announce.rs` | the interest that the other server learns |
+
+mod accept;
+mod announce;
+mod dial;
+mod operations;
+mod session;
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use super::deliver::Relay;
+use super::parts::Parts;
+use super::routes::{Routes, end};
+use super::snapshot::{ConnSnapshot, LeafSnapshot, RemoteSnapshot};
+use super::{Edge, EngineConfig};
+use crate::client::CloseReason;
+use crate::interest::ConnKey;
+use crate::leaf::{Dialler, LeafConfig, outbound};
+use crate::permissions::{AccessLists, Permissions};
+use crate::time::Time;
+use announce::Announcer;
+use session::{Identity, Session, Stage};
+
+/// Owner of the leaf connections of a server.
+#[derive(Debug)]
+pub(crate) struct Leaves {
+    sessions: BTreeMap<ConnKey, Box<Session>>,
+    /// Established connections of the leaves that have a name.
+    accepted: BTreeMap<Identity, ConnKey>,
+    announcer: Announcer,
+    dialler: Dialler,
+    /// Whether the remotes dial: from the start of the routes until lame duck mode.
+    may_dial: bool,
+    /// Name under which hubs know this server or its cluster. It may be empty.
+    origin: String,
+    /// What may go out on a connection without lists of its own, outside of the system account.
+    default_outbound: Arc<Permissions>,
+    /// Whether a connection has completed the exchange of interest since the last report.
+    has_joined: bool,
+    relay: Relay,
+}
+
+impl Leaves {
+    /// Creates the owner, or returns `None` if the server has no block `leafnodes`.
+    pub(crate) fn new(parts: &mut Parts, seed: u64) -> Option<Box<Self>> {
+        let config = &parts.cx.config;
+        let mut dialler = Dialler::new(seed);
+        dialler.configure(config.leaves.as_ref()?, parts.cx.now);
+        parts.interest.collect_for_leaves(config.cluster.is_some());
+        Some(Box::new(Leaves {
+            sessions: BTreeMap::new(),
+            accepted: BTreeMap::new(),
+            announcer: Announcer::new(!seed),
+            dialler,
+            may_dial: false,
+            origin: String::new(),
+            default_outbound: Arc::new(outbound(AccessLists::default(), false)),
+            has_joined: false,
+            relay: Relay::default(),
+        }))
+    }
+
+    /// Starts connecting to the hubs.
+    pub(crate) fn start(&mut self) {
+        self.may_dial = true;
+    }
+
+    /// Returns the session of a connection whose end is not finished.
+    fn session(&mut self, key: ConnKey) -> &mut Session {
+        self.sessions.get_mut(&key).expect("a session")
+    }
+
+    #[inline]
+    pub(crate) fn relay(&mut self) -> &mut Relay {
+        &mut self.relay
+    }
+
+    /// Starts the attempts to connect that are due, and announces interest.
+    pub(crate) fn serve(&mut self, parts: &mut Parts, edge: &mut impl Edge, routes: &Routes) {
+        self.follow_origin(parts, routes);
+        if self.may_dial {
+            self.start_dials(parts, edge);
+        }
+        self.announcer.serve(parts, edge);
+    }
+
+    /// Announces the changes of interest now. Another server must know the subscription for a reply
+    /// before it gets the request.
+    #[inline]
+    pub(crate) fn announce_changes(&mut self, parts: &mut Parts) {
+        if parts.interest.offers().is_some_and(|it| it.has_changes()) {
+            self.announcer.announce_changes(parts);
+        }
+    }
+
+    /// Returns whether another turn must follow at once.
+    pub(crate) fn has_work(&self, parts: &mut Parts) -> bool {
+        parts.interest.offers().is_some_and(|it| it.has_changes())
+            || self.announcer.can_continue(parts)
+    }
+
+    /// Returns when the next attempt to connect is due.
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.dialler.next_deadline().filter(|_| self.may_dial)
+    }
+
+    /// Applies what is common to all connections, before the shard switches to the options `new`.
+    ///
+    /// # Cost
+    /// Visits all connections if the remotes have changed. Only an operator can cause this.
+    pub(crate) fn reconfigure(&mut self, parts: &mut Parts, new: &EngineConfig) {
+        self.may_dial &= !new.info.ldm;
+        self.announcer.update_accounts(parts, &new.accounts);
+        if new.leaves == parts.cx.config.leaves {
+            return;
+        }
+        let none = LeafConfig::default();
+        self.dialler
+            .configure(new.leaves.as_ref().unwrap_or(&none), parts.cx.now);
+        for (&key, session) in &self.sessions {
+            if session
+                .dial
+                .is_some_and(|id| self.dialler.attempt(id).is_none())
+            {
+                end(parts, key, CloseReason::RouteRemoved);
+            }
+        }
+    }
+
+    /// Applies the current options to all connections at once.
+    ///
+    /// # Cost
+    /// Linear in their number, and in their subscriptions if imports have changed. Only an operator
+    /// can cause this.
+    #[cold]
+    pub(crate) fn update_all(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
+        let connections = &parts.connections;
+        for key in connections.open_keys(|c| c.peer.is_leaf() && connections.is_outdated(c)) {
+            parts
+                .connections
+                .update_client(&mut parts.cx, &mut parts.interest, edge, key);
+            self.follow_login(parts, key);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has_joined
+    }
+
+    /// Returns whether a connection has completed the exchange of interest since the last call.
+    pub(crate) fn take_joined(&mut self) -> bool {
+        mem::take(&mut self.has_joined)
+    }
+
+    /// Completes the snapshot of the connection `key`. Returns `None` if it is not established.
+    pub(crate) fn snapshot(&self, key: ConnKey, connection: ConnSnapshot) -> Option<LeafSnapshot> {
+        let session = self.sessions.get(&key)?;
+        matches!(session.stage, Stage::Established).then(|| LeafSnapshot {
+            connection: ConnSnapshot {
+                subscriptions: session.subjects as u64,
+                ..connection
+            },
+            is_spoke: session.dial.is_some(),
+            is_websocket: session.is_websocket,
+        })
+    }
+
+    /// Returns the state of the configured remotes.
+    pub(crate) fn remotes(&self, now: Time) -> Vec<RemoteSnapshot> {
+        let snapshots = self.dialler.targets().iter().map(|target| RemoteSnapshot {
+            account: Arc::clone(&target.remote().account),
+            urls: target
+                .remote()
+                .urls
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            down_for: target.down_since().map(|since| now.since(since)),
+            last_error: target.last_error().map(str::to_owned),
+        });
+        snapshots.collect()
+    }
+}

@@ -1,0 +1,179 @@
+//! Handles the operations of a leaf connection other than its messages.
+
+use std::mem;
+use std::time::Duration;
+
+use super::Leaves;
+use super::accept::SAME_CLUSTER;
+use super::session::Stage;
+use crate::client::CloseReason;
+use crate::engine::parts::Parts;
+use crate::engine::peers::FullLane;
+use crate::engine::routes::{Wanted, end, log, set_weight, shown};
+use crate::engine::{Edge, Level};
+use crate::interest::{ConnKey, server_sid};
+use crate::leaf::stays_local;
+use crate::proto::leaf::HubInfo;
+use crate::proto::route::RouteOp;
+use crate::proto::{ProtocolError, encode};
+use crate::quote::Quoted;
+use crate::subject::{is_loop_subject, is_valid_literal};
+
+/// Start of the error for a loop. nats-server knows it by this text.
+const LOOP: &str = "Loop detected";
+/// Time until the next attempt after an error that only an operator can mend. Source: nats-server
+/// 2.15.
+const LONG_PAUSE: Duration = Duration::from_secs(30);
+
+impl Leaves {
+    /// Handles an operation. A message gets here only if its connection is not established.
+    ///
+    /// # Errors
+    /// Returns a lane that the operation must wait for.
+    pub(crate) fn handle(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        op: &RouteOp<'_>,
+    ) -> Result<(), FullLane> {
+        match (op, &self.session(key).stage) {
+            (RouteOp::Connect(json), Stage::AwaitingConnect) => {
+                self.handle_connect(parts, edge, key, json)
+            }
+            (RouteOp::Info(json), _) => match HubInfo::parse(json) {
+                Ok(info) => self.handle_info(parts, key, &info),
+                Err(error) => parts.connections.refuse_json(&mut parts.cx, key, &error),
+            },
+            (RouteOp::Ping, _) => parts.connections.send(&mut parts.cx, key, encode::PONG),
+            (RouteOp::Pong, _) => {
+                let ping = &mut parts.connections[key].ping;
+                self.has_joined |= ping.rtt().is_none() && ping.is_measuring();
+                ping.handle_pong(parts.cx.now);
+            }
+            (RouteOp::Error(text), _) => self.handle_error(parts, key, text),
+            (RouteOp::Ignored, _) => {}
+            (&RouteOp::AddInterest { subject, queue, .. }, Stage::Established) => {
+                let (queue, weight) = queue.unwrap_or((b"", 1));
+                if self.admit_interest(parts, key, subject) {
+                    self.set_interest(parts, edge, key, [subject, queue], weight)?;
+                }
+            }
+            (&RouteOp::RemoveInterest { subject, queue, .. }, Stage::Established) => {
+                self.set_interest(parts, edge, key, [subject, queue.unwrap_or_default()], 0)?;
+            }
+            _ => {
+                let text = ProtocolError::AuthorizationViolation.wire_text();
+                self.refuse(parts, key, text, CloseReason::ProtocolViolation);
+            }
+        }
+        parts.cx.charge_interest(&mut parts.interest);
+        parts.connections.close_overfull(&mut parts.cx);
+        Ok(())
+    }
+
+    /// Logs an `-ERR` of the other server, which closes the connection itself if it has to.
+    fn handle_error(&mut self, parts: &mut Parts, key: ConnKey, text: &[u8]) {
+        let text = format!("Leafnode Error {}", shown(text));
+        log(parts, Level::Error, key, format_args!("{text}"));
+        if text.contains(LOOP) || text.contains(SAME_CLUSTER) {
+            self.session(key).pause = LONG_PAUSE;
+            end(parts, key, CloseReason::ProtocolViolation);
+        }
+        self.session(key).error = Some(text);
+    }
+
+    /// Closes a connection whose interest shows a loop, or that ignores its permissions. Returns
+    /// whether the interest may be stored.
+    fn admit_interest(&mut self, parts: &mut Parts, key: ConnKey, subject: &[u8]) -> bool {
+        let connection = &parts.connections[key];
+        let text = if is_loop_subject(subject)
+            && self.announcer.loop_subject(connection.account()) == subject
+        {
+            self.session(key).pause = LONG_PAUSE;
+            let name = connection.home().map_or("", |it| it.name());
+            format!("{LOOP} for leafnode account=\"{name}\". Delaying attempt to reconnect for 30s")
+        } else if connection
+            .permissions()
+            .is_some_and(|it| !it.may_receive(subject))
+            && !connection.peer.is_dialled()
+            && is_valid_literal(subject)
+            && !stays_local(subject, false)
+        {
+            parts.cx.stats.denied_subscriptions += 1;
+            format!(
+                "Permissions Violation for Subscription to {}",
+                Quoted(subject)
+            )
+        } else {
+            return true;
+        };
+        self.refuse(parts, key, &text, CloseReason::ProtocolViolation);
+        false
+    }
+
+    /// Sets how many subscriptions the other server has for a subject and a queue group.
+    fn set_interest(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        [subject, queue]: [&[u8]; 2],
+        weight: u32,
+    ) -> Result<(), FullLane> {
+        // Other servers would read a CR as a separator, and close their connections.
+        if subject.contains(&b'\r') || queue.contains(&b'\r') {
+            return Ok(());
+        }
+        let has_member = |parts: &Parts, number| {
+            let sid = server_sid([b"", b"", subject, queue], number);
+            parts.interest.find(key, &sid).is_some()
+        };
+        let was_known = has_member(parts, 0);
+        let session = self.session(key);
+        let count = session.subjects + usize::from(!was_known);
+        if let Some(error) = limit_error(parts, key, count)
+            && weight > 0
+            && !has_member(parts, weight - 1)
+        {
+            parts.cx.stats.refused_subscriptions += 1;
+            if !mem::replace(&mut session.is_at_limit, true) {
+                log(
+                    parts,
+                    Level::Error,
+                    key,
+                    format_args!("{}", error.wire_text()),
+                );
+                parts
+                    .connections
+                    .send_error(&mut parts.cx, key, error.wire_text());
+            }
+            return Ok(());
+        }
+        let account = parts.connections[key].account();
+        let wanted = Wanted {
+            origin: b"",
+            account: b"",
+            subject,
+            queue,
+            weight,
+        };
+        let result = set_weight(parts, edge, key, account, wanted);
+        session.subjects = count - usize::from(!has_member(parts, 0));
+        result
+    }
+}
+
+/// Returns the error if a connection may not add interest, with which it has `count` subjects. The
+/// limits for the number of subscriptions do not apply to a hub.
+fn limit_error(parts: &Parts, key: ConnKey, count: usize) -> Option<ProtocolError> {
+    let limits = &parts.cx.config.limits;
+    let connection = &parts.connections[key];
+    let is_above =
+        (1..count).contains(&limits.subscriptions_max) || !connection.may_have_subscriptions(count);
+    if is_above && !connection.peer.is_dialled() {
+        return Some(ProtocolError::MaxSubscriptions);
+    }
+    let is_full = (1..=connection.subs.memory_bytes()).contains(&limits.subscription_bytes_max);
+    is_full.then_some(ProtocolError::MaxSubscriptionBytes)
+}

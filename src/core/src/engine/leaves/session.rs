@@ -1,0 +1,201 @@
+//! State of one leaf connection, and what both ends do at its start and its end.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Leaves;
+use crate::accounts::AccountId;
+use crate::client::CloseReason;
+use crate::engine::connections::{Side, Wire};
+use crate::engine::parts::Parts;
+use crate::engine::routes::{log, route_reason, shown};
+use crate::engine::{Level, NewConnection};
+use crate::interest::ConnKey;
+use crate::leaf::{entry, outbound};
+use crate::permissions::{AccessLists, Permissions};
+use crate::proto::leaf::LeafConnect;
+use crate::route::DialId;
+use crate::time::Time;
+
+/// The account at this server, and the names by which the other server is known again.
+pub(super) type Identity = (AccountId, Rc<[u8]>);
+
+/// How far the login has come.
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// An accepted leaf has not sent CONNECT yet.
+    AwaitingConnect,
+    /// The credentials in this CONNECT are being checked.
+    Checking(Box<LeafConnect>),
+    /// The hub must confirm the login before this time.
+    AwaitingInfo(Time),
+    /// Interest and messages can cross.
+    Established,
+}
+
+/// Connection to a leaf or a hub.
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) stage: Stage,
+    /// Attempt that has opened the connection. `None` if it was accepted.
+    pub(super) dial: Option<DialId>,
+    pub(super) is_websocket: bool,
+    /// Name of the other server, as the log shows it.
+    name: Box<str>,
+    /// Key of the connection in [`Leaves::accepted`].
+    identity: Option<Identity>,
+    /// Permissions with which the connection was established.
+    pub(super) permissions: Option<Arc<Permissions>>,
+    /// Number of the subjects and queue groups in which the other server has interest.
+    pub(super) subjects: usize,
+    /// Whether the log has said that a limit refuses further interest.
+    pub(super) is_at_limit: bool,
+    /// Last error that one of the two servers has found.
+    pub(super) error: Option<String>,
+    /// Shortest time from the end of the connection to the next attempt.
+    pub(super) pause: Duration,
+}
+
+impl Session {
+    pub(super) fn new(opened: &NewConnection, stage: Stage) -> Box<Self> {
+        Box::new(Session {
+            stage,
+            dial: opened.dial,
+            is_websocket: opened.is_websocket_leaf,
+            name: Box::default(),
+            identity: None,
+            permissions: None,
+            subjects: 0,
+            is_at_limit: false,
+            error: None,
+            pause: Duration::ZERO,
+        })
+    }
+}
+
+/// Returns whether `account` is the system account.
+pub(super) fn is_system(parts: &Parts, account: AccountId) -> bool {
+    parts
+        .cx
+        .config
+        .accounts
+        .system()
+        .is_some_and(|it| it.id() == account)
+}
+
+impl Leaves {
+    /// Lets interest and messages cross a connection that has its account and its permissions.
+    /// `other` describes the other server, also if that is a hub.
+    pub(super) fn establish(&mut self, parts: &mut Parts, key: ConnKey, other: &LeafConnect) {
+        let is_hub = self.session(key).dial.is_some();
+        let account = parts.connections[key].account();
+        let is_system = is_system(parts, account);
+        let permissions = parts.connections[key].permissions().cloned();
+        let mut lists = permissions
+            .as_ref()
+            .map(|it| it.rules().subscribe.clone())
+            .unwrap_or_default();
+        lists.deny.extend(other.deny_pub.iter().filter_map(entry));
+        let side = if is_hub { Side::Hub } else { Side::Leaf };
+        let wire = Wire {
+            origin: other.cluster.as_bytes().into(),
+            outbound: Some(match lists == AccessLists::default() && !is_system {
+                true => Arc::clone(&self.default_outbound),
+                false => Arc::new(outbound(lists, is_system)),
+            }),
+            ..Wire::new(side, other.headers && parts.cx.config.info.headers)
+        };
+        let names = match other.name.as_str() {
+            "" => parts.connections[key].peer.cid.to_string(),
+            // Two hubs may have one name, but a leaf must be known again after its restart.
+            _ if is_hub => [&*other.server_id, &other.remote_account].join("\n"),
+            name => [name, &other.cluster, &other.remote_account].join("\n"),
+        };
+        let holder = parts
+            .interest
+            .add_leaf(key, &wire.origin, names.as_bytes(), is_hub);
+        parts.connections.wires_mut().insert(key, wire);
+        parts.cx.stats.leaves += 1;
+        let session = self.session(key);
+        session.stage = Stage::Established;
+        session.permissions = permissions;
+        session.name = shown(other.name.as_bytes()).to_string().into();
+        if !is_hub {
+            self.replace_duplicate(parts, key, (account, names.as_bytes().into()));
+        }
+        log_start(parts, key, other, is_system);
+        self.announcer.add(parts, key, holder);
+    }
+
+    /// Closes the older connection of a leaf that has dialled again before its loss was noticed.
+    fn replace_duplicate(&mut self, parts: &mut Parts, key: ConnKey, identity: Identity) {
+        self.session(key).identity = Some(identity.clone());
+        if let Some(older) = self.accepted.insert(identity, key) {
+            self.session(older).identity = None;
+            self.refuse(
+                parts,
+                older,
+                "Duplicate Remote LeafNode Connection",
+                CloseReason::DuplicateRoute,
+            );
+        }
+    }
+
+    /// Logs `text` as an error, sends it to the other server and closes the connection.
+    pub(super) fn refuse(
+        &mut self,
+        parts: &mut Parts,
+        key: ConnKey,
+        text: &str,
+        reason: CloseReason,
+    ) {
+        self.session(key).error = Some(text.to_owned());
+        parts.connections.refuse(&mut parts.cx, key, text, reason);
+    }
+
+    /// Removes a connection that has ended, logs its end, and plans the next attempt of its remote.
+    pub(crate) fn forget(&mut self, parts: &mut Parts, key: ConnKey, reason: CloseReason) {
+        let Some(session) = self.sessions.remove(&key) else {
+            return;
+        };
+        if let Some(identity) = &session.identity {
+            self.accepted.remove(identity);
+        }
+        let reason = route_reason(reason);
+        if let Stage::Established = session.stage {
+            parts.cx.stats.leaves -= 1;
+            self.announcer.remove(parts, key);
+            let text = format_args!(
+                "Leafnode connection closed: {reason} - Remote: {}",
+                session.name
+            );
+            log(parts, Level::Info, key, text);
+        } else {
+            log(
+                parts,
+                Level::Debug,
+                key,
+                format_args!("Leafnode connection closed: {reason}"),
+            );
+        }
+        if let Some(id) = session.dial {
+            let error = session.error.as_deref().unwrap_or(reason);
+            self.end_attempt(&mut parts.cx, id, error, session.pause);
+        }
+    }
+}
+
+fn log_start(parts: &mut Parts, key: ConnKey, other: &LeafConnect, is_system: bool) {
+    let connection = &parts.connections[key];
+    let account = connection.home().map_or("", |it| it.name());
+    let name = shown(other.name.as_bytes());
+    let text = format_args!("Leafnode connection created for account: {account} - Remote: {name}");
+    parts.cx.log.add(Level::Info, &connection.peer, text);
+    let own = &parts.cx.config.info;
+    if is_system && (own.jetstream || other.jetstream) && own.domain == other.domain {
+        let text = "JetStream is not extended across a leafnode connection. Give the two servers \
+                    different domains to reach the streams of the other one";
+        log(parts, Level::Warn, key, format_args!("{text}"));
+    }
+}

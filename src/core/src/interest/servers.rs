@@ -1,0 +1,160 @@
+//! Subscriptions of other servers, and who learns about them.
+//!
+//! The shard for servers stores the interest of routes and leaf connections as subscriptions, and
+//! chooses their sids. The sid tells whether the subscriber is *behind a leaf connection*, of this
+//! server or of another member. Such a member of a queue group is only chosen if there is no other.
+//!
+//! | interest of | routes | accepted leaves | hubs |
+//! | --- | --- | --- | --- |
+//! | a client, or an accepted leaf | yes | yes | yes |
+//! | a route, or a hub | no | yes | only [loop subjects](is_loop_subject) |
+
+use std::rc::Rc;
+
+use super::client_changes::ClientChange;
+use super::offers::{Holder, Offers};
+use super::subs::{LEAF_MARK, is_behind_leaf};
+use super::{ConnKey, Interest, Sub, SubId};
+use crate::proto::route::{IMPORTERS_ORIGIN, write};
+use crate::subject::is_loop_subject;
+
+/// Origin under which routes learn the interest of leaves without a cluster name.
+pub(crate) const NAMELESS_ORIGIN: &[u8] = b"_";
+
+/// Returns the sid for the member `number` of another server's interest. The words are an origin,
+/// an account, a subject and a queue group. A leaf connection has neither of the first two.
+pub(crate) fn server_sid([origin, account, subject, queue]: [&[u8]; 4], number: u32) -> Vec<u8> {
+    let is_member = !account.is_empty() && matches!(origin, b"" | IMPORTERS_ORIGIN);
+    let mut sid = [if is_member { b"" } else { LEAF_MARK }, origin].concat();
+    write::interest(&mut sid, account, subject, queue, number + 1);
+    sid
+}
+
+/// Returns the origin in a [`server_sid`].
+pub(crate) fn origin_in(sid: &[u8]) -> &[u8] {
+    let rest = sid.strip_prefix(LEAF_MARK).unwrap_or(sid);
+    let first = rest.split(|&byte| byte == b' ').next();
+    first
+        .and_then(|word| word.strip_suffix(b"RS+"))
+        .unwrap_or_default()
+}
+
+/// State of a shard for servers that may have leaf connections.
+#[derive(Debug, Default)]
+pub(super) struct LeafInterest {
+    offers: Offers,
+    /// Holder and origin of each leaf connection, by its key. An entry stays until the next leaf
+    /// connection gets that key, because subscriptions outlive the end of their connection.
+    connections: Vec<Option<(Holder, Rc<[u8]>)>>,
+    /// Whether the server is in a cluster.
+    has_routes: bool,
+}
+
+impl Interest {
+    /// Starts collecting the interest that leaf connections learn. Must be called before any
+    /// subscription is added.
+    pub(crate) fn collect_for_leaves(&mut self, has_routes: bool) {
+        self.leaves = Some(Box::new(LeafInterest {
+            has_routes,
+            ..LeafInterest::default()
+        }));
+    }
+
+    /// Returns the interest that leaf connections learn, if this shard collects it.
+    #[inline]
+    pub(crate) fn offers(&mut self) -> Option<&mut Offers> {
+        self.leaves.as_mut().map(|leaves| &mut leaves.offers)
+    }
+
+    /// Registers a leaf connection before its first subscription. `origin` is the cluster of its
+    /// peer. If that is empty, `identity` stands for the peer, also after a reconnect.
+    pub(crate) fn add_leaf(
+        &mut self,
+        key: ConnKey,
+        origin: &Rc<[u8]>,
+        identity: &[u8],
+        is_hub: bool,
+    ) -> Holder {
+        let holder = Holder {
+            origin: Some(match origin.is_empty() {
+                true => self.hashes.pair(identity, NAMELESS_ORIGIN),
+                false => self.hashes.text(origin),
+            }),
+            is_below: !is_hub,
+        };
+        if let Some(leaves) = &mut self.leaves {
+            let at = key.0 as usize;
+            leaves
+                .connections
+                .resize(leaves.connections.len().max(at + 1), None);
+            leaves.connections[at] = Some((holder, Rc::clone(origin)));
+        }
+        holder
+    }
+
+    /// Counts the change of a client's subscription for the leaf connections.
+    pub(super) fn offer_client_change(&mut self, change: ClientChange<'_>) {
+        let (Some(leaves), Some(clients)) = (&mut self.leaves, &self.clients) else {
+            return;
+        };
+        let (found, delta) = match change {
+            ClientChange::Started {
+                account,
+                subject,
+                queue,
+                ..
+            } => (Some((account.split().0, subject, queue)), 1),
+            ClientChange::Ended { cid, sid } => (clients.interest_of(&self.hashes, cid, sid), -1),
+        };
+        // A client could otherwise make a server believe in a loop.
+        if let Some(interest) = found.filter(|(_, subject, _)| !is_loop_subject(subject)) {
+            let work = leaves.offers.count(interest, Holder::SERVER, delta);
+            self.meter.charge(work);
+        }
+    }
+
+    /// Passes on the new subscription `id` of the connection with the id `cid`, or the end of the
+    /// one whose record was `removed`.
+    #[cold]
+    pub(super) fn pass_on(&mut self, cid: u64, id: SubId, removed: Option<&Sub>) {
+        let (Some(leaves), Some(clients)) = (&mut self.leaves, &mut self.clients) else {
+            return;
+        };
+        let sub = removed.unwrap_or_else(|| &self.subs[id]);
+        let is_distant = is_behind_leaf(sub.sid());
+        let is_shadow = sub.parent().is_some();
+        let is_for_loops = is_loop_subject(sub.subject());
+        if is_for_loops && (is_shadow || !is_distant) {
+            return;
+        }
+        let mut holder = Holder {
+            origin: None,
+            is_below: false,
+        };
+        match origin_in(sub.sid()) {
+            _ if !is_distant => {}
+            NAMELESS_ORIGIN => {}
+            b"" => {
+                let leaf = leaves.connections[sub.conn().0 as usize].as_ref();
+                let (own, origin) = leaf.expect("a registered leaf connection");
+                holder = *own;
+                if holder.is_below && leaves.has_routes {
+                    let origin = if origin.is_empty() {
+                        NAMELESS_ORIGIN
+                    } else {
+                        origin
+                    };
+                    clients.count_leaf(&self.hashes, (cid, id), sub, origin, removed.is_none());
+                }
+            }
+            origin => holder.origin = Some(self.hashes.text(origin)),
+        }
+        // The origin has never seen this interest in the account of the exporter.
+        holder.origin.take_if(|_| is_shadow);
+        holder.is_below |= is_for_loops;
+        let interest = (sub.account(), sub.subject(), sub.queue_name());
+        let delta = if removed.is_some() { -1 } else { 1 };
+        let work = leaves.offers.count(interest, holder, delta);
+        self.meter.charge(work);
+    }
+}

@@ -1,0 +1,96 @@
+//! The subjects that may cross a leaf connection.
+//!
+//! At both ends, the other server has [`Rules`] like a user: it *publishes* what comes in, and
+//! *subscribes* to what goes out.
+
+use super::Remote;
+use crate::permissions::{AccessLists, Entry, Permissions, Rules};
+use crate::proto::leaf::HubInfo;
+use crate::proto::route::SubjectLists;
+use crate::subject::{covers, is_valid_subscription};
+
+/// Subjects that never cross. Each server has its own JetStream, and other domains are reached
+/// through their names. The rest belongs to the servers themselves.
+const LOCAL: [&str; 7] = [
+    "$JS.API.>",
+    "$KV.>",
+    "$OBJ.>",
+    "$NRG.>",
+    "$LDS.>",
+    "_SYS.>",
+    "_GR_.>",
+];
+/// Further subjects that never cross in the system account.
+const LOCAL_IN_SYSTEM: [&str; 2] = ["$JSC.>", "$SYS.REQ.USER.*.INFO"];
+
+fn local_patterns(is_system: bool) -> impl Iterator<Item = &'static str> {
+    LOCAL
+        .into_iter()
+        .chain(LOCAL_IN_SYSTEM.into_iter().filter(move |_| is_system))
+}
+
+/// Returns whether a subject, or all subjects of a pattern, never cross a leaf connection.
+#[inline]
+pub(crate) fn stays_local(subject: &[u8], is_system: bool) -> bool {
+    matches!(subject, [b'$' | b'_', ..])
+        && local_patterns(is_system)
+            .any(|it| subject.starts_with(&it.as_bytes()[..4]) && covers(it, subject))
+}
+
+/// Returns the permissions for what goes out: `lists` without the subjects that stay local.
+pub(crate) fn outbound(mut lists: AccessLists, is_system: bool) -> Permissions {
+    lists
+        .deny
+        .extend(local_patterns(is_system).filter_map(entry));
+    Permissions::new(Rules {
+        subscribe: lists,
+        ..Rules::default()
+    })
+}
+
+/// Parses `<subject> [queue]`. Returns `None` if the subject is invalid, and so matches nothing.
+pub(crate) fn entry(text: impl AsRef<str>) -> Option<Entry> {
+    let mut words = text.as_ref().split_ascii_whitespace();
+    let subject = words
+        .next()
+        .filter(|it| is_valid_subscription(it.as_bytes()))?;
+    Some(Entry {
+        subject: subject.into(),
+        queue: words.next().map(Into::into),
+    })
+}
+
+/// Returns the rules for a hub, from its INFO after the login and from the options of the `remote`.
+pub(crate) fn rules_of_hub(info: &HubInfo, remote: &Remote) -> Rules {
+    let join = |told: &Option<SubjectLists>, own: &[String]| {
+        let SubjectLists { allow, deny } = told.clone().unwrap_or_default();
+        let denied = deny.iter().chain(own).filter_map(entry);
+        AccessLists {
+            allow: (!allow.is_empty()).then(|| allow.iter().filter_map(entry).collect()),
+            // The hub applies the entries for single queue groups.
+            deny: denied.filter(|it| it.queue.is_none()).collect(),
+        }
+    };
+    Rules {
+        publish: join(&info.import, &remote.deny_imports),
+        subscribe: join(&info.export, &remote.deny_exports),
+        responses: None,
+    }
+}
+
+/// Returns the form in which a leaf learns the `lists` of its user, or `None` if they allow all.
+pub(crate) fn told_lists(lists: &AccessLists) -> Option<SubjectLists> {
+    let text = |entry: &Entry| match &entry.queue {
+        Some(queue) => format!("{} {queue}", entry.subject),
+        None => entry.subject.to_string(),
+    };
+    let mut told = SubjectLists {
+        allow: lists.allow.iter().flatten().map(text).collect(),
+        deny: lists.deny.iter().map(text).collect(),
+    };
+    // In INFO, an empty list would allow all.
+    if lists.allow.as_ref().is_some_and(Vec::is_empty) {
+        told.deny = vec![">".to_owned()];
+    }
+    (told != SubjectLists::default()).then_some(told)
+}
