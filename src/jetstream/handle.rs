@@ -33,6 +33,8 @@ pub(super) type ReportQuery = (ReportRequest, Sender<Report>);
 pub struct StreamsHandle {
     inputs: Sender<Input>,
     queries: Sender<ReportQuery>,
+    /// Holds one notice of new connections at most.
+    connections: Sender<()>,
     thread: Thread,
     disk: Arc<RealDisk>,
     jobs: Arc<JobTimes>,
@@ -43,7 +45,7 @@ pub struct StreamsHandle {
 
 impl StreamsHandle {
     pub(super) fn new(
-        (inputs, queries): (Sender<Input>, Sender<ReportQuery>),
+        (inputs, queries, connections): (Sender<Input>, Sender<ReportQuery>, Sender<()>),
         thread: Thread,
         disk: Arc<RealDisk>,
         jobs: Arc<JobTimes>,
@@ -53,6 +55,7 @@ impl StreamsHandle {
         StreamsHandle {
             inputs,
             queries,
+            connections,
             thread,
             disk,
             jobs,
@@ -77,6 +80,14 @@ impl StreamsHandle {
     /// account.
     pub fn set_quota(&self, account: &str, quota: Option<Quota>) {
         self.send(Input::Quota(account.to_owned(), quota.map(Box::new)));
+    }
+
+    /// Lets the mirrors and sources that get nothing from their external origins try again. This
+    /// never blocks, so a shard can call it when a connection to another server starts.
+    pub fn retry_external_origins(&self) {
+        if self.connections.try_send(()).is_ok() {
+            self.thread.unpark();
+        }
     }
 
     /// Returns the accounts that have streams, but no JetStream. This waits for the stream thread.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{io, mem, thread};
 
-use crossbeam_channel::{Receiver, Sender, unbounded};
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{CLOCK_STEP_MIN, Input, Nanos, Options, Output, Phase, Setup};
@@ -29,6 +29,7 @@ pub(super) fn spawn(
 ) -> io::Result<(StreamsHandle, Receiver<Phase>)> {
     let (to_inputs, inputs) = unbounded();
     let (to_queries, queries) = unbounded();
+    let (to_connections, connections) = bounded(1);
     let (to_main, phases) = unbounded();
     let setup = Setup {
         disk: disk.clone(),
@@ -41,6 +42,7 @@ pub(super) fn spawn(
     let worker = Worker {
         inputs,
         queries,
+        connections,
         phases: to_main,
         shard: shards[0].clone(),
         waiting: WaitingBytes::default(),
@@ -59,7 +61,7 @@ pub(super) fn spawn(
             worker.run(&mut Streams::new(setup, first_options));
         })?;
     let handle = StreamsHandle::new(
-        (to_inputs, to_queries),
+        (to_inputs, to_queries, to_connections),
         thread.thread().clone(),
         Arc::clone(disk),
         jobs,
@@ -98,6 +100,8 @@ struct Worker {
     inputs: Receiver<Input>,
     /// Requests for reports, whose number the handle limits.
     queries: Receiver<ReportQuery>,
+    /// The notice that connections to other servers have started.
+    connections: Receiver<()>,
     phases: Sender<Phase>,
     shard: Handle<Control>,
     waiting: WaitingBytes,
@@ -149,6 +153,7 @@ impl Worker {
             let query = self.queries.try_recv().ok();
             self.pool.take_results(input);
             input.extend(self.inputs.try_iter());
+            input.extend(self.connections.try_recv().map(|()| Input::Connected));
             if query.is_some() || !input.is_empty() {
                 return query;
             }

@@ -288,6 +288,11 @@ impl Server {
         self.start();
     }
 
+    /// Tells the streams that a connection to another server has started.
+    pub fn note_connection(&mut self) {
+        self.push(Input::Connected);
+    }
+
     /// Changes the options.
     pub fn reload(&mut self, change: impl FnOnce(&mut Options)) {
         change(&mut self.settings.options);

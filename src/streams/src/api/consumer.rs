@@ -76,7 +76,7 @@ objects! {
         priority_groups: Vec<String>,
         priority_policy: PriorityPolicy,
         priority_timeout: Nanos,
-        /// The consumer belongs to a mirror or source of this server, and must be `direct`.
+        /// The consumer belongs to a mirror or source. A request must also have `direct`.
         sourcing: bool,
     };
 }
@@ -101,6 +101,24 @@ impl ConsumerConfig {
     /// has an `inactive_threshold`.
     pub fn is_durable(&self) -> bool {
         !self.durable_name.is_empty()
+    }
+
+    /// Returns whether the consumer delivers to a mirror or source.
+    pub fn feeds_copy(&self) -> bool {
+        self.direct || self.sourcing
+    }
+
+    /// Returns whether the consumer's mirror or source may be on another server. One in the account
+    /// of its origin asks for `mem_storage`, because both start and stop together.
+    pub fn feeds_external_copy(&self) -> bool {
+        self.sourcing && !self.mem_storage
+    }
+
+    /// Lets the consumer begin at a sequence.
+    pub fn start_at(&mut self, sequence: u64) {
+        self.deliver_policy = DeliverPolicy::ByStartSequence;
+        self.opt_start_seq = sequence;
+        self.opt_start_time = None;
     }
 
     /// Returns the percentage of sampled acknowledgements, if `sample_freq` has one.

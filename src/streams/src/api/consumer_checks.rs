@@ -76,11 +76,26 @@ impl ConsumerConfig {
             EPHEMERAL_THRESHOLD,
         );
         if self.sourcing {
-            // The stream's threshold could end between two attempts, or hold messages for hours.
-            self.inactive_threshold = EPHEMERAL_THRESHOLD;
+            self.set_sourcing_lifetime(stream.retention);
         }
         self.adapt_to(stream.retention);
         Ok(())
+    }
+
+    /// Decides how long the consumer of a mirror or source outlasts its subscriber. The stream's
+    /// threshold could end between two attempts, or hold messages for hours.
+    fn set_sourcing_lifetime(&mut self, retention: Retention) {
+        if !self.feeds_external_copy() {
+            self.inactive_threshold = EPHEMERAL_THRESHOLD;
+        } else if retention == Retention::Limits || self.name.is_empty() {
+            // The subscription follows the answer, which can be late on a slow connection.
+            self.inactive_threshold = 2 * EPHEMERAL_THRESHOLD;
+        } else {
+            // The stream must keep the messages during an outage of any length (ADR-60).
+            self.inactive_threshold = 0;
+            self.direct = false;
+            self.durable_name.clone_from(&self.name);
+        }
     }
 
     /// Checks the subject for dead letters. It is no part of [`check`](Self::check), because a

@@ -17,9 +17,9 @@ pub fn is_level_supported(value: &[u8]) -> bool {
     is_at_most(value, API_LEVEL)
 }
 
-/// Works like [`is_level_supported`] for the creation or update of a stream. The checks of the
-/// configuration know each field up to level 4, and refuse those that the server lacks.
-pub fn is_stream_level_supported(value: &[u8]) -> bool {
+/// Works like [`is_level_supported`] for the configuration of a stream, or of the consumer of a
+/// mirror or source. The checks know each field up to level 4, and refuse what the server lacks.
+pub fn is_config_level_supported(value: &[u8]) -> bool {
     is_at_most(value, 4)
 }
 

@@ -63,6 +63,12 @@ pub(crate) fn consumer_create(api: &str, stream: &str) -> String {
     format!("{api}.CONSUMER.CREATE.{stream}")
 }
 
+/// Returns the subject that deletes a consumer through the API of another account or domain.
+pub(crate) fn consumer_delete(api: &str, stream: &str, consumer: &str) -> String {
+    let api = if api.is_empty() { API } else { api };
+    format!("{api}.CONSUMER.DELETE.{stream}.{consumer}")
+}
+
 /// Returns the deliver subject of a mirror or source. `prefix` may be empty.
 pub(crate) fn copies(prefix: &str, is_mirror: bool, token: &str) -> String {
     let prefix = if prefix.is_empty() { "$JS" } else { prefix };
@@ -89,8 +95,20 @@ pub(crate) fn restore_chunks(stream: &str, token: &str) -> String {
 /// consumer sequence, time and pending messages.
 #[inline]
 pub(crate) fn delivery_numbers<const N: usize>(reply: &[u8]) -> Option<[u64; N]> {
+    numbers_after(2, reply)
+}
+
+/// Works like [`delivery_numbers`] for a delivery of any server. A nats-server can put its domain
+/// and a hash of the account before the names of the stream and the consumer.
+pub(crate) fn foreign_delivery_numbers(reply: &[u8]) -> Option<[u64; 5]> {
+    let is_long = memchr::memchr_iter(b'.', reply).count() >= 10;
+    numbers_after(if is_long { 4 } else { 2 }, reply)
+}
+
+#[inline]
+fn numbers_after<const N: usize>(names: usize, reply: &[u8]) -> Option<[u64; N]> {
     let rest = reply.strip_prefix(ACK.as_bytes())?;
-    let mut tokens = rest.split(|byte| *byte == b'.').skip(2);
+    let mut tokens = rest.split(|byte| *byte == b'.').skip(names);
     let mut numbers = [0; N];
     for place in &mut numbers {
         *place = number(tokens.next()?)?;

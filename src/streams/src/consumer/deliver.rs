@@ -83,9 +83,7 @@ impl Consumer {
         };
         let config = &self.definition.config;
         let timer = match &mut self.mode {
-            Mode::Push(push) => {
-                push.run_timer(config, self.acks.position(), &mut self.outlet, context)
-            }
+            Mode::Push(push) => push.run_timer(config, &self.acks, &mut self.outlet, context),
             Mode::Pull(pulls) => {
                 if matches!(stop, Ok(Stop::Finished)) {
                     pulls.end_impatient(&mut self.outlet);
@@ -125,7 +123,7 @@ impl Consumer {
             scratch.reply.extend_from_slice(part.as_bytes());
         }
         scratch.reply_start = scratch.reply.len();
-        if std::mem::take(&mut self.may_skip) && self.config().direct {
+        if std::mem::take(&mut self.may_skip) && self.config().feeds_copy() {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.
             self.outlet.reveal(store.last(), context);

@@ -199,6 +199,11 @@ impl Consumer {
         self.is_stored
     }
 
+    /// Returns the sequence up to which all messages are acknowledged.
+    pub(crate) fn floor(&self) -> u64 {
+        self.acks.position().floor
+    }
+
     fn filter(&self) -> &Filter {
         self.cursor.filter()
     }

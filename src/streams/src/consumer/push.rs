@@ -1,15 +1,15 @@
 //! The receiving end of a push consumer: its interest, heartbeats, flow control and rate limit.
 
 use super::Context;
+use super::acks::AckState;
 use super::interest::Interest;
 use super::outlet::Outlet;
 use crate::api::{ConsumerConfig, SECOND, StreamConfig, status, subjects};
-use crate::format::Position;
 use crate::interface::{Nanos, Receivers};
 use crate::links::protocol::{Headers, Message};
 use crate::runtime::NEVER;
 
-/// First window of flow control, in bytes. Each answer doubles it.
+/// First window of flow control, in bytes. Each answer for half of it doubles it.
 const WINDOW_BYTES_MIN: usize = 2 << 20;
 
 /// Number of times that the window doubles, which gives 32 MiB.
@@ -33,6 +33,10 @@ struct Flow {
 impl Flow {
     fn window(&self) -> usize {
         WINDOW_BYTES_MIN << self.doublings
+    }
+
+    fn is_half_used(&self) -> bool {
+        self.unconfirmed > self.window() / 2
     }
 }
 
@@ -120,13 +124,16 @@ impl Push {
         }
         if config.flow_control {
             self.flow.unconfirmed += bytes;
-            self.request_flow(config, outlet, context);
+            if self.flow.is_half_used() {
+                self.request_flow(config, outlet, context);
+            }
         }
     }
 
+    /// Adds a flow control request, unless one is open.
     fn request_flow(&mut self, config: &ConsumerConfig, outlet: &mut Outlet, context: &Context) {
         let flow = &mut self.flow;
-        if flow.request.is_empty() && flow.unconfirmed > flow.window() / 2 {
+        if flow.request.is_empty() {
             flow.request = subjects::flow_control(
                 &context.stream().name,
                 &config.name,
@@ -160,35 +167,45 @@ impl Push {
                 requested,
                 ..
             } = self.flow;
+            let grows = requested > self.flow.window() / 2;
             self.flow = Flow {
-                doublings: DOUBLINGS_MAX.min(doublings + 1),
+                doublings: DOUBLINGS_MAX.min(doublings + u32::from(grows)),
                 unconfirmed: unconfirmed - requested,
                 ..Flow::default()
             };
-            self.request_flow(config, outlet, context);
+            if self.flow.is_half_used() {
+                self.request_flow(config, outlet, context);
+            }
         }
     }
 
-    /// Sends a heartbeat if it is due, and returns the time of the next one.
+    /// Sends a heartbeat and a request for confirmation if they are due. Returns the time of the
+    /// next heartbeat.
     pub(super) fn run_timer(
         &mut self,
         config: &ConsumerConfig,
-        position: Position,
+        acks: &AckState,
         outlet: &mut Outlet,
         context: &Context,
     ) -> Nanos {
         if config.idle_heartbeat == 0 || !self.is_bound() {
             return NEVER;
         }
-        if context.now() - self.sent_at >= config.idle_heartbeat {
+        let is_idle = context.now() - self.sent_at >= config.idle_heartbeat;
+        if is_idle {
             self.sent_at = context.now();
             if outlet.room(context) > 0 {
                 outlet.heartbeat(
                     config.deliver_subject.as_bytes(),
-                    position,
+                    acks.position(),
                     &self.flow.request,
                 );
             }
+        }
+        // A nats-server confirms its copies only in the answers to flow control.
+        let awaits_copies = config.feeds_external_copy() && acks.open_count() > 0;
+        if awaits_copies && config.flow_control && (is_idle || self.flow.unconfirmed > 0) {
+            self.request_flow(config, outlet, context);
         }
         self.sent_at.saturating_add(config.idle_heartbeat)
     }

@@ -45,8 +45,10 @@ pub(crate) struct Consumers {
     slots: IdMap<ConsumerId, Box<Slot>>,
     names: BTreeMap<String, ConsumerId>,
     last_id: ConsumerId,
-    /// Number of consumers that feed other streams. Lists and limits leave them out.
+    /// Number of consumers that lists leave out.
     hidden: usize,
+    /// Number of consumers that feed mirrors and sources, which includes the hidden ones.
+    feeding: usize,
     filters: FilterIndex,
     /// Result of the last search in `filters`.
     matching: Vec<ConsumerId>,
@@ -81,8 +83,14 @@ impl Consumers {
         self.slots.len() - self.hidden
     }
 
-    pub(crate) fn hidden_count(&self) -> usize {
-        self.hidden
+    /// Returns the number of consumers that feed mirrors and sources.
+    pub(crate) fn feeding_count(&self) -> usize {
+        self.feeding
+    }
+
+    /// Returns the number of consumers that feed no mirror or source.
+    pub(crate) fn ordinary_count(&self) -> usize {
+        self.slots.len() - self.feeding
     }
 
     /// Returns the consumers that clients see, ordered by name.
@@ -133,6 +141,7 @@ impl Consumers {
         let id = self.last_id;
         self.filters.set(consumer.filter(), id, true);
         self.names.insert(consumer.config().name.clone(), id);
+        self.feeding += usize::from(consumer.config().feeds_copy());
         self.hidden += usize::from(consumer.config().direct);
         let slot = Slot {
             consumer,
@@ -153,6 +162,7 @@ impl Consumers {
         let consumer = slot.consumer;
         self.filters.set(consumer.filter(), id, false);
         self.names.remove(&consumer.config().name);
+        self.feeding -= usize::from(consumer.config().feeds_copy());
         self.hidden -= usize::from(consumer.config().direct);
         self.receivers -= slot.receivers;
         self.schedule.remove(id, &slot.place);
@@ -310,7 +320,7 @@ impl Consumers {
         }
         let mut consumers = self.matching.iter().map(|id| self.get(*id));
         if retention == Retention::WorkQueue
-            && consumers.all(|consumer| consumer.config().direct || !consumer.needs(sequence))
+            && consumers.all(|consumer| consumer.config().feeds_copy() || !consumer.needs(sequence))
         {
             self.held_jobs.insert(sequence);
         }
@@ -398,6 +408,10 @@ impl Consumers {
         };
         assert_eq!(self.names.len(), self.slots.len());
         assert_eq!(self.hidden, count(|it| it.consumer.config().direct.into()));
+        assert_eq!(
+            self.feeding,
+            count(|it| it.consumer.config().feeds_copy().into())
+        );
         assert_eq!(self.receivers, count(|it| it.receivers));
         assert_eq!(
             self.waiting_to_read.len(),

@@ -45,6 +45,9 @@ pub enum Input {
     /// The system's clock has been set. The time of a step never goes back, so that timeouts still
     /// end. It is now ahead of the time of day by this duration, which can be 0.
     ClockStep(Nanos),
+    /// A connection to another server has started. Mirrors and sources that get nothing from their
+    /// external origins try again.
+    Connected,
     /// The server is about to stop. Consumers and pull requests end, but messages are still stored.
     /// [`Phase::Drained`] follows when the last answers have been sent.
     Drain,

@@ -189,6 +189,7 @@ impl Streams {
                 self.services.runtime().note_clock_step(lead);
                 self.tasks.send_to_all(|| Command::FollowClock);
             }
+            Input::Connected => self.retry_external_origins(),
             Input::Drain => {
                 self.phase = Phase::Draining;
                 self.tasks.send_to_all(|| Command::Drain);
@@ -197,6 +198,17 @@ impl Streams {
                 self.phase = Phase::Stopping;
                 self.services.links().end();
                 self.tasks.send_to_all(|| Command::Stop);
+            }
+        }
+    }
+
+    fn retry_external_origins(&mut self) {
+        self.services.note_connection();
+        for account in self.accounts.all() {
+            for listed in account.streams().values() {
+                if listed.config.origins().any(|it| it.external.is_some()) {
+                    self.tasks.wake(listed.task);
+                }
             }
         }
     }

@@ -11,7 +11,7 @@ use super::deferred::Unparsed;
 use crate::api::PublishHeaders;
 use crate::api::{
     self, AccountInfo, ApiError, LIST_PAGE, ListRequest, NAMES_PAGE, Page, Request, Storage,
-    StreamConfig,
+    StreamCall, StreamConfig,
 };
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{OWN_TIER, Phase, Quota, Usage};
@@ -104,9 +104,12 @@ impl Streams {
         let parsing = caller.body.len().saturating_sub(SMALL_BODY_BYTES);
         self.deferred
             .charge(account.name(), work.saturating_add(parsing));
-        let is_level_supported = match request {
+        let is_level_supported = match &request {
             Ok(Request::StreamCreate(_) | Request::StreamUpdate(_)) => {
-                api::is_stream_level_supported(&level)
+                api::is_config_level_supported(&level)
+            }
+            Ok(Request::Stream(_, StreamCall::ConsumerCreate(it))) if it.config.sourcing => {
+                api::is_config_level_supported(&level)
             }
             _ => api::is_level_supported(&level),
         };

@@ -63,6 +63,7 @@ pub(crate) struct Services {
     batch_bytes: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
     lost_messages: Cell<u64>,
+    connections: Cell<u64>,
 }
 
 impl Services {
@@ -84,6 +85,7 @@ impl Services {
             batch_bytes: Rc::default(),
             is_disk_full: Cell::new(false),
             lost_messages: Cell::new(0),
+            connections: Cell::new(0),
         }
     }
 
@@ -119,6 +121,15 @@ impl Services {
         self.quotas
             .borrow_mut()
             .set(account, quota, &mut self.options.borrow_mut());
+    }
+
+    /// Returns a number that grows when a connection to another server starts.
+    pub(crate) fn connections(&self) -> u64 {
+        self.connections.get()
+    }
+
+    pub(crate) fn note_connection(&self) {
+        self.connections.set(self.connections.get() + 1);
     }
 
     pub(crate) fn api_link(&self) -> LinkId {

@@ -19,7 +19,7 @@ use crate::services::Account;
 use crate::store::{Fault, Store};
 
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
-const HIDDEN_CONSUMERS: usize = 1024;
+const FEEDING_CONSUMERS: usize = 1024;
 
 /// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
 /// the handler before `Subscribe` has returned.
@@ -63,10 +63,15 @@ impl ConsumerCalls<'_> {
         if let Some(id) = existing
             && action != Action::Create
             && !config.is_durable()
+            && !config.sourcing
         {
             // A consumer that an update names only by `name` stays durable.
             let old = self.consumer(id).config();
             config.durable_name.clone_from(&old.durable_name);
+        }
+        if config.feeds_external_copy() && self.contents.config().retention == Retention::Limits {
+            // Copies on several servers can ask for the same name.
+            config.name = format!("{}-{}", config.name, self.account.runtime().random_name(8));
         }
         let work = config.filters().len().pow(2);
         self.account.runtime().pace(work).await;
@@ -85,13 +90,8 @@ impl ConsumerCalls<'_> {
         if let Some(id) =
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
         {
-            let passed = config.opt_start_seq.saturating_sub(1);
-            self.confirm_copies(id, passed);
-            if self.remove(id).needs(passed) {
-                // A purged mirror skips messages, which no acknowledgement will release.
-                let (consumers, _, context) = self.parts();
-                consumers.await_returns(context.now());
-            }
+            refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
+            self.make_way(id, &mut config)?;
         } else if let Some(id) = existing {
             return Ok(Created {
                 info: self.create_again(id, config, action, may_repeat).await?,
@@ -100,6 +100,29 @@ impl ConsumerCalls<'_> {
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
         self.add(config).await
+    }
+
+    /// Removes the consumer of a mirror or source that asks for a new one with `config`.
+    fn make_way(&mut self, id: ConsumerId, config: &mut ConsumerConfig) -> Result<(), ApiError> {
+        let old = self.consumer(id);
+        self.check_changeable(old.config())?;
+        self.check_changeable(config)?;
+        if old.config().is_durable() {
+            // The start confirms nothing, because a cluster of nats-servers may still lose its last
+            // copies. The receiver skips the messages that it has, and confirms them.
+            if !(1..=old.floor()).contains(&config.opt_start_seq) {
+                config.start_at(old.floor() + 1);
+            }
+            config.set_pause(old.config().pause_until);
+        }
+        let passed = config.opt_start_seq.saturating_sub(1);
+        self.confirm_copies(id, passed);
+        if self.remove(id).needs(passed) {
+            // A purged mirror skips messages, which no acknowledgement will release.
+            let (consumers, _, context) = self.parts();
+            consumers.await_returns(context.now());
+        }
+        Ok(())
     }
 
     /// Handles a request that names a consumer that exists.
@@ -131,7 +154,7 @@ impl ConsumerCalls<'_> {
             config.name = runtime.random_name(8);
         }
         let gate = self.committer.gate();
-        if !config.direct {
+        if !config.feeds_copy() {
             gate.advise_of(&config.name, ConsumerEvent::Created);
         }
         if config.pause_end() > runtime.time_of_day() {
@@ -191,16 +214,16 @@ impl ConsumerCalls<'_> {
         ];
         let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
         let limit = limits.min().or(server.default_max_consumers);
-        let count = if config.direct {
-            consumers.hidden_count().saturating_sub(HIDDEN_CONSUMERS)
+        let count = if config.feeds_copy() {
+            consumers.feeding_count().saturating_sub(FEEDING_CONSUMERS)
         } else {
-            consumers.count()
+            consumers.ordinary_count()
         };
         refuse_if(
             limit.is_some_and(|limit| count as u64 >= limit),
             ApiError::MAX_CONSUMERS,
         )?;
-        if stream.retention == Retention::WorkQueue && !config.direct {
+        if stream.retention == Retention::WorkQueue && !config.feeds_copy() {
             refuse_if(
                 config.ack_policy != AckPolicy::Explicit,
                 ApiError::WORK_QUEUE_NEEDS_EXPLICIT_ACK,
@@ -235,11 +258,11 @@ impl ConsumerCalls<'_> {
 
     /// Checks that no other consumer of a work queue gets the same messages.
     async fn check_partition(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
-        if self.contents.config().retention != Retention::WorkQueue || config.direct {
+        if self.contents.config().retention != Retention::WorkQueue || config.feeds_copy() {
             return Ok(());
         }
         let others = self.contents.consumers().visible().map(Consumer::config);
-        for other in others.filter(|other| other.name != config.name) {
+        for other in others.filter(|other| other.name != config.name && !other.sourcing) {
             let count = config.filters().len() + other.filters().len();
             self.account.runtime().pace(20 + count.pow(2)).await;
             refuse_if(
@@ -300,7 +323,7 @@ impl ConsumerCalls<'_> {
             );
         }
         // The consumer of a mirror comes back, and still needs its messages.
-        if consumer.config().direct {
+        if consumer.config().feeds_copy() {
             let (consumers, _, context) = self.parts();
             consumers.await_returns(context.now());
             return Ok(());

@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | `stage.rs` | where the stream is in its life, and the timers of the turn |
 //! | `mailbox.rs`, `subscriptions.rs` | the input, and where it comes from |
-//! | `publish.rs`, `checks.rs`, `sources.rs` | messages of publishers and of other streams |
+//! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
 //! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
 //! | `dead_letters.rs` | dead letters of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
@@ -581,7 +581,7 @@ impl Stream {
     fn apply_config(&mut self) {
         let config = self.contents.config();
         self.intake.configure(config);
-        self.sources.configure(config);
+        self.sources.configure(config, self.committer.gate());
         self.mailbox.set_silent(config.no_ack);
         let summary = self.committer.summary().clone();
         summary.borrow_mut().receipts = self.contents.receipts().clone();
@@ -732,6 +732,7 @@ impl Stream {
                 return Err(ApiError::stream_delete(error.kind()));
             }
         }
+        self.sources.leave(self.committer.gate());
         self.end();
         self.committer.gate().advise(StreamEvent::Deleted);
         Ok(())

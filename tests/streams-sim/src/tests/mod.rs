@@ -27,6 +27,8 @@ mod publishing;
 mod pulls;
 mod pushes;
 mod recovery;
+mod remote_copies;
+mod remote_origins;
 mod resets;
 mod schedules;
 

@@ -105,6 +105,28 @@ fn deleted_mirror_holds_messages_only_for_seconds() {
 }
 
 #[test]
+fn external_copy_has_one_consumer_until_it_leaves() {
+    for is_deleted in [false, true] {
+        let mut server = with_stream(json!({"retention": "interest"}));
+        server.define_copy("B", "CREATE", json!({"sources": [origin("B")]}));
+        for number in 1..=3 {
+            server.fill([number]);
+            server.crash();
+        }
+        server.advance(2 * SECOND);
+        assert_eq!(server.copies("B"), ["1", "2", "3"]);
+        assert_eq!(server.payloads("S"), NOTHING);
+        assert_eq!(server.state("S")["consumer_count"], 1);
+        match is_deleted {
+            true => drop(server.in_account("B", |it| it.api("STREAM.DELETE.M", Value::Null))),
+            false => server.define_copy("B", "UPDATE", json!({})),
+        }
+        server.advance(SECOND);
+        assert_eq!(server.state("S")["consumer_count"], 0);
+    }
+}
+
+#[test]
 fn source_starts_again_when_its_origin_is_created_anew() {
     for account in ["A", "B"] {
         let mut server = with_stream(json!({}));
@@ -151,6 +173,7 @@ fn mirror_reports_that_no_delivery_arrives() {
         "CREATE",
         json!({"mirror": {"name": "S", "external": external}}),
     );
+    server.advance(7 * SECOND);
     assert_eq!(server.mirror_error("B"), 10045);
 }
 

@@ -1,0 +1,235 @@
+//! Mirrors and sources.
+//!
+//! A [`SourceReader`] copies one other stream, its *origin*. It is a client of that stream: it
+//! creates a push consumer through the API, also in another account. At any gap it creates a new
+//! one that starts behind the last copy, so each message is copied exactly once.
+
+mod reader;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use self::reader::SourceReader;
+use super::failure::Failure;
+use super::publish::{Buffers, Intake};
+use crate::api::{ApiError, ConsumerConfig, SourceInfo, StreamConfig};
+use crate::commit::{Committer, Gate};
+use crate::contents::{Contents, Origin, source_key};
+use crate::format::{Record, SEQUENCE_MAX};
+use crate::interface::Nanos;
+use crate::links::protocol::Message;
+use crate::runtime::NEVER;
+use crate::services::Account;
+use crate::store::Fault;
+
+/// Most consumers that one run of the timers creates.
+const STARTS_MAX: usize = 256;
+
+/// Returns a text that tells a stream from the other copies of its origins, on any server.
+fn identity(account: &Account, contents: &Contents) -> String {
+    // A stream in memory is created anew after each start, and then takes over its old consumers.
+    let created = contents.directory().map_or(0, |_| contents.created());
+    let domain = &account.services().options().domain;
+    format!(
+        "{domain} {} {} {created}",
+        account.name(),
+        contents.config().name
+    )
+}
+
+/// The readers of a stream, in the order of its configuration and of its positions.
+pub(super) struct Sources {
+    account: Rc<Account>,
+    readers: Vec<SourceReader>,
+    /// Number of connections to other servers that the readers have been told of.
+    connections: u64,
+}
+
+impl Sources {
+    pub(super) fn new(account: Rc<Account>) -> Self {
+        Self {
+            connections: account.services().connections(),
+            account,
+            readers: Vec::new(),
+        }
+    }
+
+    /// Starts and stops readers so that they match a configuration.
+    pub(super) fn configure(&mut self, config: &StreamConfig, gate: &mut Gate) {
+        let old = self.readers.drain(..).map(|it| (it.key().to_owned(), it));
+        let mut old = BTreeMap::from_iter(old);
+        for source in config.origins() {
+            let mut reader = old.remove(&source_key(source)).unwrap_or_default();
+            reader.configure(source, config.mirror.is_some());
+            self.readers.push(reader);
+        }
+        for reader in old.values_mut() {
+            reader.leave(&self.account, gate);
+        }
+    }
+
+    /// Gives up all consumers, because the stream is deleted.
+    pub(super) fn leave(&mut self, gate: &mut Gate) {
+        for reader in &mut self.readers {
+            reader.leave(&self.account, gate);
+        }
+    }
+
+    /// Ends all attempts. The next run of the timers starts new ones.
+    pub(super) fn stop(&mut self) {
+        for reader in &mut self.readers {
+            reader.stop(&self.account);
+        }
+    }
+
+    pub(super) fn next_timer(&self) -> Nanos {
+        let times = self.readers.iter().map(SourceReader::due);
+        times.min().unwrap_or(NEVER)
+    }
+
+    /// Confirms the copies, and creates the consumers that are due.
+    pub(super) fn run_timers(&mut self, contents: &mut Contents, gate: &mut Gate) {
+        let connections = self.account.services().connections();
+        if std::mem::replace(&mut self.connections, connections) != connections {
+            self.readers.iter_mut().for_each(SourceReader::hurry);
+        }
+        let mut starts = 0;
+        for (index, reader) in self.readers.iter_mut().enumerate() {
+            if reader.due() > self.account.runtime().now() || starts == STARTS_MAX {
+                reader.confirm(contents.positions().get(index).sequence, gate);
+                continue;
+            }
+            let owner = identity(&self.account, contents);
+            let last = contents.store().last();
+            let last_time = contents.store().last_time();
+            let position = contents.positions().get(index);
+            if reader.is_mirror() {
+                position.sequence = last;
+            }
+            if position.sequence == 0 {
+                position.origin = Origin::Unknown;
+            } else if reader.is_mirror() || position.origin == Origin::Unknown {
+                position.origin.note_seen(last_time);
+            }
+            reader.start(position, &owner, &self.account, gate);
+            starts += 1;
+        }
+    }
+
+    pub(super) fn infos(&self) -> Vec<SourceInfo> {
+        let now = self.account.runtime().now();
+        Vec::from_iter(self.readers.iter().map(|reader| reader.info(now)))
+    }
+
+    /// Returns the index of the reader whose current attempt has this id.
+    fn find(&self, id: u64) -> Option<usize> {
+        self.account.runtime().charge(self.readers.len());
+        self.readers.iter().position(|it| it.has_attempt(id))
+    }
+
+    /// Handles the answer to the creation of a consumer.
+    pub(super) fn handle_answer(
+        &mut self,
+        id: u64,
+        message: Message,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let Some(index) = self.find(id) else { return };
+        self.account.runtime().charge(1000);
+        let reader = &mut self.readers[index];
+        let is_changeable = !contents.config().sealed && committer.health().is_writing();
+        let position = contents.positions().get(index);
+        let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
+        if let Some(config) = answer.get("config") {
+            reader.note_created(&answer, &self.account);
+            let passed = answer["delivered"]["stream_seq"].as_u64().unwrap_or(0);
+            let passed = passed.min(SEQUENCE_MAX / 2);
+            let config = ConsumerConfig::deserialize(config).unwrap_or_default();
+            let told = config.origin_created();
+            let origin = told.map_or(position.origin, Origin::CreatedAt);
+            let is_news = std::mem::replace(&mut position.origin, origin) != origin;
+            if position.sequence > 0 {
+                if is_news {
+                    committer.demand_journal();
+                }
+            } else if reader.is_mirror() && passed > 0 && is_changeable {
+                // A new mirror has the last sequence of its origin even if that has no messages.
+                position.sequence = passed;
+                contents.skip_to(passed, 0);
+                committer.demand_journal();
+            }
+            return;
+        }
+        let error = answer
+            .get("error")
+            .and_then(|it| ApiError::deserialize(it).ok());
+        if error == Some(ApiError::ORIGIN_CREATED_ANEW) && !reader.is_mirror() {
+            reader.forget_consumer(&self.account);
+            position.sequence = 0;
+            // The next request waits until the journal has the new position.
+            committer.demand_sync();
+        } else if error == Some(ApiError::ORIGIN_REPLACED)
+            && matches!(position.origin, Origin::CreatedAt(_))
+        {
+            reader.stop(&self.account);
+            position.origin = Origin::Unknown;
+            committer.demand_sync();
+        } else {
+            reader.note_refused(error, &self.account);
+        }
+    }
+
+    /// Handles a message from the consumer of a reader.
+    pub(super) async fn copy(
+        &mut self,
+        id: u64,
+        message: Message<'_>,
+        intake: &Intake,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        buffers: &mut Buffers,
+    ) -> Result<(), Fault> {
+        let Some(index) = self.find(id) else {
+            return Ok(());
+        };
+        let runtime = self.account.runtime();
+        let reader = &mut self.readers[index];
+        let copied = contents.positions().get(index).sequence;
+        let received = reader.receive(message, copied, &self.account, committer.gate());
+        let Some((sequence, time)) = received else {
+            return Ok(());
+        };
+        let mut renamed = Vec::new();
+        let subject = reader.subject(message.subject, runtime, &mut renamed);
+        let mut record = contents.next_record(
+            intake.transformed(subject, &mut buffers.subject),
+            reader.headers(message, sequence, &mut buffers.headers),
+            message.payload,
+        );
+        if reader.is_mirror() {
+            record = Record {
+                sequence,
+                time,
+                ..record
+            };
+        }
+        let accepted = intake.accept_copy(contents, committer, record).await;
+        if let Err((error, result)) = accepted.map_err(Failure::split) {
+            reader.note_not_copied(error, &self.account);
+            return result;
+        }
+        reader.note_copied(message, committer.gate());
+        let position = contents.positions().get(index);
+        if position.sequence == 0 {
+            // From now on, the journal must know the origin.
+            committer.demand_journal();
+        }
+        position.sequence = sequence;
+        position.origin.note_seen(time);
+        Ok(())
+    }
+}

@@ -1,0 +1,551 @@
+//! The client that fetches the messages of one origin.
+//!
+//! Its consumer has `sourcing` and keeps its name, so the origin replaces the previous one. An
+//! external work queue or interest stream makes it durable, and repeats all unconfirmed messages
+//! (ADR-60). The reader confirms its committed copies on the subjects for flow control, which need
+//! no further import.
+
+use data_encoding::HEXLOWER;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::api::{
+    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
+    SourceInfo, SubjectTransform, subjects,
+};
+use crate::commit::Gate;
+use crate::contents::{Origin, SourcePosition, source_key};
+use crate::format::SEQUENCE_MAX;
+use crate::interface::{Mutant, Nanos};
+use crate::links::protocol::{self, Headers, Message};
+use crate::links::{Address, Purpose};
+use crate::runtime::Runtime;
+use crate::services::Account;
+
+/// Time without an answer, message or heartbeat after which the consumer counts as gone.
+const SILENCE_MAX: Nanos = 3 * SECOND;
+
+/// Longest wait for a message or heartbeat of an external origin, as in nats-server. On a slow
+/// connection, these wait behind the deliveries of other consumers.
+const EXTERNAL_SILENCE_MAX: Nanos = 10 * SECOND;
+
+/// Longest wait for the answer of an external origin, as in nats-server.
+const EXTERNAL_ANSWER_TIMEOUT: Nanos = 30 * SECOND;
+
+/// Delay before the first new attempt. It doubles up to [`SILENCE_MAX`].
+const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
+
+/// Time for which an origin waits for an acknowledgement, as the sources of nats-server set it.
+const ACK_WAIT: Nanos = 22 * 3600 * SECOND;
+
+/// The way in which an origin learns that a copy is committed.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Confirmation {
+    /// The origin has not answered yet. The reader subscribes only after the answer, because a work
+    /// queue that ignores `sourcing` would remove each message at its delivery.
+    #[default]
+    Unknown,
+    /// The origin knows `sourcing`.
+    FlowControl,
+    /// The origin is a nats-server before 2.14. Each attempt has a consumer of its own.
+    Acknowledgements,
+}
+
+/// One request for a consumer, and what that consumer has delivered.
+struct Attempt {
+    /// Id of the subscriptions.
+    id: u64,
+    deliver_subject: String,
+    /// Number of deliveries.
+    consumer_sequence: u64,
+    /// Sequence in the origin of the last delivery.
+    stream_sequence: u64,
+    /// Time of the request, or of the last sign of the consumer.
+    active_at: Nanos,
+}
+
+/// The client that fetches the messages of one origin.
+#[derive(Default)]
+pub(super) struct SourceReader {
+    source: Source,
+    is_mirror: bool,
+    /// See [`source_key`].
+    key: String,
+    transforms: Vec<SubjectTransform>,
+    confirmation: Confirmation,
+    /// The position that the current consumer has been told.
+    confirmed: u64,
+    /// Name of the consumer, or an empty string before the first attempt.
+    consumer: String,
+    attempt: Option<Attempt>,
+    /// When a new consumer is created.
+    due: Nanos,
+    retry_delay: Nanos,
+    /// Whether a wait has been cut short since the last delivery, heartbeat or error.
+    is_hurried: bool,
+    /// Time of the last message, heartbeat or answer of the origin.
+    heard_at: Option<Nanos>,
+    /// Number of messages that the origin still has to deliver.
+    lag: u64,
+    error: Option<ApiError>,
+}
+
+/// Returns the address of the deliveries of an attempt, or of the answer to its request.
+fn address(purpose: Purpose, id: u64, account: &Account) -> Address {
+    let task = account.runtime().task();
+    Address { purpose, task, id }
+}
+
+impl Attempt {
+    fn subscribe(&self, purpose: Purpose, subject: &str, account: &Account) {
+        let address = address(purpose, self.id, account);
+        let links = account.services().links();
+        links.subscribe(account.control(), subject, "", address);
+    }
+
+    /// Answers a request for flow control. The answer waits for the commit, so it confirms all
+    /// deliveries so far, and further ones follow the pace of the disk.
+    fn answer_flow(&self, subject: &[u8], gate: &mut Gate) {
+        if subjects::is_flow_control(subject) && api::is_valid_literal(subject) {
+            Message {
+                subject,
+                headers: Headers::copy(&mut Vec::new(), b"", &[])
+                    .number("Last-Consumer", self.consumer_sequence)
+                    .number("Last-Stream", self.stream_sequence)
+                    .end(),
+                ..Message::default()
+            }
+            .publish(gate.events());
+        }
+    }
+}
+
+impl SourceReader {
+    pub(super) fn configure(&mut self, source: &Source, is_mirror: bool) {
+        let rules = source.subject_transforms.iter();
+        self.transforms = rules.filter_map(|rule| rule.compile().ok()).collect();
+        self.key = source_key(source);
+        self.source = source.clone();
+        self.is_mirror = is_mirror;
+        if !self.is_external() {
+            self.confirmation = Confirmation::FlowControl;
+        }
+    }
+
+    pub(super) fn key(&self) -> &str {
+        &self.key
+    }
+
+    pub(super) fn is_mirror(&self) -> bool {
+        self.is_mirror
+    }
+
+    fn is_external(&self) -> bool {
+        self.source.external.is_some()
+    }
+
+    /// Returns when [`start`](Self::start) must be called.
+    pub(super) fn due(&self) -> Nanos {
+        self.due
+    }
+
+    pub(super) fn has_attempt(&self, id: u64) -> bool {
+        self.attempt.as_ref().is_some_and(|it| it.id == id)
+    }
+
+    pub(super) fn info(&self, now: Nanos) -> SourceInfo {
+        SourceInfo {
+            name: self.source.name.clone(),
+            lag: self.lag,
+            active: self.heard_at.map_or(-1, |time| (now - time).max(1)),
+            external: self.source.external.clone(),
+            error: self.error.clone(),
+            filter_subject: self.source.filter_subject.clone(),
+            subject_transforms: self.source.subject_transforms.clone(),
+        }
+    }
+
+    /// Ends the attempt. The next one is due at once.
+    pub(super) fn stop(&mut self, account: &Account) {
+        if let Some(Attempt { id, .. }) = self.attempt.take() {
+            let links = account.services().links();
+            for purpose in [Purpose::Source, Purpose::SourceAnswer] {
+                links.unsubscribe(account.control(), address(purpose, id, account));
+            }
+        }
+        self.due = 0;
+    }
+
+    /// Ends the attempt, and gives up the consumer.
+    pub(super) fn leave(&mut self, account: &Account, gate: &mut Gate) {
+        self.stop(account);
+        let consumer = std::mem::take(&mut self.consumer);
+        self.delete(&consumer, account, gate);
+    }
+
+    /// Asks an external origin once to delete a consumer, which would hold its messages.
+    fn delete(&self, consumer: &str, account: &Account, gate: &mut Gate) {
+        if let Some(external) = &self.source.external
+            && !consumer.is_empty()
+        {
+            let subject = subjects::consumer_delete(&external.api, &self.source.name, consumer);
+            let reply = subjects::server_reply(&account.runtime().random_name(12));
+            Message {
+                subject: subject.as_bytes(),
+                reply: reply.as_bytes(),
+                ..Message::default()
+            }
+            .publish(gate.events());
+        }
+    }
+
+    /// Ends the attempt because the origin is a new stream, which must get no old confirmation.
+    pub(super) fn forget_consumer(&mut self, account: &Account) {
+        self.stop(account);
+        self.consumer.clear();
+    }
+
+    fn retry(&mut self, error: Option<ApiError>, account: &Account) {
+        self.stop(account);
+        self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
+        self.due = account.runtime().now() + self.retry_delay;
+        self.is_hurried = false;
+        self.error = error;
+    }
+
+    /// Shortens the wait for an external origin, because a new connection may lead to it.
+    pub(super) fn hurry(&mut self) {
+        match &self.attempt {
+            _ if !self.is_external() => {}
+            None => {
+                self.due = 0;
+                self.retry_delay = RETRY_DELAY_MIN;
+            }
+            // Connections to other servers must not end every attempt on a slow one.
+            Some(_) if self.is_hurried => {}
+            Some(attempt) => {
+                self.due = attempt.active_at + SILENCE_MAX;
+                self.is_hurried = true;
+            }
+        }
+    }
+
+    /// Tells the origin a new position as soon as the copies up to it are committed. A nats-server
+    /// ignores this, and waits for the answer to its flow control.
+    pub(super) fn confirm(&mut self, sequence: u64, gate: &mut Gate) {
+        if sequence <= self.confirmed
+            || self.consumer.is_empty()
+            || self.confirmation != Confirmation::FlowControl
+        {
+            return;
+        }
+        self.confirmed = sequence;
+        let subject = subjects::flow_control(&self.source.name, &self.consumer, "copied");
+        Message {
+            subject: subject.as_bytes(),
+            headers: Headers::copy(&mut Vec::new(), b"", &[])
+                .number("Last-Stream", sequence)
+                .end(),
+            ..Message::default()
+        }
+        .publish(gate.events());
+    }
+
+    /// Asks the origin for a new consumer. `owner` tells the copying stream from all others.
+    pub(super) fn start(
+        &mut self,
+        position: &SourcePosition,
+        owner: &str,
+        account: &Account,
+        gate: &mut Gate,
+    ) {
+        if self.attempt.is_some() {
+            self.error = Some(ApiError::ORIGIN_SILENT);
+        }
+        self.stop(account);
+        let runtime = account.runtime();
+        if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
+            self.confirmation = Confirmation::Acknowledgements;
+        }
+        let name = self.next_name(owner, runtime);
+        let previous = std::mem::replace(&mut self.consumer, name);
+        // The last confirmation may be lost, and a durable consumer would repeat its messages.
+        self.confirmed = 0;
+        self.confirm(position.sequence, gate);
+        let token = runtime.random_name(12);
+        let (subject, config) = self.request(position, &token, runtime);
+        let body = json!({ "stream_name": self.source.name, "config": config }).to_string();
+        let reply = subjects::server_reply(&token);
+        let attempt = self.attempt.insert(Attempt {
+            id: runtime.next_id(),
+            deliver_subject: config.deliver_subject,
+            consumer_sequence: 0,
+            stream_sequence: 0,
+            active_at: runtime.now(),
+        });
+        if self.confirmation != Confirmation::Unknown {
+            attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
+        }
+        attempt.subscribe(Purpose::SourceAnswer, &reply, account);
+        // The request confirms the position, so it waits until that is committed.
+        Message {
+            subject: subject.as_bytes(),
+            reply: reply.as_bytes(),
+            headers: b"",
+            payload: body.as_bytes(),
+        }
+        .publish(gate.events());
+        if self.confirmation == Confirmation::Acknowledgements {
+            self.delete(&previous, account, gate);
+        }
+        self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
+    }
+
+    /// Starts a wait for the origin. An external one has the time `external`.
+    fn wait_from(&mut self, now: Nanos, external: Nanos) {
+        self.due = now
+            + if self.is_external() {
+                external
+            } else {
+                SILENCE_MAX
+            };
+    }
+
+    /// Returns the name for the next request. That of a durable consumer outlasts a restart.
+    fn next_name(&self, owner: &str, runtime: &Runtime) -> String {
+        let is_reused = self.confirmation != Confirmation::Acknowledgements;
+        if is_reused && self.is_external() {
+            let digest = Sha256::digest(format!("{owner} {}", self.key));
+            let kind = if self.is_mirror { "MIRROR" } else { "SRC" };
+            format!("JS_{kind}_{}", HEXLOWER.encode(&digest[..8]))
+        } else if is_reused && !self.consumer.is_empty() {
+            self.consumer.clone()
+        } else {
+            runtime.random_name(12)
+        }
+    }
+
+    /// Returns the subject and the configuration for a consumer that begins after `position`.
+    fn request(
+        &self,
+        position: &SourcePosition,
+        token: &str,
+        runtime: &Runtime,
+    ) -> (String, ConsumerConfig) {
+        let source = &self.source;
+        let external = source.external.clone().unwrap_or_default();
+        let mut config = ConsumerConfig {
+            deliver_subject: subjects::copies(&external.deliver, self.is_mirror, token),
+            name: self.consumer.clone(),
+            max_deliver: 1,
+            flow_control: true,
+            idle_heartbeat: SECOND,
+            direct: true,
+            sourcing: self.confirmation != Confirmation::Acknowledgements,
+            mem_storage: !self.is_external(),
+            ..ConsumerConfig::default()
+        };
+        if !config.sourcing && runtime.mutant() != Some(Mutant::UnconfirmedCopies) {
+            // Without a limit, the deliveries also go on if no acknowledgement reaches the origin.
+            config.max_ack_pending = -1;
+            config.ack_policy = AckPolicy::Explicit;
+            config.ack_wait = ACK_WAIT;
+        }
+        if position.sequence > 0 || source.opt_start_seq > 0 {
+            config.start_at(source.opt_start_seq.max(position.sequence + 1));
+        } else if source.opt_start_time.is_some() {
+            config.deliver_policy = DeliverPolicy::ByStartTime;
+            config.opt_start_time = source.opt_start_time;
+        }
+        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin {
+            config.set_origin_seen(time, self.is_mirror);
+        }
+        if let Origin::CreatedAt(time) = position.origin {
+            config.set_origin_created(time);
+        }
+        let mut subject = subjects::consumer_create(&external.api, &source.name);
+        match source.filters()[..] {
+            // An export can restrict the filter, because it is a part of the subject.
+            [filter] => {
+                subject = format!("{subject}.{}.{filter}", self.consumer);
+                config.filter_subject = filter.into();
+            }
+            ref filters => {
+                config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
+            }
+        }
+        (subject, config)
+    }
+
+    fn note_heard(&mut self, now: Nanos) {
+        self.heard_at = Some(now);
+        self.wait_from(now, EXTERNAL_SILENCE_MAX);
+        if let Some(attempt) = &mut self.attempt {
+            attempt.active_at = now;
+        }
+    }
+
+    /// Handles the `info` of the consumer that the origin has created.
+    pub(super) fn note_created(&mut self, info: &Value, account: &Account) {
+        self.note_heard(account.runtime().now());
+        self.error
+            .take_if(|error| *error != ApiError::ORIGIN_SILENT);
+        // The origin may have added a suffix.
+        if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
+            self.consumer = name.to_owned();
+        }
+        match (self.confirmation, &self.attempt) {
+            (Confirmation::Acknowledgements, _) => {}
+            _ if self.is_external() && info["config"]["sourcing"] != true => {
+                self.fall_back(account)
+            }
+            (Confirmation::Unknown, Some(attempt)) => {
+                attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
+                self.confirmation = Confirmation::FlowControl;
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles the error in the answer of the origin, or with `None` that nobody answers.
+    pub(super) fn note_refused(&mut self, error: Option<ApiError>, account: &Account) {
+        match error {
+            Some(error)
+                if self.confirmation == Confirmation::Unknown
+                    && error.err_code == ApiError::invalid_json("").err_code =>
+            {
+                self.fall_back(account);
+            }
+            // At a start, the request can precede the subscription of the API. Until the consumer
+            // exists, the origin keeps no message for it.
+            None if self.retry_delay < RETRY_DELAY_MIN => {
+                self.stop(account);
+                self.retry_delay = 2 * self.retry_delay + MILLISECOND;
+                self.due = account.runtime().now() + self.retry_delay;
+            }
+            _ => {
+                let unanswered =
+                    ApiError::source_setup_failed("the API of the origin does not answer");
+                self.retry(error.or(Some(unanswered)), account);
+            }
+        }
+    }
+
+    /// Starts again without `sourcing`, which the origin refuses or ignores.
+    fn fall_back(&mut self, account: &Account) {
+        self.confirmation = Confirmation::Acknowledgements;
+        self.stop(account);
+    }
+
+    /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.
+    /// [`note_copied`](Self::note_copied) or [`note_not_copied`](Self::note_not_copied) must follow.
+    ///
+    /// `copied` is the sequence of the last copy.
+    pub(super) fn receive(
+        &mut self,
+        message: Message,
+        copied: u64,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> Option<(u64, Nanos)> {
+        self.note_heard(account.runtime().now());
+        self.is_hurried = false;
+        self.error
+            .take_if(|error| *error == ApiError::ORIGIN_SILENT);
+        // A durable consumer repeats the messages whose confirmation it lacks.
+        let may_repeat = self.is_external();
+        let attempt = self.attempt.as_mut()?;
+        if let Some([_, sequence, consumer_sequence, time, pending]) =
+            subjects::foreign_delivery_numbers(message.reply)
+        {
+            self.lag = pending;
+            let passed = if may_repeat {
+                attempt.stream_sequence
+            } else {
+                copied
+            };
+            if consumer_sequence == attempt.consumer_sequence + 1
+                && (passed + 1..SEQUENCE_MAX).contains(&sequence)
+            {
+                attempt.consumer_sequence = consumer_sequence;
+                attempt.stream_sequence = sequence;
+                return (sequence > copied).then_some((sequence, time.cast_signed()));
+            }
+        } else if protocol::nats_field(message.headers, "Last-Consumer")
+            .is_none_or(|last| protocol::number(last) == Some(attempt.consumer_sequence))
+        {
+            let stalled = protocol::nats_field(message.headers, "Consumer-Stalled");
+            attempt.answer_flow(stalled.unwrap_or(message.reply), gate);
+            // A busy origin may have refused the last confirmation.
+            if attempt.consumer_sequence > 0 {
+                self.confirmed = 0;
+            }
+            return None;
+        }
+        self.retry(None, account);
+        None
+    }
+
+    /// Notes that the stream has accepted the copy of a delivery.
+    pub(super) fn note_copied(&mut self, delivery: Message, gate: &mut Gate) {
+        self.retry_delay = 0;
+        if self.confirmation == Confirmation::Acknowledgements
+            && api::is_valid_literal(delivery.reply)
+        {
+            protocol::publish(gate.events(), delivery.reply, b"");
+        }
+    }
+
+    /// Ends the attempt because the stream has refused a copy.
+    pub(super) fn note_not_copied(&mut self, error: ApiError, account: &Account) {
+        self.lag += 1;
+        self.retry(Some(error), account);
+    }
+
+    /// Returns the subject of a copy.
+    pub(super) fn subject<'a>(
+        &self,
+        original: &'a [u8],
+        runtime: &Runtime,
+        buffer: &'a mut Vec<u8>,
+    ) -> &'a [u8] {
+        runtime.charge(self.transforms.len() * (2 + original.len() / 8));
+        let mut rules = self.transforms.iter();
+        let is_renamed = rules.any(|it| it.apply(original, runtime.random(), buffer));
+        if is_renamed { buffer } else { original }
+    }
+
+    /// Returns the headers of a copy.
+    pub(super) fn headers<'a>(
+        &self,
+        message: Message,
+        sequence: u64,
+        buffer: &'a mut Vec<u8>,
+    ) -> &'a [u8] {
+        if self.is_mirror {
+            return Headers::copy(buffer, message.headers, &["Nats-Expected-", "Nats-Batch-"])
+                .end();
+        }
+        let (origin, rules) = self.key.split_once(' ').unwrap_or_default();
+        let mut digits = itoa::Buffer::new();
+        let words = [
+            origin.as_bytes(),
+            b" ",
+            digits.format(sequence).as_bytes(),
+            b" ",
+            rules.as_bytes(),
+            b" ",
+            message.subject,
+        ];
+        let headers = Headers::copy(
+            buffer,
+            message.headers,
+            &["Nats-Expected-", "Nats-Batch-", "Nats-Stream-Source:"],
+        );
+        headers
+            .with("Stream-Source", |out| {
+                words.iter().for_each(|word| out.extend_from_slice(word))
+            })
+            .end()
+    }
+}

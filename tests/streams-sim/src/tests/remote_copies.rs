@@ -1,0 +1,104 @@
+//! Serving the source of a nats-server, whose part the test plays.
+
+use super::*;
+
+fn request(to: &str, start: u64) -> Message {
+    let config = json!({
+        "name": "JS_SRC_x", "deliver_subject": to, "direct": true, "sourcing": true,
+        "deliver_policy": "by_start_sequence", "opt_start_seq": start,
+        "ack_policy": "none", "max_deliver": 1, "flow_control": true, "idle_heartbeat": SECOND,
+    });
+    Message::api(
+        "CONSUMER.CREATE.S",
+        &json!({"stream_name": "S", "config": config}),
+    )
+}
+
+impl Server {
+    fn start_source(&mut self, to: &str, start: u64) -> Inbox {
+        assert_eq!(self.code(request(to, start)), 0);
+        self.subscribe(to)
+    }
+
+    /// Returns the payloads that have arrived, and the subject of the flow control behind them.
+    fn deliveries(&mut self, inbox: Inbox) -> (Vec<String>, String) {
+        let mut messages = self.received(inbox);
+        let flow = messages.pop().expect("flow control").reply;
+        assert!(flow.starts_with("$JS.FC.S.JS_SRC_x."), "{flow}");
+        messages.retain(|it| it.delivery().is_some());
+        (texts(&messages), flow)
+    }
+
+    fn confirm(&mut self, flow: &str, sequence: u64) {
+        self.send(&Message::new(flow, "").with("Nats-Last-Stream", sequence));
+        self.advance(200 * MILLISECOND);
+    }
+}
+
+#[test]
+fn only_the_consumer_of_a_source_may_require_level_4() {
+    let mut server = with_stream(json!({}));
+    let ordinary = consumer_request("S", "C", json!({}));
+    for (request, level, code) in [
+        (request("to", 1), 5, 10185),
+        (request("to", 1), 4, 0),
+        (ordinary, 4, 10185),
+    ] {
+        assert_eq!(
+            server.code(request.with("Nats-Required-Api-Level", level)),
+            code
+        );
+    }
+}
+
+#[test]
+fn unconfirmed_messages_outlast_an_outage_and_a_crash() {
+    for retention in ["workqueue", "interest"] {
+        let mut server = with_stream(json!({"retention": retention}));
+        assert_eq!(server.code(request("first", 1)), 0);
+        server.fill(1..=3);
+        let inbox = server.subscribe("first");
+        let (payloads, flow) = server.deliveries(inbox);
+        assert_eq!(payloads, ["1", "2", "3"]);
+        server.confirm(&flow, 1);
+        server.unsubscribe(inbox);
+        server.crash();
+        server.advance(3600 * SECOND);
+        server.fill([4]);
+        let inbox = server.start_source("second", 3);
+        let (payloads, flow) = server.deliveries(inbox);
+        assert_eq!(payloads, ["2", "3", "4"]);
+        server.confirm(&flow, 4);
+        assert_eq!(server.payloads("S"), NOTHING);
+    }
+}
+
+#[test]
+fn origin_asks_again_after_an_answer_without_a_position() {
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    server.fill([1]);
+    let inbox = server.start_source("to", 1);
+    let (_, flow) = server.deliveries(inbox);
+    server.send(&Message::new(&flow, ""));
+    server.advance(SECOND);
+    assert_eq!(server.payloads("S"), ["1"]);
+    let (_, flow) = server.deliveries(inbox);
+    server.confirm(&flow, 1);
+    assert_eq!(server.payloads("S"), NOTHING);
+}
+
+#[test]
+fn source_takes_no_place_of_a_worker() {
+    let mut server = with_stream(json!({"retention": "workqueue", "max_consumers": 1}));
+    server.start_source("first", 1);
+    server.add_consumer("S", "C", json!({}));
+    server.start_source("second", 1);
+}
+
+#[test]
+fn copies_with_one_name_share_a_stream_with_limits() {
+    let mut server = with_stream(json!({}));
+    let inboxes = ["first", "second"].map(|to| server.start_source(to, 1));
+    server.fill([1]);
+    assert_eq!(inboxes.map(|inbox| server.texts(inbox)), [["1"], ["1"]]);
+}

@@ -1,0 +1,131 @@
+//! Copying a stream of a nats-server, whose part the test plays.
+
+use super::*;
+
+/// A server whose stream `M` has the source `S` behind the API `far`.
+struct Site {
+    server: Server,
+    requests: Inbox,
+    /// The last request for a consumer.
+    request: Message,
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut server = Server::default();
+        let requests = server.subscribe("far.CONSUMER.CREATE.S");
+        server.add_stream(
+            "M",
+            json!({"sources": [{"name": "S", "external": {"api": "far"}}]}),
+        );
+        let request = server.received(requests).remove(0);
+        Self {
+            server,
+            requests,
+            request,
+        }
+    }
+
+    fn asks_within(&mut self, seconds: i64) -> bool {
+        self.server.advance(seconds * SECOND);
+        let request = self.server.received(self.requests).pop();
+        request.map(|it| self.request = it).is_some()
+    }
+
+    fn config(&self) -> Value {
+        self.request.json()["config"].take()
+    }
+
+    fn answer(&mut self, body: &Value) {
+        self.server
+            .send(&Message::new(&self.request.reply, body.to_string()));
+        self.server.settle();
+    }
+
+    fn accept(&mut self) {
+        self.answer(&json!({"config": {"sourcing": true, "ack_policy": "flow_control"}}));
+    }
+
+    fn deliver(&mut self, reply: &str, payload: &str) {
+        let mut message = Message::new(self.config()["deliver_subject"].as_str().unwrap(), payload);
+        message.reply = reply.to_owned();
+        self.server.send(&message);
+        self.server.settle();
+    }
+}
+
+#[test]
+fn source_skips_repeated_messages_and_confirms_after_its_commit() {
+    for names in ["S.C", "domain.hash.S.C"] {
+        let mut site = Site::new();
+        let name = site.config()["name"].take();
+        site.accept();
+        site.deliver(&format!("$JS.ACK.{names}.1.7.1.99.0@s.a"), "7");
+        site.server.crash();
+        assert!(site.asks_within(0));
+        assert_eq!(site.config()["name"], name);
+        site.accept();
+        let flow = format!("$JS.FC.{names}.x");
+        let answers = site.server.subscribe(&flow);
+        site.server.set_disk_hanging(true);
+        site.deliver(&format!("$JS.ACK.{names}.1.7.1.99.1@s.a"), "7");
+        site.deliver(&format!("$JS.ACK.{names}.1.8.2.99.0@s.a"), "8");
+        site.deliver(&flow, "");
+        assert_eq!(site.server.texts(answers), NOTHING);
+        site.server.set_disk_hanging(false);
+        let answer = site.server.received(answers).remove(0);
+        assert_eq!(answer.number("Nats-Last-Stream"), Some(8));
+        assert_eq!(answer.number("Nats-Last-Consumer"), Some(2));
+        assert_eq!(site.server.payloads("M"), ["7", "8"]);
+    }
+}
+
+#[test]
+fn origin_without_sourcing_gets_acknowledgements() {
+    for answer in [json!({"config": {}}), json!({"error": {"err_code": 10025}})] {
+        let mut site = Site::new();
+        let acknowledgements = site.server.subscribe("$JS.ACK.>");
+        let deletions = site.server.subscribe("far.CONSUMER.DELETE.S.*");
+        site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "too early");
+        assert_eq!(site.server.texts(acknowledgements), ["503"]);
+        site.answer(&answer);
+        assert!(site.asks_within(0));
+        assert_eq!(site.config()["ack_policy"], "explicit");
+        assert_eq!(site.server.received(deletions).len(), 1);
+        site.server.set_disk_hanging(true);
+        site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "1");
+        assert_eq!(site.server.texts(acknowledgements), NOTHING);
+        site.server.set_disk_hanging(false);
+        assert_eq!(site.server.texts(acknowledgements), [""]);
+        assert_eq!(site.server.payloads("M"), ["1"]);
+    }
+}
+
+#[test]
+fn source_waits_as_long_as_that_of_nats_server() {
+    let mut site = Site::new();
+    assert!(!site.asks_within(29));
+    assert!(site.asks_within(1));
+    site.accept();
+    assert!(!site.asks_within(9));
+    assert!(site.asks_within(1));
+}
+
+#[test]
+fn new_connections_end_only_one_silent_attempt() {
+    let mut site = Site::new();
+    for is_first in [true, false] {
+        assert!(!site.asks_within(5));
+        site.server.note_connection();
+        assert_eq!(site.asks_within(0), is_first);
+    }
+    site.answer(&json!({"error": {"err_code": 10059}}));
+    site.server.note_connection();
+    assert!(site.asks_within(0));
+    site.accept();
+    for _heartbeat in 0..5 {
+        site.deliver("", "");
+        site.server.note_connection();
+        assert!(!site.asks_within(1));
+    }
+}
