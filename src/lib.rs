@@ -22,7 +22,7 @@
 //! ```text
 //!   main > run > system > monitor > jetstream > shard > config, listen, logging >
 //!   auth, websocket > tls > files, http, proxy, scheduling, system_memory >
-//!   build_info, text, published
+//!   build_info, text, published, random
 //! ```
 //!
 //! The protocol, the interest table and message delivery are in the package `gnatsd-core`, which
@@ -42,6 +42,7 @@ pub mod logging;
 pub mod monitor;
 pub mod proxy;
 pub mod published;
+mod random;
 pub mod run;
 pub mod scheduling;
 pub mod shard;

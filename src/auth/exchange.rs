@@ -8,7 +8,6 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use gnatsd_core::auth::{AccountTerms, Nonce, Secret, User};
 use gnatsd_core::client::Client;
-use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::info::ServerInfo;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -16,8 +15,9 @@ use serde_json::{Value, json};
 
 use super::jwt::{self, Admission, Applicant, Circumstances, Denial, Expected};
 use super::nkey::{self, KeyPair};
-use super::random::random_bytes;
 use super::xkey::Sealer;
+use crate::auth::ConnectionType;
+use crate::random::random_bytes;
 use crate::tls::SessionSummary;
 
 /// Number of bytes of a certificate in one line of PEM.
@@ -30,8 +30,8 @@ pub struct PendingClient {
     pub cid: u64,
     /// Address of the client.
     pub ip: IpAddr,
-    /// Port that the client has connected to.
-    pub kind: PortKind,
+    /// Way in which the client is connected.
+    pub kind: ConnectionType,
     /// Content of CONNECT, with the credentials from cookies.
     pub connect: Client,
     /// Nonce that the client has got in INFO.
@@ -168,8 +168,8 @@ impl Exchange {
                     "name_tag": sentinel.map(|it| &it.label.name),
                     "tags": sentinel.map(|it| &it.label.tags),
                     "name": options["name"],
-                    "kind": "Client",
-                    "type": client.kind.client_type(),
+                    "kind": client.kind.port().peer_name(),
+                    "type": client.kind.port().client_type(),
                     "nonce": nonce.map(|it| String::from_utf8_lossy(it)),
                 },
                 "connect_opts": options,

@@ -7,7 +7,6 @@ use std::sync::{Arc, LazyLock};
 
 use gnatsd_core::accounts::Accounts;
 use gnatsd_core::auth::Credentials;
-use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -16,6 +15,7 @@ use super::jwt::{Admission, Circumstances, Denial, HEADER, sign};
 use super::nkey::{self, KeyKind, KeyPair};
 use super::xkey::Sealer;
 use super::{Callout, Exchange, PendingClient};
+use crate::auth::ConnectionType;
 
 /// Unix time of all logins, which is 08:00 in UTC.
 pub(super) const NOW: i64 = 1_800_000_000;
@@ -55,7 +55,7 @@ pub(super) fn circumstances() -> Circumstances {
     Circumstances {
         now: Timestamp::constant(NOW, 0).to_zoned(TimeZone::UTC),
         ip: Ipv4Addr::new(192, 0, 2, 7).into(),
-        kind: PortKind::Client,
+        kind: ConnectionType::Standard,
         find_zone: |name| {
             TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3")
                 .ok()

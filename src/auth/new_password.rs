@@ -3,7 +3,7 @@
 use bcrypt::Version;
 
 use super::bcrypt_hash::COSTS;
-use super::random::random_bytes;
+use crate::random::random_bytes;
 
 /// Number of characters in a random password. Source: mkpasswd of gnatsd 1.2.0.
 const PASSWORD_LEN: usize = 22;

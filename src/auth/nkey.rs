@@ -8,7 +8,7 @@ use std::fmt;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD};
 
-use super::random::random_bytes;
+use crate::random::random_bytes;
 
 /// Length of an encoded public nkey: 35 bytes (prefix, key and checksum) in unpadded base32.
 /// Source: nkeys.
@@ -29,6 +29,9 @@ pub enum KeyKind {
     /// X25519 key for encryption, an *xkey*, which begins with `X`.
     Curve = 23 << 3,
 }
+
+/// First bytes of the seed of a user: five bits for `S`, and five for `U`. Source: nkeys.
+const USER_SEED_PREFIX: [u8; 2] = [0x95, 0];
 
 /// Polynomial of the CRC-16/XMODEM checksum in an nkey. Source: nkeys, `crc16.go`.
 const CRC_POLYNOMIAL: u16 = 0x1021;
@@ -134,6 +137,15 @@ impl KeyPair {
     /// Creates the random key of a server. Its public nkey is the server id.
     pub fn for_server() -> Self {
         KeyPair::from_seed(KeyKind::Server, &random_bytes())
+    }
+
+    /// Decodes the seed of a user, which begins with `SU`. Returns `None` for any other text.
+    pub(super) fn of_user(seed: &str) -> Option<Self> {
+        let bytes = BASE32_NOPAD.decode(seed.as_bytes()).ok()?;
+        let (covered, checksum) = bytes.split_last_chunk::<2>()?;
+        let secret = covered.strip_prefix(&USER_SEED_PREFIX)?.try_into().ok()?;
+        (crc16(covered) == u16::from_le_bytes(*checksum))
+            .then(|| KeyPair::from_seed(KeyKind::User, secret))
     }
 
     /// Derives a key from 32 secret bytes.

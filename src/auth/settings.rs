@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use gnatsd_core::auth::Secret;
 use gnatsd_core::permissions::Rules;
-use gnatsd_core::port::PortKind;
 
 use super::callout::Callout;
+use super::connection_type::ConnectionType;
 use super::jwt::Trust;
 use super::verifier::fingerprint;
 
@@ -76,7 +76,7 @@ impl Authorization {
     /// These are users with other connection types, and users without a password whom the port
     /// neither identifies by a certificate nor has as its `no_auth_user`. Their names alone would
     /// otherwise be enough. If the `no_auth_user` is left out, clients need credentials.
-    pub fn for_port(&self, kind: PortKind, maps_certificates: bool) -> Authorization {
+    pub fn for_port(&self, kind: ConnectionType, maps_certificates: bool) -> Authorization {
         let mut port = self.clone();
         if let Some(users) = &mut port.users {
             let is_anonymous = |user: &UserEntry| self.no_auth_user.as_ref() == Some(&user.name);
@@ -90,6 +90,27 @@ impl Authorization {
                 .take_if(|_| was_listed && !users.iter().any(is_anonymous));
         }
         port
+    }
+
+    /// Returns whether nobody has to log in.
+    pub fn is_open(&self) -> bool {
+        let has_secret = self.users.is_some() || !self.user.is_empty() || !self.token.is_empty();
+        !has_secret && self.trust.is_none() && self.callout.is_none()
+    }
+
+    /// Returns settings that admit only `users`. They skip the auth service, whose requests stay
+    /// protected from them.
+    pub fn replaced_by(&self, users: &[UserEntry]) -> Authorization {
+        let mut users = users.to_vec();
+        if let Some(callout) = &self.callout {
+            for user in &mut users {
+                callout.protect(user.account.as_deref(), false, &mut user.permissions);
+            }
+        }
+        Authorization {
+            users: Some(users),
+            ..Authorization::default()
+        }
     }
 
     /// Replaces all plaintext passwords and tokens with fingerprints. A fingerprint is enough to
@@ -122,15 +143,17 @@ pub struct UserEntry {
     pub nkey: Option<[u8; 32]>,
     /// Permissions of the user, including `default_permissions`. `None` means no restrictions.
     pub permissions: Option<Rules>,
-    /// Only port on which the user may log in. `None` allows all ports for clients.
-    pub transport: Option<PortKind>,
+    /// Connection types that the user may use. `None` allows all.
+    pub transport: Option<Vec<ConnectionType>>,
     /// Name of the user's account. `None` is `$G`.
     pub account: Option<Arc<str>>,
 }
 
 impl UserEntry {
-    /// Returns whether the connection types of the user include the port of this `kind`.
-    pub fn may_use(&self, kind: PortKind) -> bool {
-        self.transport.is_none_or(|only| only == kind)
+    /// Returns whether the connection types of the user include this `kind`.
+    pub fn may_use(&self, kind: ConnectionType) -> bool {
+        self.transport
+            .as_ref()
+            .is_none_or(|types| types.contains(&kind))
     }
 }

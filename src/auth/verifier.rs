@@ -15,7 +15,7 @@ use data_encoding::BASE64;
 use gnatsd_core::auth::Secret;
 
 use super::bcrypt_hash::{Hash, is_hash};
-use super::random::random_bytes;
+use crate::random::random_bytes;
 
 /// Number of different wrong passwords after which the right one needs a hash again.
 pub(super) const GUESSES_MAX: usize = 8;

@@ -10,8 +10,8 @@ use gnatsd_core::accounts::AccountsSpec;
 use gnatsd_core::engine::Limits;
 
 use super::settings::{
-    Advertise, Authorization, ClusterOptions, JetStreamOptions, MonitoringOptions, Options,
-    ResolverOptions, TlsOptions,
+    Advertise, Authorization, ClusterOptions, JetStreamOptions, LeafOptions, MonitoringOptions,
+    Options, ResolverOptions, TlsOptions,
 };
 use super::url::Url;
 use crate::text::{duration_text, host_port};
@@ -83,6 +83,7 @@ impl Changes {
             accounts,
             resolver,
             cluster,
+            leaves,
             jetstream,
             // These are compared by `compare_monitoring_port` and `compare_transports`.
             http_host: _,
@@ -106,6 +107,7 @@ impl Changes {
         self.compare_monitoring_port(old, new);
         self.compare_monitoring(&old.monitoring, monitoring);
         self.compare_clusters(old.cluster.as_ref(), cluster.as_ref());
+        self.compare_leaves(old.leaves.as_ref(), leaves.as_ref());
         self.compare_streams(old.jetstream.as_ref(), jetstream.as_ref());
         self.compare_files(old, new);
         self.compare_lame_duck(old, new);
@@ -376,6 +378,16 @@ impl Changes {
         if !has_all(&old.routes, &new.routes) || !has_all(&new.routes, &old.routes) {
             self.lines.push("Reloaded: cluster routes".to_owned());
         }
+    }
+
+    /// Records changes for leaf nodes. The block needs a shard, so only a restart can add it.
+    fn compare_leaves(&mut self, old: Option<&LeafOptions>, new: Option<&LeafOptions>) {
+        let (Some(old), Some(new)) = (old, new) else {
+            return self.refuse("leafnodes", &old.is_some(), &new.is_some());
+        };
+        self.refuse("leafnodes host", &old.host, &new.host);
+        self.refuse("leafnodes port", &old.port, &new.port);
+        self.secret("leafnodes", old, new);
     }
 
     /// Adds a log line with the new value if the option has changed.

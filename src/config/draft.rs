@@ -3,6 +3,7 @@
 pub(super) mod accounts;
 pub(super) mod cluster;
 pub(super) mod jetstream;
+pub(super) mod leaves;
 pub(super) mod logins;
 pub(super) mod operator;
 pub(super) mod permissions;
@@ -44,6 +45,8 @@ pub(super) struct Draft {
     pub(super) digest: String,
     /// Source position of the `websocket` block, if it has a port.
     pub(super) websocket_position: Option<Position>,
+    /// Accounts that the `leafnodes` block names, with their positions.
+    pub(super) leaf_accounts: Vec<(String, Position)>,
     /// Source positions of the top-level options.
     pub(super) positions: Positions,
 }

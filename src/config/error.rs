@@ -123,6 +123,8 @@ pub enum Reason {
     Cluster(ClusterError),
     /// The WebSocket settings are invalid.
     WebSocket(WebSocketError),
+    /// The settings for leaf nodes are invalid. The text says why.
+    Leaf(String),
 }
 
 impl Reason {
@@ -222,7 +224,7 @@ impl fmt::Display for Reason {
             Reason::Driver(text) => write!(f, "driver {text:?} is none of auto, uring, epoll"),
             Reason::Pin(text) => write!(f, "pin {text:?} is none of on, off, auto"),
             Reason::Cores(number) => write!(f, "{number} is not from 1 to {SHARDS_MAX}"),
-            Reason::Account(text) => f.write_str(text),
+            Reason::Account(text) | Reason::Leaf(text) => f.write_str(text),
             Reason::Login(error) => error.fmt(f),
             Reason::Permission(error) => error.fmt(f),
             Reason::Tls(error) => error.fmt(f),

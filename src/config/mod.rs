@@ -52,9 +52,9 @@ pub use ports::{PortSettings, PortTls};
 pub use prepare::Prepared;
 pub use settings::{
     Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
-    HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, MonitoringOptions, Options,
-    PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress, ResolverOptions, TlsOptions, UnservedStreams,
-    UserEntry, VERSION, WebSocketOptions,
+    HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, LeafOptions, MonitoringOptions, Options,
+    PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress, RemoteOptions, ResolverOptions, TlsOptions,
+    UnservedStreams, UserEntry, VERSION, WebSocketOptions,
 };
 pub use url::Url;
 

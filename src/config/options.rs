@@ -8,6 +8,7 @@ pub(super) mod callout;
 pub(super) mod cluster;
 pub(super) mod commands;
 pub(super) mod jetstream;
+pub(super) mod leaves;
 pub(super) mod limits;
 pub(super) mod listen;
 pub(super) mod logging;

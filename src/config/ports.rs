@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use gnatsd_core::port::PortKind;
 
-use super::settings::{ClusterOptions, HandshakeFirst, Options, TlsOptions};
-use crate::auth::{Authenticator, Authorization, RouteNames};
+use super::settings::{ClusterOptions, HandshakeFirst, LeafOptions, Options, TlsOptions};
+use crate::auth::{Authenticator, Authorization, ConnectionType, RouteNames};
 use crate::tls::{RouteTls, TlsServer};
 use crate::websocket::UpgradeRules;
 
@@ -26,6 +26,8 @@ pub struct PortSettings {
     pub accepts_proxy_header: bool,
     /// Rules for the HTTP request that starts WebSocket. `None` on the other ports.
     pub upgrade: Option<UpgradeRules>,
+    /// Settings for the leaf nodes on the WebSocket port, if that admits them.
+    pub leaves: Option<Arc<PortSettings>>,
 }
 
 /// TLS of one port.
@@ -52,41 +54,12 @@ impl PortSettings {
         options: &Options,
         (errors, warnings): (&mut Vec<String>, &mut Vec<String>),
     ) -> Option<Self> {
-        let maps = |tls: &Option<TlsOptions>| tls.as_ref().is_some_and(|tls| tls.verify_and_map);
-        let (mut timeout, mut upgrade) = (None, None);
-        let (tls, authenticator) = match kind {
-            PortKind::Monitor => {
-                let tls = options.tls.as_ref().filter(|_| options.https_port != 0);
-                let login = options.monitoring.login.clone().unwrap_or_default();
-                (
-                    tls.map(without_verification),
-                    Authenticator::new(&login, false),
-                )
-            }
-            PortKind::Client => {
-                let maps = maps(&options.tls);
-                let logins = options.authorization.for_port(kind, maps);
-                (options.tls.clone(), Authenticator::new(&logins, maps))
-            }
-            PortKind::WebSocket => {
-                let port = options.websocket.as_ref()?;
-                (timeout, upgrade) = (Some(port.handshake_time()), Some(port.upgrade.clone()));
-                let maps = maps(&port.tls);
-                let logins = port.logins(&options.authorization).for_port(kind, maps);
-                (
-                    port.tls.as_ref().map(before_info),
-                    Authenticator::new(&logins, maps),
-                )
-            }
-            PortKind::Leaf => return None,
-            PortKind::Route => {
-                let cluster = options.cluster.as_ref()?;
-                (
-                    cluster.tls.as_ref().map(before_info),
-                    route_authenticator(cluster),
-                )
-            }
-        };
+        let (tls, authenticator) = tls_and_logins(kind, options)?;
+        let websocket = options
+            .websocket
+            .as_ref()
+            .filter(|_| kind == PortKind::WebSocket);
+        let timeout = websocket.map(|it| it.handshake_time());
         let tls = tls.map(|tls| PortTls::new(kind, tls, options)).transpose();
         // The monitoring port has the certificate of the client port, and with it the same error.
         let tls = tls.map_err(|e| errors.extend((!errors.contains(&e)).then_some(e)));
@@ -99,12 +72,47 @@ impl PortSettings {
         let timeout = timeout.or(tls.as_ref().map(|tls| tls.options.timeout));
         let accepts_proxy_header = accepts_proxy_header(kind, options);
         let timeout = timeout.or(accepts_proxy_header.then_some(PROXY_HEADER_TIMEOUT));
-        Some(PortSettings {
+        let mut port = PortSettings {
             authenticator,
             tls,
             handshake_timeout: timeout.unwrap_or_default(),
             accepts_proxy_header,
-            upgrade,
+            upgrade: None,
+            leaves: None,
+        };
+        if let Some(websocket) = websocket {
+            port.leaves = port.for_leaves(options, warnings).map(Arc::new);
+            port.upgrade = Some(UpgradeRules {
+                admits_leaves: port.leaves.is_some(),
+                ..websocket.upgrade.clone()
+            });
+        }
+        Some(port)
+    }
+
+    /// Returns the settings for leaf nodes on this WebSocket port, or `None` if it admits none.
+    /// They must neither avoid the certificates of their own port, nor the only login of this one.
+    fn for_leaves(&self, options: &Options, warnings: &mut Vec<String>) -> Option<Self> {
+        let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
+        let websocket = options.websocket.as_ref()?;
+        if let Some(tls) = block.tls.as_ref().filter(|tls| tls.verify)
+            && !websocket.tls.iter().any(|own| verifies_alike(own, tls))
+        {
+            let text = "Leaf nodes cannot use WebSocket, because that port does not demand the \
+                        same certificates";
+            warnings.push(tls.located(text));
+            return None;
+        }
+        let clients = match options.authorization.is_open() {
+            true => &websocket.logins(&options.authorization),
+            false => &options.authorization,
+        };
+        // The other ports report an error in these logins.
+        let authenticator =
+            leaf_authenticator(block, clients, ConnectionType::WebSocketLeaf).ok()?;
+        Some(PortSettings {
+            authenticator: Arc::new(authenticator),
+            ..self.clone()
         })
     }
 
@@ -125,12 +133,10 @@ impl PortTls {
     /// Loads the files that `tls` names. An error begins with the position of the `tls` block.
     fn new(kind: PortKind, tls: TlsOptions, options: &Options) -> Result<Self, String> {
         let loaded = match kind {
-            PortKind::Monitor | PortKind::Client | PortKind::WebSocket => {
+            PortKind::Monitor | PortKind::Client | PortKind::WebSocket | PortKind::Leaf => {
                 TlsServer::new(&tls).map(|server| (server, None))
             }
-            PortKind::Route | PortKind::Leaf => {
-                RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it)))
-            }
+            PortKind::Route => RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it))),
         };
         let (server, routes) = loaded.map_err(|error| tls.located(&error))?;
         // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
@@ -143,6 +149,55 @@ impl PortTls {
             is_optional: options.allow_non_tls && can_choose,
         })
     }
+}
+
+/// Returns the TLS options and the authenticator of a port, or `None` if there is no such port.
+fn tls_and_logins(
+    kind: PortKind,
+    options: &Options,
+) -> Option<(Option<TlsOptions>, Result<Authenticator, String>)> {
+    let maps = |tls: &Option<TlsOptions>| tls.as_ref().is_some_and(|tls| tls.verify_and_map);
+    Some(match kind {
+        PortKind::Monitor => {
+            let tls = options.tls.as_ref().filter(|_| options.https_port != 0);
+            let login = options.monitoring.login.clone().unwrap_or_default();
+            (
+                tls.map(without_verification),
+                Authenticator::new(&login, false),
+            )
+        }
+        PortKind::Client => {
+            let maps = maps(&options.tls);
+            let logins = options
+                .authorization
+                .for_port(ConnectionType::Standard, maps);
+            (options.tls.clone(), Authenticator::new(&logins, maps))
+        }
+        PortKind::WebSocket => {
+            let port = options.websocket.as_ref()?;
+            let maps = maps(&port.tls);
+            let logins = port.logins(&options.authorization);
+            let logins = logins.for_port(ConnectionType::WebSocket, maps);
+            (
+                port.tls.as_ref().map(before_info),
+                Authenticator::new(&logins, maps),
+            )
+        }
+        PortKind::Leaf => {
+            let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
+            (
+                block.tls.clone(),
+                leaf_authenticator(block, &options.authorization, ConnectionType::Leaf),
+            )
+        }
+        PortKind::Route => {
+            let cluster = options.cluster.as_ref()?;
+            (
+                cluster.tls.as_ref().map(before_info),
+                route_authenticator(cluster),
+            )
+        }
+    })
 }
 
 fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
@@ -170,6 +225,28 @@ fn before_info(tls: &TlsOptions) -> TlsOptions {
         handshake_first: HandshakeFirst::Yes,
         ..tls.clone()
     }
+}
+
+/// Returns whether two ports accept the same certificates, and treat their names alike.
+fn verifies_alike(a: &TlsOptions, b: &TlsOptions) -> bool {
+    a.verify == b.verify
+        && a.verify_and_map == b.verify_and_map
+        && a.ca_file == b.ca_file
+        && a.pinned_certs == b.pinned_certs
+}
+
+/// Builds the authenticator for leaf nodes, given the logins of `clients`.
+fn leaf_authenticator(
+    block: &LeafOptions,
+    clients: &Authorization,
+    kind: ConnectionType,
+) -> Result<Authenticator, String> {
+    let maps = block.maps_certificates();
+    let mut authenticator = Authenticator::new(&block.logins(clients).for_port(kind, maps), maps)?;
+    if let Some(account) = &block.account {
+        authenticator.admit_all_into(account);
+    }
+    Ok(authenticator)
 }
 
 /// Builds the authenticator for the servers that connect to the port for routes.
@@ -215,7 +292,11 @@ fn tls_warnings<'a>(kind: PortKind, port: &'a PortTls, options: &Options) -> Vec
             let own = options.websocket.as_ref().map(|port| port.logins(logins));
             client_checks(tls, own.as_ref().unwrap_or(logins))
         }
-        PortKind::Route | PortKind::Leaf => vec![
+        PortKind::Leaf => {
+            let own = options.leaves.as_ref().map(|block| block.logins(logins));
+            client_checks(tls, own.as_ref().unwrap_or(logins))
+        }
+        PortKind::Route => vec![
             (
                 tls.insecure,
                 // Source: nats-server 2.x, which does not name the key.

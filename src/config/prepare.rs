@@ -15,7 +15,7 @@ use super::ports::PortSettings;
 use super::settings::Options;
 use crate::system_memory;
 use crate::text::{SyslogAddress, log_error_line};
-use crate::tls::CertificateWatch;
+use crate::tls::{CertificateWatch, connect_to_hub};
 
 /// Server options that are ready for use, with certificates loaded and authenticators built.
 #[derive(Clone, Debug)]
@@ -54,7 +54,9 @@ impl Prepared {
     ) -> Result<Prepared, Vec<String>> {
         let accounts = compile_accounts(&options, previous)?;
         warnings.extend(callout_warning(&options, &accounts));
+        warnings.extend(leaf_account_warning(&options));
         let mut errors = conflicts(&options);
+        check_remotes(&options, &mut errors);
         let ports =
             Ports::from_fn(|kind| PortSettings::new(kind, &options, (&mut errors, &mut warnings)));
         let remote_syslog = remote_syslog(&options, &mut errors);
@@ -105,6 +107,24 @@ fn callout_warning(options: &Options, accounts: &Accounts) -> Option<String> {
     let text = "The account of auth_callout has JetStream, so a stream could store the passwords \
                 in the requests: set an xkey, or give the service an account of its own";
     (has_streams && callout.xkey.is_none()).then(|| text.to_owned())
+}
+
+/// Returns a warning if logins decide about the accounts of leaves, although the block names one.
+fn leaf_account_warning(options: &Options) -> Option<String> {
+    let block = options.leaves.as_ref()?;
+    let account = block.account.as_ref()?;
+    let text = format!("Leaf nodes enter the account of their login, and not always {account:?}");
+    (!block.logins(&options.authorization).is_open()).then_some(text)
+}
+
+/// Reads the files that each connection to a hub will read.
+fn check_remotes(options: &Options, errors: &mut Vec<String>) {
+    for remote in options.remotes() {
+        errors.extend(remote.signer().err());
+        if let Some(tls) = &remote.tls {
+            errors.extend(connect_to_hub(tls, "").err().map(|it| tls.located(&it)));
+        }
+    }
 }
 
 /// Parses the address of the remote syslog server. With a log file, the address is not used.

@@ -14,8 +14,8 @@ use super::changes::changes;
 use super::flag::Flag;
 use super::flags;
 use super::options::{
-    accounts, callout, cluster, commands, jetstream, limits, listen, logging, logins, monitor,
-    operator, permissions, runtime, services, tls, websocket,
+    accounts, callout, cluster, commands, jetstream, leaves, limits, listen, logging, logins,
+    monitor, operator, permissions, runtime, services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -112,6 +112,9 @@ fn tables() -> Vec<Table> {
         table("Clusters", "cluster", cluster::BLOCK),
         table("WebSocket", "", websocket::OPTIONS),
         table("WebSocket", "websocket", websocket::BLOCK),
+        table("Leaf nodes", "", leaves::OPTIONS),
+        table("Leaf nodes", "leafnodes", leaves::BLOCK),
+        table("Leaf nodes", "leafnodes.remotes", leaves::remotes::REMOTE),
         table("Other services", "", services::OPTIONS),
         table("Commands", "", commands::OPTIONS),
     ];
@@ -283,10 +286,10 @@ fn reloadable_options() -> String {
     // The tests generate these blocks as a whole.
     let whole = ["websocket", "accounts", "mappings", "jetstream"];
     let is_whole = |table: &Table| whole.iter().any(|block| table.path.starts_with(block));
-    // Their servers have no operator. `tests/it/operator` reloads its options.
+    // Their servers have no operator and no leaves. The tests of these reload their options.
     for table in tables
         .iter()
-        .filter(|table| !is_whole(table) && table.title != OPERATOR_MODE)
+        .filter(|table| !is_whole(table) && ![OPERATOR_MODE, "Leaf nodes"].contains(&table.title))
     {
         let rows = table.rows.iter().filter(|row| !row.keys.is_empty());
         // A reload cannot switch JetStream on or off, but it applies the content of its block.
@@ -461,6 +464,8 @@ fn options_that_a_reload_of_gnatsd_applies_need_no_restart() {
 fn a_reload_is_refused_only_for_options_that_need_a_restart() {
     for table in tables() {
         let default = match table.path {
+            "leafnodes" => read_options("leaf { port: 1 }"),
+            "leafnodes.remotes" => read_options("leaf { remotes: [] }"),
             "cluster" => read_options("cluster { port: 1 }"),
             path if path.starts_with("jetstream") => read_options("jetstream {}"),
             _ => Options::default(),
@@ -502,6 +507,7 @@ fn defaults_are_those_of_the_options() {
         let wrap = |text: &str| match table.path {
             "tls" | "authorization" | "jetstream" => format!("{} {{ {text} }}", table.path),
             "jetstream.limits.batch" => format!("jetstream {{ limits {{ batch {{ {text} }} }} }}"),
+            "leafnodes" => mistakes::file(table.path, text),
             "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
             path if path.starts_with("accounts") => mistakes::file(path, text),
             _ => text.to_owned(),

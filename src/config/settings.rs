@@ -6,6 +6,7 @@ mod address;
 mod advertise;
 mod cluster;
 mod jetstream;
+mod leaves;
 pub(super) mod monitoring;
 mod resolver;
 mod websocket;
@@ -19,12 +20,14 @@ use gnatsd_core::engine::{ErrorReports, Limits};
 use gnatsd_core::port::PortKind;
 use gnatsd_shards::DriverChoice;
 
+use crate::auth::ConnectionType;
 pub use crate::auth::{Authorization, UserEntry};
 pub use crate::tls::{HandshakeFirst, TlsOptions};
 pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
+pub use leaves::{LeafOptions, RemoteOptions};
 pub use monitoring::MonitoringOptions;
 pub use resolver::ResolverOptions;
 pub use websocket::WebSocketOptions;
@@ -172,6 +175,8 @@ with_defaults! {
         pub websocket: Option<WebSocketOptions>,
         /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
+        /// Options for leaf nodes, or `None` if there is neither a port nor a list of remotes.
+        pub leaves: Option<LeafOptions>,
         /// Options of the streams, or `None` if this server stores none.
         pub jetstream: Option<JetStreamOptions>,
         /// Why this server stores no streams although its configuration enables JetStream.
@@ -194,7 +199,10 @@ impl Options {
                 let block = self.websocket.as_ref()?;
                 (&*block.host, block.port, block.advertise.as_ref())
             }
-            PortKind::Leaf => return None,
+            PortKind::Leaf => {
+                let block = self.leaves.as_ref().filter(|it| it.port != 0)?;
+                (&*block.host, block.port, block.advertise.as_ref())
+            }
             PortKind::Route => {
                 let block = self.cluster.as_ref()?;
                 let host = Some(&*block.host).filter(|host| !host.is_empty());
@@ -212,13 +220,30 @@ impl Options {
         })
     }
 
-    /// Replaces the passwords and tokens of clients and of monitoring with fingerprints.
+    /// Returns whether the server can have routes or leaf connections.
+    pub fn connects_servers(&self) -> bool {
+        self.cluster.is_some() || self.leaves.is_some()
+    }
+
+    /// Returns the remotes that are not disabled.
+    pub fn remotes(&self) -> &[RemoteOptions] {
+        self.leaves.as_ref().map_or(&[], |it| &it.remotes)
+    }
+
+    /// Returns whether the server has the ports for connections of this `kind`.
+    pub(super) fn accepts(&self, kind: ConnectionType) -> bool {
+        self.address(kind.port()).is_some()
+            && (kind != ConnectionType::WebSocketLeaf || self.websocket.is_some())
+    }
+
+    /// Replaces the passwords and tokens of clients, of leaves and of monitoring with fingerprints.
     pub(super) fn forget_secrets(&mut self) {
         let websocket = self.websocket.as_mut().map(|port| &mut port.authorization);
         let all = [
             Some(&mut self.authorization),
             websocket,
             self.monitoring.login.as_mut(),
+            self.leaves.as_mut().map(|it| &mut it.authorization),
         ];
         all.into_iter()
             .flatten()

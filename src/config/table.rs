@@ -6,8 +6,8 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag};
 use super::options::{
-    accounts, cluster, commands, jetstream, limits, listen, logging, logins, monitor, operator,
-    runtime, services, tls, websocket,
+    accounts, cluster, commands, jetstream, leaves, limits, listen, logging, logins, monitor,
+    operator, runtime, services, tls, websocket,
 };
 
 /// Top-level configuration options, grouped by topic.
@@ -24,6 +24,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     runtime::OPTIONS,
     cluster::OPTIONS,
     websocket::OPTIONS,
+    leaves::OPTIONS,
     services::OPTIONS,
     commands::OPTIONS,
 ];

@@ -1,10 +1,15 @@
-//! Parser for the URLs of cluster routes.
+//! Parser for the URLs of cluster routes and of hubs.
 
 use std::fmt;
 
 use gnatsd_core::auth::Secret;
+use gnatsd_core::leaf::HubUrl;
+use gnatsd_core::route::Address;
 
 use super::values::split_address;
+
+/// Port of a hub whose URL has none. Source: nats-server 2.x.
+const HUB_PORT_DEFAULT: u16 = 7422;
 
 /// Route URL: the address of a cluster peer, with optional credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +78,36 @@ impl Url {
             None => text.to_owned(),
         }
     }
+}
+
+/// Parses the URL of a hub. The error contains no part of it, because even its user can be a token.
+pub(super) fn parse_hub(text: &str) -> Result<HubUrl, &'static str> {
+    let (scheme, rest) = text.trim().split_once("://").ok_or("missing scheme")?;
+    // A mistyped `tls` must not send a password in the clear.
+    let (requires_tls, is_websocket) = match &*scheme.to_ascii_lowercase() {
+        "nats" | "nats-leaf" | "nats-route" | "leaf" | "leafnode" | "tcp" => (false, false),
+        "tls" => (true, false),
+        "ws" => (false, true),
+        "wss" => (true, true),
+        _ => return Err("the scheme is none of nats, tls, ws, wss"),
+    };
+    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    if path.contains(|c: char| !c.is_ascii_graphic() || "@?#".contains(c)) {
+        return Err("special characters need percent-encoding");
+    }
+    let url = match Url::parse(&format!("//{authority}")) {
+        Err(UrlError::MissingPort) => Url::parse(&format!("//{authority}:{HUB_PORT_DEFAULT}")),
+        result => result,
+    };
+    let is_host = |host: &str| !host.is_empty() && host.bytes().all(|it| it.is_ascii_graphic());
+    let url = url.ok().filter(|url| url.port != 0 && is_host(&url.host));
+    let Url { user, host, port } = url.ok_or("invalid host or port")?;
+    Ok(HubUrl {
+        address: Address { host, port },
+        requires_tls,
+        websocket_path: is_websocket.then(|| path.trim_end_matches('/').to_owned()),
+        credentials: user.map(|(name, password)| (Secret::new(name), password)),
+    })
 }
 
 /// Returns a URL's authority (the part between `//` and the path), or `None` if it has none. The

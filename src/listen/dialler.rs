@@ -32,15 +32,23 @@ pub fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
 /// # Errors
 /// Returns a Go-style message, such as `dial tcp H:P: connect: connection refused`.
 pub fn connect(address: SocketAddr, ids: &ConnectionIds) -> Result<Accepted, String> {
-    let connected = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
+    Ok(Accepted {
+        stream: connect_within(address, CONNECT_TIMEOUT)?,
+        cid: ids.next(),
+        peer: address,
+        kind: PortKind::Route,
+        is_refused: false,
+    })
+}
+
+/// Opens a TCP connection within `timeout`, and puts it into non-blocking mode.
+///
+/// # Errors
+/// Returns the same messages as [`connect`].
+pub fn connect_within(address: SocketAddr, timeout: Duration) -> Result<TcpStream, String> {
+    let connected = TcpStream::connect_timeout(&address, timeout);
     match connected.and_then(|stream| prepare(&stream).map(|()| stream)) {
-        Ok(stream) => Ok(Accepted {
-            stream,
-            cid: ids.next(),
-            peer: address,
-            kind: PortKind::Route,
-            is_refused: false,
-        }),
+        Ok(stream) => Ok(stream),
         Err(e) if e.kind() == io::ErrorKind::TimedOut => {
             Err(format!("dial tcp {address}: i/o timeout"))
         }

@@ -9,6 +9,6 @@ mod open_counts;
 mod socket;
 
 pub use acceptor::{Accepted, Acceptor, ConnectionIds};
-pub use dialler::{connect, resolve};
+pub use dialler::{connect, connect_within, resolve};
 pub use open_counts::OpenCounts;
 pub use socket::{bind, is_shut_down, listen, listen_in_place_of};

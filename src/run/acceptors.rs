@@ -16,7 +16,7 @@ use crate::text::error_text;
 pub(super) struct Acceptors {
     /// Numbers of the open connections of all ports for clients.
     counts: Arc<OpenCounts>,
-    /// All shards. In a cluster, the last one owns the routes.
+    /// All shards. The last one owns the routes and the leaf connections, if there can be any.
     shards: Vec<Handle<Control>>,
     ids: Arc<ConnectionIds>,
     pages: Arc<Pages>,

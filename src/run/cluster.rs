@@ -43,7 +43,7 @@ pub(super) struct OtherServers {
 }
 
 impl OtherServers {
-    /// Lets `shard` connect to the configured servers. It is `None` outside of a cluster.
+    /// Lets `shard` connect to the configured servers. It is `None` without routes and leaves.
     pub(super) fn start(
         shard: Option<&Handle<Control>>,
         ids: &Arc<ConnectionIds>,
@@ -131,7 +131,16 @@ impl Server {
             if cluster.name.is_none() {
                 info.cluster.clone_from(&others.cluster_name);
             }
-            if let Some(others) = others
+            if kind == PortKind::Leaf {
+                if self.options.leaves.iter().any(|it| !it.no_advertise) {
+                    let others = others.client_urls.clone().unwrap_or_default();
+                    let all = |kind| [own.of(kind), others.of(kind)].concat();
+                    info.leafnode_urls = all(PortKind::Leaf);
+                    if !cluster.no_advertise {
+                        info.ws_connect_urls = all(PortKind::WebSocket);
+                    }
+                }
+            } else if let Some(others) = others
                 .client_urls
                 .as_ref()
                 .filter(|_| !cluster.no_advertise)
@@ -149,7 +158,27 @@ fn own_client_urls(engine: &EngineConfig) -> ClientUrls {
     cluster.map_or_else(ClientUrls::default, |cluster| ClientUrls {
         tcp: cluster.info.connect_urls.clone(),
         websocket: cluster.info.ws_connect_urls.clone(),
+        leaf: cluster.info.leafnode_urls.clone(),
     })
+}
+
+/// Adds the address of the port for leaf nodes to the INFO for leaves, and to that for routes.
+pub(super) fn advertise_leaf_port(
+    engine: &mut EngineConfig,
+    options: &Options,
+    bound: &Ports<SocketAddr>,
+) {
+    let kind = PortKind::Leaf;
+    if options.leaves.iter().any(|it| !it.no_advertise)
+        && let Some((address, bound)) = options.address(kind).zip(bound.get(kind))
+        && let Some(port) = engine.other_ports.slot(kind)
+    {
+        let urls = &mut port.info.leafnode_urls;
+        urls.extend(port_urls(address, bound.port()).into_iter().take(1));
+        if let Some(cluster) = &mut engine.cluster {
+            cluster.info.leafnode_urls.clone_from(urls);
+        }
+    }
 }
 
 /// Builds the configuration for the routes, or returns `None` outside of a cluster.

@@ -3,7 +3,7 @@
 //! The server accepts no more clients and tells the present ones by an INFO with `ldm`. After a
 //! grace period it closes them one by one, so that they do not all connect to the other servers at
 //! the same moment. A client that is closed first receives its pending messages. A member of a
-//! cluster then keeps its routes for [`ROUTE_DRAIN_TIME`].
+//! cluster then keeps its routes for [`ROUTE_DRAIN_TIME`]. Accepted leaf nodes count as clients.
 
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
@@ -75,16 +75,17 @@ impl Server {
             return;
         }
         info!("Entering lame duck mode, stop accepting new clients");
-        self.listeners.close(PortKind::has_clients);
+        self.listeners
+            .close(|kind| kind.has_clients() || kind == PortKind::Leaf);
         // A configuration that is being read must not replace the options below.
         self.reloads.cancel();
         self.announce_lame_duck();
         self.notify_with_status("STOPPING=1");
         self.system.announce_lame_duck();
         let total = self.options.lame_duck_duration;
-        let (grace, drain_time) = match self.counts.total() {
-            0 => (Duration::ZERO, None),
-            _ => (
+        let (grace, drain_time) = match self.has_clients_or_leaves() {
+            false => (Duration::ZERO, None),
+            true => (
                 self.options.lame_duck_grace_period,
                 self.options.cluster.as_ref().map(|_| ROUTE_DRAIN_TIME),
             ),
@@ -102,15 +103,23 @@ impl Server {
         };
     }
 
+    /// Returns whether a client or an accepted leaf node is connected.
+    fn has_clients_or_leaves(&self) -> bool {
+        let for_servers = &self.runtime.handles()[self.shards.clients..];
+        self.counts.total() > 0
+            || self.options.leaves.is_some() && !list_clients(for_servers).is_empty()
+    }
+
     /// Disconnects the next scheduled clients in lame duck mode. Returns `false` when the server
     /// should exit.
     pub(super) fn close_due_clients(&mut self) -> bool {
+        let has_any = self.has_clients_or_leaves();
         let Some(closes) = &mut self.lame_duck.closes else {
             return true;
         };
         let shards = self.runtime.handles();
         let next = closes.close_due(shards, Instant::now());
-        let next = next.filter(|_| self.counts.total() > 0);
+        let next = next.filter(|_| has_any);
         match next.or_else(|| Some(Instant::now() + closes.drain_time.take()?)) {
             Some(next) => {
                 self.lame_duck.next_step = at(next);

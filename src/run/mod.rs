@@ -52,7 +52,7 @@ use crate::system::resolver::{NewAccounts, Resolver};
 use crate::text::{SyslogAddress, error_text, log_error_line};
 use crate::tls::WatchThread;
 use acceptors::Acceptors;
-use cluster::{OtherServers, cluster_config};
+use cluster::{OtherServers, advertise_leaf_port, cluster_config};
 use health::HealthThread;
 use lame_duck::LameDuck;
 use listeners::Listeners;
@@ -352,6 +352,7 @@ fn shard_config(
     let engine = Arc::make_mut(&mut config.engine);
     engine.moves_connections &= shards.clients > 1;
     engine.cluster = cluster_config(&prepared.options, bound, &engine.info);
+    advertise_leaf_port(engine, &prepared.options, bound);
     config
 }
 

@@ -254,7 +254,7 @@ impl Server {
         }
         match usize::try_from(self.options.max_connections) {
             Ok(max) if old.max_connections != self.options.max_connections => {
-                surplus::close_after(rollout, shards, max)
+                surplus::close_after(rollout, &shards[..self.shards.clients], max)
             }
             _ => rollout,
         }

@@ -20,23 +20,23 @@ use crate::shard::{HandshakeHelpers, ShardConfig, ShardService, lanes, moves};
 /// Longest list of closed connections that is not divided among the shards.
 const CLOSED_UNDIVIDED_MAX: usize = 1024;
 
-/// How the shards are split between client connections and cluster routes.
+/// How the shards are split between client connections and other servers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardCounts {
     /// Number of shards that serve clients.
     pub(super) clients: usize,
-    /// Whether an additional shard is reserved for cluster routes.
+    /// Whether an additional shard is reserved for routes and leaf connections.
     has_routes: bool,
 }
 
 impl ShardCounts {
-    /// Decides how many shards serve clients and whether one is reserved for cluster routes.
+    /// Decides how many shards serve clients and whether one is reserved for other servers.
     ///
-    /// The route shard counts toward the configured total, unless that would leave no shard for
+    /// That shard counts toward the configured total, unless that would leave no shard for
     /// clients.
     pub(super) fn new(options: &Options) -> Self {
         let configured = options.cores.unwrap_or_else(default_shards);
-        let has_routes = options.cluster.is_some();
+        let has_routes = options.connects_servers();
         ShardCounts {
             clients: configured.saturating_sub(usize::from(has_routes)).max(1),
             has_routes,
@@ -48,7 +48,7 @@ impl ShardCounts {
         self.clients + usize::from(self.has_routes)
     }
 
-    /// Returns the index of the shard reserved for cluster routes, if any.
+    /// Returns the index of the shard reserved for other servers, if any.
     fn cluster_shard(self) -> Option<u16> {
         let shard = u16::try_from(self.clients).ok();
         shard.filter(|_| self.has_routes)

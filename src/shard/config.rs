@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
+use gnatsd_core::leaf::LeafConfig;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 
+use super::sockets::Socket;
 use crate::build_info;
-use crate::config::{self, Options, PortSettings, PortTls, Prepared};
+use crate::config::{self, Options, PortSettings, PortTls, Prepared, RemoteOptions};
 
-/// Shortest write deadline of a route, unless the `cluster` block sets one. As in nats-server.
+/// Shortest write deadline for another server, unless `cluster` sets one. As in nats-server.
 const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Runtime configuration for the shards, derived from the server options.
@@ -25,6 +27,8 @@ pub struct ShardConfig {
     pub engine: Arc<EngineConfig>,
     /// Logins and TLS of each port.
     pub ports: Ports<PortSettings>,
+    /// Options for the connections to hubs.
+    pub remotes: Arc<[RemoteOptions]>,
 }
 
 impl ShardConfig {
@@ -39,6 +43,14 @@ impl ShardConfig {
         let mut ports =
             Ports::from_fn(|kind| port_rules(kind, prepared, bound.get(kind)?.port(), &server));
         let client = ports.slot(PortKind::Client).take().expect("a client port");
+        if options.leaves.is_some() {
+            // The connections to hubs need the timeouts even without a port.
+            adapt_to_leaves(
+                ports
+                    .slot(PortKind::Leaf)
+                    .get_or_insert_with(|| client.clone()),
+            );
+        }
         ShardConfig {
             engine: Arc::new(EngineConfig {
                 limits: options.limits.clone(),
@@ -46,7 +58,14 @@ impl ShardConfig {
                 auth: client.auth,
                 other_ports: ports,
                 cluster: None,
-                leaves: None,
+                leaves: options.leaves.as_ref().map(|block| LeafConfig {
+                    remotes: block
+                        .remotes
+                        .iter()
+                        .map(|it| Arc::clone(&it.remote))
+                        .collect(),
+                    reconnect_delay: block.reconnect_delay,
+                }),
                 debug: options.debug,
                 trace: options.trace,
                 traced_bytes_max: options.traced_bytes_max,
@@ -55,6 +74,7 @@ impl ShardConfig {
                 accounts: Arc::clone(&prepared.accounts),
             }),
             ports: prepared.ports.clone(),
+            remotes: options.remotes().into(),
         }
     }
 
@@ -74,6 +94,24 @@ impl ShardConfig {
         self.ports.get(kind)
     }
 
+    /// Returns the settings for an accepted connection, or `None` if its port is gone.
+    pub(super) fn port_of(&self, socket: &Socket) -> Option<&PortSettings> {
+        match socket.kind {
+            PortKind::Leaf if socket.layers.has_websocket() => self.websocket_leaves(),
+            kind => self.port(kind),
+        }
+    }
+
+    /// Returns the TLS settings for an accepted connection, or `None` if its port has none.
+    pub(super) fn tls_of(&self, socket: &Socket) -> Option<&PortTls> {
+        self.port_of(socket)?.tls.as_ref()
+    }
+
+    /// Returns the settings for leaf nodes on the WebSocket port, if that admits them.
+    pub(super) fn websocket_leaves(&self) -> Option<&PortSettings> {
+        self.port(PortKind::WebSocket)?.leaves.as_deref()
+    }
+
     /// Returns the TLS settings of a port, or `None` if there is no such port with TLS.
     pub fn tls(&self, kind: PortKind) -> Option<&PortTls> {
         self.port(kind)?.tls.as_ref()
@@ -90,7 +128,8 @@ fn port_rules(
 ) -> Option<PortRules> {
     let (options, settings) = (&prepared.options, prepared.ports.get(kind)?);
     let (host, port) = options.address(kind)?.advertised(bound);
-    let (auth, tls) = (settings.authenticator.rules(), settings.tls.as_ref());
+    let mut auth = settings.authenticator.rules();
+    let tls = settings.tls.as_ref();
     let mut info = ServerInfo {
         host: host.to_owned(),
         port,
@@ -103,7 +142,12 @@ fn port_rules(
     let mut timeouts = Timeouts::of(&options.limits);
     match kind {
         PortKind::Monitor => return None,
-        PortKind::Client | PortKind::Leaf => {}
+        PortKind::Client => {}
+        // Leaves on the WebSocket port have their own authenticator, so the engine must ask.
+        PortKind::Leaf => {
+            auth.is_required |= options.websocket.is_some();
+            auth.anonymous = None;
+        }
         PortKind::WebSocket => {
             let block = options.websocket.as_ref()?;
             timeouts.ping_interval = block.ping_interval.unwrap_or(timeouts.ping_interval);
@@ -125,6 +169,13 @@ fn port_rules(
         auth,
         timeouts,
     })
+}
+
+/// Changes the rules of a port for clients into those for leaf connections.
+fn adapt_to_leaves(rules: &mut PortRules) {
+    rules.info.auth_required = true;
+    rules.info.info_on_connect = true;
+    rules.timeouts.write_deadline = rules.timeouts.write_deadline.max(ROUTE_WRITE_DEADLINE);
 }
 
 /// Builds the fields of INFO that are the same on all ports.

@@ -14,12 +14,14 @@ use gnatsd_core::engine::snapshot::{
 };
 use gnatsd_core::engine::{Address, Engine, Flow, Move};
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::leaf::HubGreeting;
 use gnatsd_core::route::{ClientUrls, Dial, DialId, Membership};
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Handle, LoopStats};
 
 use super::config::ShardConfig;
 use super::handshake::SlowStep;
+use super::leaf_socket::LeafSocket;
 use super::links::{LinkControl, LinkOwner, LinkPort};
 use super::summary::Summary;
 use super::system::SystemControl;
@@ -41,6 +43,10 @@ pub enum Control {
     Resolved(DialId, Result<Vec<SocketAddr>, String>),
     /// Reports the result of an attempt to connect to another server.
     Dialled(Dial, Result<Accepted, String>),
+    /// Reports the result of an attempt to connect to a hub.
+    DialledHub(DialId, Result<Box<(LeafSocket, HubGreeting)>, String>),
+    /// Hands a leaf node from the WebSocket port to the shard for servers.
+    OpenLeaf(Box<LeafSocket>),
     /// Requests a snapshot of the routes to other servers.
     Routes(Sender<RouteReport>),
     /// Stops expecting the members of the cluster that have no route now.

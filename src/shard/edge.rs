@@ -12,6 +12,7 @@ use gnatsd_core::engine::{
     Transmit,
 };
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::leaf::HubDial;
 use gnatsd_core::route::{ClientUrls, Dial, Lookup};
 use gnatsd_shards::{Io, SocketWrite};
 use rustix::io::Errno;
@@ -79,7 +80,7 @@ impl<I: Io> SocketEdge<'_, I> {
             return Login::Refused(Default::default());
         };
         let config = self.services.config.current();
-        let Some(port) = config.port(socket.kind) else {
+        let Some(port) = config.port_of(socket) else {
             return Login::Refused(Default::default());
         };
         let session = socket.layers.tls().filter(|_| port.maps_certificates());
@@ -226,7 +227,7 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
         nonce: Option<&Nonce>,
     ) -> Login {
         let socket = self.sockets.find(key);
-        let previous = socket.and_then(|it| self.services.config.previous_users(it.kind));
+        let previous = socket.and_then(|it| self.services.config.previous_users(it));
         self.check_credentials(key, client, nonce, |authenticator, names| {
             let accounts = &self.services.config.current().engine.accounts;
             authenticator.renew(user, accounts).unwrap_or_else(|| {
@@ -319,6 +320,12 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn dial(&mut self, dial: Dial) {
         if let Some(routes) = &self.services.routes {
             routes.dial(dial);
+        }
+    }
+
+    fn dial_hub(&mut self, dial: HubDial) {
+        if let Some(routes) = &self.services.routes {
+            routes.dial_hub(dial, self.services.config.current());
         }
     }
 

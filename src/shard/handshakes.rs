@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use std::{iter, mem};
 
 use gnatsd_core::engine::NewConnection;
-use gnatsd_core::port::PortKind;
+use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::route::Dial;
 use gnatsd_shards::{Io, Token};
 
@@ -34,6 +34,7 @@ use self::pending::{Pending, Timer};
 use self::places::Places;
 use super::config::ShardConfig;
 use super::handshake::{Ending, Handshake, Part, Progress, SlowStep};
+use super::leaf_socket::LeafSocket;
 use super::peer_name::PeerName;
 use super::sockets::Socket;
 use crate::auth::PeerState;
@@ -65,6 +66,8 @@ const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
 const SURPLUS_MAX: usize = 256;
 /// Replaces [`SURPLUS_MAX`] for accepted routes, which the limit of connections does not cover.
 const ROUTES_MAX: usize = 1024;
+/// Replaces [`SURPLUS_MAX`] for leaf nodes, of which thousands may come back at once.
+const LEAVES_MAX: usize = 8192;
 /// Error message for a stalled handshake that is aborted to make room for waiting ones.
 const TOO_SLOW: &str = "too slow, and others are waiting";
 
@@ -100,8 +103,8 @@ pub(super) struct Handshakes {
     steps_away: usize,
     /// Number of pending connections that are not on the WebSocket port.
     client_count: usize,
-    /// Accepted connections that the limit of connections does not cover.
-    surplus: BTreeSet<u64>,
+    /// Accepted connections that the limit of connections does not cover, for each port.
+    surplus: Ports<BTreeSet<u64>>,
     failures: FailureLog,
     /// Log for wrong PROXY headers.
     header_failures: FailureLog,
@@ -200,8 +203,11 @@ impl Handshakes {
         self.ids.insert(token.index(), cid);
         self.pending.insert(cid, pending);
         match connection.kind {
-            PortKind::Route if connection.dial.is_none() => self.add_surplus(cid, ROUTES_MAX),
-            _ if connection.is_refused => self.add_surplus(cid, SURPLUS_MAX),
+            PortKind::Route if connection.dial.is_none() => {
+                self.add_surplus(&connection, ROUTES_MAX)
+            }
+            PortKind::Leaf => self.add_surplus(&connection, LEAVES_MAX),
+            _ if connection.is_refused => self.add_surplus(&connection, SURPLUS_MAX),
             _ => {}
         }
         match connection.dial {
@@ -260,6 +266,11 @@ impl Handshakes {
         mem::take(&mut self.finished)
     }
 
+    /// Hands a leaf node from the WebSocket port to the shard for servers.
+    pub(super) fn pass_on(&self, leaf: LeafSocket) {
+        self.helpers.pass_on(leaf);
+    }
+
     /// Logs the final result of a handshake, and counts the memory that it has freed.
     pub(super) fn record_ending(&mut self, it: &NewConnection, ending: &Ending, now: Instant) {
         let name = name_of(it);
@@ -294,9 +305,10 @@ impl Handshakes {
     }
 
     /// Adds a handshake to `surplus`, and ends the oldest one if there are more than `max`.
-    fn add_surplus(&mut self, cid: u64, max: usize) {
-        self.surplus.insert(cid);
-        if let Some(&oldest) = self.surplus.first().filter(|_| self.surplus.len() > max) {
+    fn add_surplus(&mut self, it: &NewConnection, max: usize) {
+        let surplus = self.surplus.slot(it.kind).get_or_insert_default();
+        surplus.insert(it.cid);
+        if let Some(&oldest) = surplus.first().filter(|_| surplus.len() > max) {
             self.end(oldest, |handshake| handshake.abort(TOO_SLOW));
         }
     }
@@ -464,7 +476,9 @@ impl Handshakes {
         };
         let connection = pending.handshake.connection();
         self.client_count -= usize::from(connection.kind == PortKind::Client);
-        self.surplus.remove(&cid);
+        if let Some(surplus) = self.surplus.slot(connection.kind) {
+            surplus.remove(&cid);
+        }
         self.ids.remove(&pending.socket.token.index());
         self.timers.remove(&(pending.timer.0, cid));
         self.places.release(pending.place);

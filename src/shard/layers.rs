@@ -106,7 +106,6 @@ impl Layers {
         self.tls.as_deref()
     }
 
-    #[cfg(test)]
     pub(super) fn has_websocket(&self) -> bool {
         self.websocket.is_some()
     }

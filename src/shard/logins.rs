@@ -85,11 +85,14 @@ impl LoginService {
                 ..Refusal::default()
             });
         };
+        let Some(kind) = socket.connection_type() else {
+            return Login::Refused(Refusal::because("this port has no users"));
+        };
         let tls = port.tls.as_ref().map(|tls| &tls.server);
         let mut client = PendingClient {
             cid: socket.cid,
             ip: peer.ip().to_canonical(),
-            kind: socket.kind,
+            kind,
             connect: request.client.clone(),
             nonce: request.nonce.copied(),
             sentinel: None,

@@ -7,8 +7,10 @@ pub mod control;
 mod edge;
 mod handshake;
 mod handshakes;
+mod hub_dial;
 pub mod lanes;
 mod layers;
+mod leaf_socket;
 mod link_owners;
 pub mod links;
 pub mod login_queue;
@@ -33,8 +35,9 @@ use std::time::{Duration, Instant};
 
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
+use gnatsd_core::leaf::HubGreeting;
 use gnatsd_core::port::PortKind;
-use gnatsd_core::route::Dial;
+use gnatsd_core::route::{Dial, DialId};
 use gnatsd_core::time::Time;
 use gnatsd_shards::{Io, Next, Ready, Service, Token};
 
@@ -51,6 +54,7 @@ pub use handshakes::HandshakeHelpers;
 use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
 use layers::Layers;
+use leaf_socket::LeafSocket;
 use links::{LinkControl, LinkOwner, Links};
 use logins::LoginService;
 use long_turns::LongTurns;
@@ -167,7 +171,7 @@ impl ShardService {
             kind,
             is_refused,
             // Clients only need a nonce if a user logs in with a signature.
-            nonce: port.authenticator.wants_nonce().then(new_nonce),
+            nonce: (kind == PortKind::Leaf || port.authenticator.wants_nonce()).then(new_nonce),
             dial: dial.as_ref().map(|dial| dial.id),
             ..NewConnection::new(cid, peer.ip(), peer.port())
         };
@@ -231,14 +235,24 @@ impl ShardService {
         self.handshakes
             .record_ending(&connection, &ending, io.now());
         if connection.kind == PortKind::WebSocket {
-            let (sockets, is_open) = (&self.sockets, matches!(ending, Ending::Open(_)));
+            let sockets = &self.sockets;
+            let is_client = matches!(ending, Ending::Open(_)) && !connection.is_websocket_leaf;
             socket.is_counted =
                 sockets
                     .counts
-                    .end_upgrade(sockets.shard, socket.is_counted, is_open);
+                    .end_upgrade(sockets.shard, socket.is_counted, is_client);
             connection.is_refused = !socket.is_counted;
         }
         match ending {
+            Ending::Open(layers) if connection.is_websocket_leaf => {
+                // The driver may keep its descriptor until it has cancelled its polls.
+                if let Ok(stream) = socket.stream.try_clone() {
+                    io.detach(token);
+                    return self
+                        .handshakes
+                        .pass_on(LeafSocket::new(stream, layers, connection));
+                }
+            }
             Ending::Open(layers) => {
                 let key = self.sockets.insert(socket, layers);
                 self.sockets.flush_layers(io, token);
@@ -267,6 +281,38 @@ impl ShardService {
         self.sockets.ended(&socket);
         let _ = socket.stream.shutdown(Shutdown::Both);
         io.detach(token);
+    }
+
+    /// Starts serving a leaf node from the WebSocket port.
+    fn open_leaf(&mut self, io: &mut impl Io, leaf: LeafSocket) {
+        self.poll_config(io);
+        if self.engine.is_stopping() || self.services.config.current().websocket_leaves().is_none()
+        {
+            return;
+        }
+        let (engine, mut edge, now) = self.parts(io);
+        match leaf.attach(edge.io, edge.sockets) {
+            Ok((key, connection)) => engine.open(&mut edge, key, connection, now),
+            Err(error) => log::error!("cannot watch the connection of a leaf node: {error}"),
+        }
+    }
+
+    /// Starts serving a connection to a hub.
+    fn open_to_hub(
+        &mut self,
+        io: &mut impl Io,
+        id: DialId,
+        (socket, greeting): (LeafSocket, HubGreeting),
+    ) {
+        self.poll_config(io);
+        if self.engine.is_stopping() {
+            return;
+        }
+        let (engine, mut edge, now) = self.parts(io);
+        match socket.attach(edge.io, edge.sockets) {
+            Ok((key, connection)) => engine.open_to_hub(&mut edge, key, connection, greeting, now),
+            Err(error) => engine.handle_failed_hub_dial(id, &error.to_string(), now),
+        }
     }
 
     /// Switches to new options if all shards have received them.
@@ -461,6 +507,9 @@ impl Service for ShardService {
             }
             Control::Dialled(dial, Ok(accepted)) => self.open(io, accepted, Some(dial)),
             Control::Dialled(dial, Err(error)) => engine.handle_failed_dial(dial.id, &error, now),
+            Control::DialledHub(id, Ok(opened)) => self.open_to_hub(io, id, *opened),
+            Control::DialledHub(id, Err(error)) => engine.handle_failed_hub_dial(id, &error, now),
+            Control::OpenLeaf(leaf) => self.open_leaf(io, *leaf),
             Control::Resolved(id, result) => {
                 engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);
             }

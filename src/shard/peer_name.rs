@@ -33,7 +33,7 @@ impl PeerName {
         if self.is_route() {
             log::info!("{self} - Route connection created");
         } else {
-            self.debug("Client connection created");
+            self.debug(format_args!("{} connection created", self.kind.peer_name()));
         }
         self.debug(match (self.is_route(), is_dialled) {
             (false, _) => "Starting TLS client connection handshake",
@@ -51,7 +51,11 @@ impl PeerName {
 
     /// Logs that the TLS handshake has failed.
     pub(super) fn log_tls_error(self, text: &str) {
-        let kind = if self.is_route() { "route " } else { "" };
+        let kind = match self.kind {
+            PortKind::Route => "route ",
+            PortKind::Leaf => "leafnode ",
+            _ => "",
+        };
         log::error!("{self} - TLS {kind}handshake error: {text}");
     }
 

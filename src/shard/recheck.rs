@@ -62,7 +62,7 @@ impl CertificateRecheck {
     /// Starts revalidating client certificates if a client from another shard must be closed. That
     /// shard may have learned of a change only after the client had left.
     pub(super) fn check_arrival(&mut self, socket: &Socket, config: &ShardConfig) {
-        if let (Some(session), Some(tls)) = (socket.layers.tls(), config.tls(socket.kind))
+        if let (Some(session), Some(tls)) = (socket.layers.tls(), config.tls_of(socket))
             && tls.options.recheck
             && tls.server.check_new(session).is_err()
         {
@@ -86,7 +86,7 @@ impl CertificateRecheck {
             let socket = sockets.find(key).filter(|socket| socket.is_counted);
             next += 1;
             let Some(socket) = socket else { continue };
-            let Some(tls) = config.tls(socket.kind) else {
+            let Some(tls) = config.tls_of(socket) else {
                 continue;
             };
             let result = match socket.layers.tls() {

@@ -17,6 +17,7 @@ use gnatsd_shards::Handle;
 
 use super::config::ShardConfig;
 use super::control::{Control, Rollout};
+use super::sockets::Socket;
 use crate::auth::Authenticator;
 
 /// Sends new options to all shards.
@@ -64,8 +65,8 @@ impl LiveConfig {
 
     /// Returns the previous authenticator, if clients that logged in with it may not have been
     /// rechecked yet.
-    pub(super) fn previous_users(&self, kind: PortKind) -> Option<&Authenticator> {
-        Some(&self.previous_users.as_ref()?.port(kind)?.authenticator)
+    pub(super) fn previous_users(&self, socket: &Socket) -> Option<&Authenticator> {
+        Some(&self.previous_users.as_ref()?.port_of(socket)?.authenticator)
     }
 
     /// Stores new options until all shards have received them.

@@ -1,12 +1,15 @@
-//! Services for the shard that owns the routes to other servers.
+//! Services for the shard that owns the connections to other servers.
 
 use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender};
+use gnatsd_core::leaf::HubDial;
 use gnatsd_core::route::{Dial, Lookup};
 
+use super::config::ShardConfig;
 use super::control::{ClusterChange, Control, RouteServices};
+use super::hub_dial;
 use crate::listen;
 
 impl RouteServices {
@@ -26,6 +29,23 @@ impl RouteServices {
             Control::Dialled(dial, connected)
         };
         self.run_apart(connect, |error| Control::Dialled(failed, Err(error)));
+    }
+
+    /// Connects to a hub. The shard gets the result as [`Control::DialledHub`].
+    pub(super) fn dial_hub(&self, dial: HubDial, config: &ShardConfig) {
+        let id = dial.id;
+        let ids = Arc::clone(&self.ids);
+        let options = config
+            .remotes
+            .iter()
+            .find(|it| it.remote == dial.remote)
+            .cloned();
+        let connect = move || {
+            let options = options.ok_or_else(|| "the remote was removed".to_owned());
+            let opened = options.and_then(|it| hub_dial::open(&dial, &it, &ids));
+            Control::DialledHub(id, opened.map(Box::new))
+        };
+        self.run_apart(connect, |error| Control::DialledHub(id, Err(error)));
     }
 
     /// Runs `work` on a new thread, because it can take seconds, and sends its result to the shard.

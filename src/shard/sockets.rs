@@ -15,6 +15,7 @@ use rustix::event::{self, PollFd, PollFlags, Timespec};
 use super::layers::{Layers, Workspace};
 use super::link_owners::LinkOwners;
 use super::peer_name::PeerName;
+use crate::auth::ConnectionType;
 use crate::listen::OpenCounts;
 use crate::tls::Session;
 use crate::websocket::{Sizes, WebSocket};
@@ -39,7 +40,7 @@ pub(super) struct Sockets {
     pub(super) links: LinkOwners,
 }
 
-/// Socket of a client or of a route.
+/// Socket of a client or of another server.
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) stream: Rc<TcpStream>,
@@ -78,6 +79,17 @@ impl Socket {
     pub(super) fn peer(&self) -> Option<SocketAddr> {
         let of_socket = self.stream.peer_addr().ok()?;
         Some(*self.layers.source.as_deref().unwrap_or(&of_socket))
+    }
+
+    /// Returns the type of the connection, or `None` if its port has no users.
+    pub(super) fn connection_type(&self) -> Option<ConnectionType> {
+        Some(match self.kind {
+            PortKind::Client => ConnectionType::Standard,
+            PortKind::WebSocket => ConnectionType::WebSocket,
+            PortKind::Leaf if self.layers.has_websocket() => ConnectionType::WebSocketLeaf,
+            PortKind::Leaf => ConnectionType::Leaf,
+            PortKind::Monitor | PortKind::Route => return None,
+        })
     }
 
     /// Returns whether the peer has closed or reset the connection, without reading its input.

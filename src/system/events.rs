@@ -144,8 +144,8 @@ pub(super) fn publish_refused_callout(
             stop: Some(now),
             name_tag: DEFAULT_ACCOUNT,
             origin: None,
-            kind: "Client",
-            client_type: client.kind.client_type(),
+            kind: client.kind.port().peer_name(),
+            client_type: client.kind.port().client_type(),
         },
         end: Some(End {
             sent: Messages::new(0, 0),

@@ -1,7 +1,7 @@
 //! The two sides of a TLS connection in rustls, which have different types there.
 //!
 //! The server side is used for clients, so it is stored in place. The client side exists only on
-//! routes to other servers.
+//! connections to other servers.
 
 use std::io::{self, ErrorKind};
 use std::ops::Deref;

@@ -1,4 +1,4 @@
-//! TLS configuration for routes to other servers.
+//! TLS configuration for routes to other servers, and for connections to hubs.
 //!
 //! Both sides of a route present a certificate and verify that of the other. A server therefore
 //! needs a certificate that is valid for servers and for clients.
@@ -18,7 +18,7 @@ use super::server::{self, CertificatePolicy, TlsServer};
 use super::session::Session;
 use super::verifier::{HostVerifier, Verifier};
 use crate::published::Published;
-use crate::tls::TlsOptions;
+use crate::tls::{KeyFiles, TlsOptions};
 
 /// TLS configuration for inbound and outbound cluster routes.
 #[derive(Clone)]
@@ -28,11 +28,11 @@ pub struct RouteTls {
     pub(super) client: Arc<Published<Client>>,
 }
 
-/// TLS client configuration for outbound routes.
+/// TLS client configuration for outbound routes, or for a hub.
 pub(super) struct Client {
     /// Settings for all routes, without the verifier. Each route gets one for its host.
     builder: ConfigBuilder<ClientConfig, WantsVerifier>,
-    certificates: Arc<Certificates>,
+    certificates: Option<Arc<Certificates>>,
     verifier: Arc<Verifier>,
     /// Whether the certificates of other servers are accepted without verification.
     is_insecure: bool,
@@ -61,32 +61,34 @@ impl RouteTls {
     ///
     /// Returns an error message if rustls cannot start a handshake.
     pub fn connect(&self, host: &str) -> Result<Session, String> {
-        // rustls cannot send a name such as `nats.1` (SNI). For an address, it sends no name.
-        let name = ServerName::try_from(host.to_owned());
-        let name = name.unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
-        let client = self.client.read();
-        let connection = UnbufferedClientConnection::new(client.config_for(host), name)
-            .map_err(|error| format!("tls: {error}"))?;
-        let connection = Endpoint::Client(Box::new(connection));
-        let mut session = Session::new(connection, Arc::clone(&client.policy));
-        // This side speaks first. The first step of the handshake sends the message.
-        session.transfer(&mut [], &mut [], false);
-        Ok(session)
+        self.client.read().connect(host)
     }
+}
+
+/// Loads the files of `options`, and creates a session for a connection to the hub `host`. A
+/// certificate of this server is optional.
+///
+/// # Errors
+/// Returns an error message if a file cannot be used, or rustls cannot start a handshake.
+pub fn connect_to_hub(options: &TlsOptions, host: &str) -> Result<Session, String> {
+    Client::new(options)?.connect(host)
 }
 
 impl Client {
     pub(super) fn new(options: &TlsOptions) -> Result<Client, String> {
         let (provider, versions) = server::provider(options)?;
         // The server has the same warnings.
-        let certificates = Certificates::load(options, &provider, &mut Vec::new())?;
+        let load = || Certificates::load(options, &provider, &mut Vec::new());
+        let certificates = (options.key_files() != [KeyFiles::default()])
+            .then(load)
+            .transpose()?;
         let trusted = files::trust_store(options.ca_file.as_deref(), &mut Vec::new())?;
         let algorithms = provider.signature_verification_algorithms;
         Ok(Client {
             builder: ClientConfig::builder_with_provider(provider)
                 .with_protocol_versions(versions)
                 .map_err(|error| error.to_string())?,
-            certificates: Arc::new(certificates),
+            certificates: certificates.map(Arc::new),
             verifier: Arc::new(Verifier::new(Arc::new(trusted), algorithms)),
             is_insecure: options.insecure,
             policy: Arc::new(CertificatePolicy {
@@ -97,6 +99,19 @@ impl Client {
         })
     }
 
+    fn connect(&self, host: &str) -> Result<Session, String> {
+        // rustls cannot send a name such as `nats.1` (SNI). For an address, it sends no name.
+        let name = ServerName::try_from(host.to_owned());
+        let name = name.unwrap_or_else(|_| Ipv4Addr::UNSPECIFIED.into());
+        let connection = UnbufferedClientConnection::new(self.config_for(host), name)
+            .map_err(|error| format!("tls: {error}"))?;
+        let connection = Endpoint::Client(Box::new(connection));
+        let mut session = Session::new(connection, Arc::clone(&self.policy));
+        // This side speaks first. The first step of the handshake sends the message.
+        session.transfer(&mut [], &mut [], false);
+        Ok(session)
+    }
+
     /// Returns the configuration for one route to `host`.
     fn config_for(&self, host: &str) -> Arc<ClientConfig> {
         let verifier = HostVerifier {
@@ -104,9 +119,11 @@ impl Client {
             host: (!self.is_insecure).then(|| host.to_owned()),
         };
         let builder = self.builder.clone().dangerous();
-        let mut config = builder
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(self.certificates.clone());
+        let builder = builder.with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match self.certificates.clone() {
+            Some(certificates) => builder.with_client_cert_resolver(certificates),
+            None => builder.with_no_client_auth(),
+        };
         // A resumed session would not check the certificate again, even if it has expired.
         config.resumption = Resumption::disabled();
         Arc::new(config)

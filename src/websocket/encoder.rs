@@ -9,7 +9,8 @@ use std::io::{self, ErrorKind, IoSlice, Write};
 use std::ops::Range;
 
 use super::deflate::Deflater;
-use super::frame::{BINARY, CLOSE, COMPRESSED, PONG, Prefix};
+use super::frame::{BINARY, CLOSE, COMPRESSED, MASKED, Mask, PONG, Prefix};
+use crate::random::random_bytes;
 
 /// Maximum number of frames that start in one write.
 const FRAMES_MAX: usize = 8;
@@ -126,6 +127,8 @@ pub(super) struct Encoder {
     flushed_bytes: u64,
     /// Whether messages may be compressed.
     compresses: bool,
+    /// Whether frames are masked, because this server has dialled. They all pass `unsent`.
+    masks: bool,
     /// Number of messages until compression is tried again.
     pause: u8,
     /// Whether the close frame has been queued. No frame follows it.
@@ -138,6 +141,14 @@ impl Encoder {
         Encoder {
             unsent: response,
             compresses,
+            ..Encoder::default()
+        }
+    }
+
+    /// Creates an encoder for the frames to a hub.
+    pub(super) fn masking() -> Self {
+        Encoder {
+            masks: true,
             ..Encoder::default()
         }
     }
@@ -179,12 +190,28 @@ impl Encoder {
             let len = u16::try_from(rest.len()).unwrap_or(u16::MAX);
             let part;
             (part, rest) = rest.split_at(len.into());
-            self.unsent
-                .extend_from_slice(Prefix::new(opcode, len).bytes());
-            self.unsent.extend_from_slice(part);
+            self.queue_frame(Prefix::new(opcode, len), [part].into_iter());
             if rest.is_empty() {
                 return;
             }
+        }
+    }
+
+    fn queue_frame<'a>(&mut self, header: Prefix, payload: impl Iterator<Item = &'a [u8]>) {
+        let start = self.unsent.len();
+        self.unsent.extend_from_slice(header.bytes());
+        let mut mask = Mask::default();
+        if self.masks {
+            let key = random_bytes();
+            self.unsent[start + 1] |= MASKED;
+            self.unsent.extend_from_slice(&key);
+            mask = Mask::new(key);
+        }
+        for part in payload {
+            let at = self.unsent.len();
+            self.unsent.resize(at + part.len(), 0);
+            mask.copy(part, &mut self.unsent[at..]);
+            mask.advance(part.len());
         }
     }
 
@@ -249,6 +276,12 @@ impl Encoder {
         frame_bytes: u16,
         deflater: &mut Option<Deflater>,
     ) -> io::Result<(usize, bool)> {
+        if self.masks {
+            payload.end = payload.end.min(payload.start + usize::from(frame_bytes));
+            let len = payload.len();
+            self.queue_frame(Prefix::new(BINARY, len as u16), parts(slices, payload));
+            return Ok((len, true));
+        }
         if self.frame_left > 0 && (self.compresses || self.pong.is_some()) {
             payload.end = payload.end.min(payload.start + self.frame_left);
         } else if self.may_compress(payload.len().min(frame_bytes.into())) {
@@ -293,7 +326,8 @@ impl Encoder {
     #[inline]
     pub(super) fn framing(&self, slices: &[IoSlice<'_>], frame_bytes: u16) -> Option<Framing> {
         let len = total_len(slices);
-        let is_simple = self.unsent.is_empty() && self.pong.is_none() && !self.may_compress(len);
+        let is_simple =
+            self.unsent.is_empty() && self.pong.is_none() && !self.may_compress(len) && !self.masks;
         let framing = Framing::new(0..len, self.frame_left, frame_bytes);
         (is_simple && framing.payload.len() == len).then_some(framing)
     }

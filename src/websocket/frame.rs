@@ -7,6 +7,9 @@ pub(super) const COMPRESSED: u8 = 0x40;
 /// Bits of the first byte that no extension of this server uses (RSV2 and RSV3).
 pub(super) const RESERVED: u8 = 0x30;
 
+/// Bit of the second byte that marks a masked frame.
+pub(super) const MASKED: u8 = 0x80;
+
 /// Opcode of a frame that continues a message.
 pub(super) const CONTINUATION: u8 = 0;
 /// Opcode of the first frame of a text message.
@@ -49,7 +52,7 @@ impl Header {
             127 => (u64::from_be_bytes(*rest.first_chunk()?), 10),
             len => (len.into(), 2),
         };
-        let has_mask_bit = second & 0x80 != 0;
+        let has_mask_bit = second & MASKED != 0;
         let mut mask = Mask::default();
         if masks && has_mask_bit {
             mask = Mask(u32::from_le_bytes(*bytes.get(end..)?.first_chunk()?));
@@ -77,7 +80,11 @@ impl Header {
 pub(super) struct Mask(u32);
 
 impl Mask {
-    /// Unmasks `from` into `to`, which has the same length.
+    pub(super) fn new(key: [u8; 4]) -> Self {
+        Mask(u32::from_le_bytes(key))
+    }
+
+    /// Masks or unmasks `from` into `to`, which has the same length.
     #[inline]
     pub(super) fn copy(self, from: &[u8], to: &mut [u8]) {
         let key = u64::from(self.0) << 32 | u64::from(self.0);

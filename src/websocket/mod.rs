@@ -12,6 +12,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `head.rs`, `upgrade.rs`, `origin.rs` | the HTTP request and its answer |
+//! | `request.rs` | the request of this server to a hub |
 //! | `stream.rs` | one connection, which joins the two directions |
 //! | `decoder.rs`, `encoder.rs` | frames from and to the client |
 //! | `frame.rs`, `close.rs`, `deflate.rs` | headers and masks, close codes, compression |
@@ -29,6 +30,7 @@ mod frame;
 pub mod fuzzing;
 mod head;
 mod origin;
+mod request;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -38,5 +40,6 @@ pub use close::Violation;
 pub use encoder::Framing;
 pub use head::RequestHead;
 pub use origin::Origin;
+pub use request::LeafRequest;
 pub use stream::{Buffers, Features, Input, Sizes, WebSocket};
 pub use upgrade::{Refusal, Upgrade, UpgradeRules, check_field};

@@ -128,6 +128,18 @@ impl WebSocket {
         }
     }
 
+    /// Creates a connection to a hub that has accepted the request of this server.
+    pub fn dialled() -> Self {
+        WebSocket {
+            decoder: Decoder::new(false, false),
+            encoder: Encoder::masking(),
+            held: Vec::new(),
+            held_at: 0,
+            has_output: false,
+            compresses: false,
+        }
+    }
+
     /// Reads at most once from `wire`, writes payload to `into`, and answers pings. After
     /// [`close`](Self::close), the bytes are returned without decoding, to be discarded.
     ///

@@ -11,11 +11,14 @@ use gnatsd_core::auth::{Credentials, Secret};
 use super::origin::Origin;
 use super::stream::Features;
 use crate::http::{HeadError, Request, Response, ResponseFormat};
+use crate::random::random_bytes;
 
 /// Text that is appended to the key of a client before it is hashed.
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// Length of the key of a client in bytes, before its encoding.
 const KEY_BYTES: usize = 16;
+/// End of the path that leaf nodes request.
+pub(super) const LEAF_PATH: &str = "/leafnode";
 /// Header field with which a client that is not a browser asks to send its frames without a mask.
 const NO_MASKING: &str = "Nats-No-Masking";
 /// Answer to an offer of compression.
@@ -32,6 +35,8 @@ pub struct UpgradeRules {
     pub allowed_origins: Vec<Origin>,
     /// Whether clients may negotiate compression.
     pub compression: bool,
+    /// Whether leaf nodes may connect.
+    pub admits_leaves: bool,
     /// Name of the cookie with the user. Empty if there is none.
     pub user_cookie: String,
     /// Name of the cookie with the password. Empty if there is none.
@@ -51,6 +56,8 @@ pub struct Upgrade {
     pub response: Vec<u8>,
     /// What the two sides have agreed on.
     pub features: Features,
+    /// Whether the request comes from a leaf node.
+    pub is_leaf: bool,
     /// Credentials in the configured cookies. `None` if the request has none of them.
     pub cookies: Option<Box<Credentials>>,
     /// Address in `X-Forwarded-For`. Anybody can send it.
@@ -129,14 +136,14 @@ impl UpgradeRules {
     /// Returns the response to a request that is invalid or not allowed.
     pub fn answer(&self, head: &[u8], is_tls: bool) -> Result<Upgrade, Refusal> {
         let request = Request::parse(head)?;
-        check_path(&request)?;
+        let is_leaf = request.target.path.ends_with(LEAF_PATH.as_bytes());
+        check_path(&request, self.admits_leaves)?;
         let key = check_request(&request)?;
         self.check_origin(&request, is_tls).map_err(|why| Refusal {
             is_for_origin: true,
             ..Refusal::new(403, format!("origin not allowed: {why}"))
         })?;
-        let accept = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX].concat());
-        let accept = BASE64.encode(accept.as_ref());
+        let accept = accept_value(key);
         let extension = self.compression.then(|| accept_deflate(&request)).flatten();
         let masks = !request.has_token(NO_MASKING, "true");
         let mut fields = vec![
@@ -161,7 +168,8 @@ impl UpgradeRules {
                 masks,
                 compresses: extension.is_some(),
             },
-            cookies: self.cookies(&request),
+            is_leaf,
+            cookies: self.cookies(&request).filter(|_| !is_leaf),
             forwarded_for: text(&request, "X-Forwarded-For").and_then(|text| text.parse().ok()),
         })
     }
@@ -200,6 +208,16 @@ impl UpgradeRules {
     }
 }
 
+/// Returns the key for a request of this server.
+pub(super) fn new_key() -> String {
+    BASE64.encode(&random_bytes::<KEY_BYTES>())
+}
+
+/// Returns the value of `Sec-WebSocket-Accept` for the `key` of a request.
+pub(super) fn accept_value(key: &[u8]) -> String {
+    BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, KEY_SUFFIX].concat()).as_ref())
+}
+
 /// Checks a header field that the operator wants to add to the response.
 ///
 /// # Errors
@@ -232,7 +250,7 @@ fn text<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
 }
 
 /// Refuses the paths of services that this server does not have. Every other path is for clients.
-fn check_path(request: &Request) -> Result<(), Refusal> {
+fn check_path(request: &Request, admits_leaves: bool) -> Result<(), Refusal> {
     let path = &request.target.path;
     if let Some(location) = request.target.redirect() {
         let response = Response::empty(307).with_field("Location", &location);
@@ -243,7 +261,7 @@ fn check_path(request: &Request) -> Result<(), Refusal> {
         })
     } else if path.ends_with(b"/mqtt") {
         Err(Refusal::new(404, "mqtt websocket endpoint not enabled"))
-    } else if path.ends_with(b"/leafnode") {
+    } else if path.ends_with(LEAF_PATH.as_bytes()) && !admits_leaves {
         Err(Refusal::new(404, "leafnode websocket endpoint not enabled"))
     } else {
         Ok(())

@@ -36,7 +36,6 @@ cluster {
 const SERVICES: &str = "
 server_name: a
 gateway { name: A }
-leafnodes { port: 7422 }
 mqtt { port: 1883 }
 ";
 
@@ -89,7 +88,7 @@ fn missing_services_cause_one_warning_each() {
         let names = warnings
             .iter()
             .map(|text| text.split(' ').next().unwrap_or_default());
-        let expected = ["\"gateway\"", "\"leafnodes\"", "\"mqtt\""];
+        let expected = ["\"gateway\"", "\"mqtt\""];
         assert_eq!(names.collect::<Vec<_>>(), expected, "{warnings:?}");
         assert!(warnings[0].contains("other clusters"), "{}", warnings[0]);
     });

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use gnatsd_core::port::PortKind;
 use jiff::Zoned;
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
 
 use super::denial::Denial;
 use super::fields::Fields;
+use crate::auth::ConnectionType;
 
 /// The facts of a login that a JWT can restrict.
 #[derive(Clone, Debug)]
@@ -18,8 +18,8 @@ pub struct Circumstances {
     pub now: Zoned,
     /// Address of the client. An IPv4 address is not mapped to IPv6.
     pub ip: IpAddr,
-    /// Port that the client has connected to.
-    pub kind: PortKind,
+    /// Way in which the client is connected.
+    pub kind: ConnectionType,
     /// Returns the time zone with a name such as `Europe/Berlin`.
     pub find_zone: fn(&str) -> Option<TimeZone>,
 }
@@ -54,14 +54,8 @@ pub(super) fn check(nats: Fields<'_>, login: &Circumstances) -> Result<Duration,
     check_time_of_day(&nats.objects("times")?, &now)
 }
 
-fn check_connection_type(allowed: &[&str], kind: PortKind) -> Result<(), Denial> {
-    let own = match kind {
-        PortKind::Client => "STANDARD",
-        PortKind::WebSocket => "WEBSOCKET",
-        PortKind::Route | PortKind::Leaf | PortKind::Monitor => {
-            return Err(Denial::fault("this port has no users"));
-        }
-    };
+fn check_connection_type(allowed: &[&str], kind: ConnectionType) -> Result<(), Denial> {
+    let own = kind.name();
     if allowed.is_empty() || allowed.iter().any(|name| name.eq_ignore_ascii_case(own)) {
         return Ok(());
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use data_encoding::BASE64;
 use gnatsd_core::client::Client;
-use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::info::ServerInfo;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::login;
+use crate::auth::ConnectionType;
 use crate::auth::PendingClient;
 use crate::auth::fuzzing::{NOW, PARTIES, check};
 
@@ -31,7 +31,7 @@ fn request_is_the_one_that_go_has_verified_and_sealed() {
     let client = PendingClient {
         cid: 7,
         ip: [192, 0, 2, 7].into(),
-        kind: PortKind::Client,
+        kind: ConnectionType::Standard,
         connect: Client {
             credentials: Some(Box::new(login("ann", "pw"))),
             ..Client::default()

@@ -5,7 +5,9 @@
 
 use std::collections::HashMap;
 
-use crate::config::settings::{Authorization, Options, TlsOptions, UserEntry};
+use crate::config::settings::{
+    Authorization, LeafOptions, Options, RemoteOptions, TlsOptions, UserEntry,
+};
 
 /// Returns an error message if a file has become empty and the server would lose a protection.
 pub(super) fn refusal(old: &Options, new: &Options) -> Option<String> {
@@ -60,8 +62,28 @@ fn lost_protections(old: &Options, new: &Options) -> Vec<&'static str> {
         let loses_tls = loses_tls(old.tls.as_ref(), new.tls.as_ref());
         losses.push(("TLS settings of routes", loses_tls));
     }
+    if let (Some(old), Some(new)) = (&old.leaves, &new.leaves) {
+        losses.push(("a protection of leaf nodes", exposes_leaves(old, new)));
+    }
     let lost = losses.into_iter().filter(|(_, is_lost)| *is_lost);
     lost.map(|(name, _)| name).collect()
+}
+
+/// Returns whether the port loses a login or TLS, or a remote its TLS or a deny list.
+fn exposes_leaves(old: &LeafOptions, new: &LeafOptions) -> bool {
+    let is_weaker = |old: &RemoteOptions, new: &RemoteOptions| {
+        let [was, is] = [old, new].map(|it| &it.remote);
+        let loses = loses_tls(old.tls.as_ref(), new.tls.as_ref())
+            || !was.deny_imports.is_empty() && is.deny_imports.is_empty()
+            || !was.deny_exports.is_empty() && is.deny_exports.is_empty();
+        loses && was.account == is.account && was.urls[0].address == is.urls[0].address
+    };
+    loses_login(&old.authorization, &new.authorization)
+        || loses_tls(old.tls.as_ref(), new.tls.as_ref())
+        || old
+            .remotes
+            .iter()
+            .any(|old| new.remotes.iter().any(|new| is_weaker(old, new)))
 }
 
 /// Returns whether a way to log in is removed, or the password or the permissions of a user.

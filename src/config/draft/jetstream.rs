@@ -23,6 +23,8 @@ pub(in crate::config) struct JetStreamDraft {
     pub(in crate::config) domain: Option<(String, Position)>,
     /// Whether the file asks for encryption.
     pub(in crate::config) is_encrypted: bool,
+    /// Position of `extension_hint: will_extend`.
+    pub(in crate::config) extension: Option<Position>,
 }
 
 impl JetStreamDraft {

@@ -2,10 +2,9 @@
 
 use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::Position;
-use gnatsd_core::port::PortKind;
 
 use super::permissions::Permissions;
-use crate::auth::{Authorization, UserEntry, is_hash, is_valid_hash};
+use crate::auth::{Authorization, ConnectionType, UserEntry, is_hash, is_valid_hash};
 use crate::config::error::{LoginError, Reason};
 use crate::config::findings::{Findings, Positions};
 
@@ -30,9 +29,17 @@ pub(in crate::config) struct Logins {
     pub(in crate::config) default: Option<(Position, Option<Permissions>)>,
     /// Name and position of each user that has neither a password nor an nkey.
     pub(in crate::config) without_password: Vec<(String, Position)>,
-    /// Name and position of each user that may use only WebSocket, and the warning for a server
-    /// without that port.
-    pub(in crate::config) websocket_users: Vec<(String, Position, String)>,
+    /// Users that may not use the client port.
+    pub(in crate::config) users_of_other_ports: Vec<OtherPortUser>,
+}
+
+/// User whose connection types need a port that the server may lack.
+pub(in crate::config) struct OtherPortUser {
+    pub(in crate::config) name: String,
+    pub(in crate::config) position: Position,
+    pub(in crate::config) types: Vec<ConnectionType>,
+    /// Warning for a server without such a port.
+    pub(in crate::config) warning: String,
 }
 
 impl Logins {
@@ -105,7 +112,7 @@ impl Logins {
             own.extend(users);
         }
         self.without_password.extend(other.without_password);
-        self.websocket_users.extend(other.websocket_users);
+        self.users_of_other_ports.extend(other.users_of_other_ports);
     }
 
     /// Finalizes the user list of `account`, applying the default permissions to users that have
@@ -129,14 +136,22 @@ impl Logins {
                     "{owner} cannot log in, as its connection types do not include STANDARD{why}"
                 )
             };
-            if !user.is_allowed {
+            if user.transport.as_ref().is_some_and(Vec::is_empty) {
                 findings.warn(&user.position, &excluded(" or WEBSOCKET"));
                 continue;
             }
-            if user.transport == Some(PortKind::WebSocket) {
-                let warning = excluded(" and there is no websocket port");
-                self.websocket_users
-                    .push((user.name.clone(), user.position.clone(), warning));
+            if let Some(types) = &user.transport
+                && !types.contains(&ConnectionType::Standard)
+            {
+                self.users_of_other_ports.push(OtherPortUser {
+                    name: user.name.clone(),
+                    position: user.position.clone(),
+                    types: types.clone(),
+                    warning: excluded(match types[0] {
+                        ConnectionType::WebSocket => " and there is no websocket port",
+                        _ => " and there is no port for such leaf nodes",
+                    }),
+                });
             }
             let permissions = match &user.permissions {
                 Some(permissions) => {
@@ -180,12 +195,11 @@ pub(in crate::config) struct UserDraft {
     pub(in crate::config) nkey_text: Option<(String, Position)>,
     pub(in crate::config) nkey: Option<[u8; 32]>,
     pub(in crate::config) permissions: Option<Permissions>,
-    /// Whether the user may log in over a connection type that this server supports.
-    pub(in crate::config) is_allowed: bool,
+
     /// Value and position of the key `account`, which assigns no account.
     pub(in crate::config) named_account: Option<(String, Position)>,
-    /// Only transport that the user may use. `None` allows both.
-    pub(in crate::config) transport: Option<PortKind>,
+    /// Connection types of this server that the user may use. `None` allows all.
+    pub(in crate::config) transport: Option<Vec<ConnectionType>>,
 }
 
 /// Returns a warning if a bcrypt hash is malformed, or so expensive that it would also delay other

@@ -21,7 +21,7 @@ const KEYS_WITH_VALUE: &str = "\
     cipher_suites curve_preferences no_tls same_origin allowed_origins \
     accounts limits exports imports mappings stream service account subject prefix to share \
     account_token_position response_type response_threshold latency sampling \
-    destination weight cluster";
+    destination weight cluster url deny_imports deny_exports";
 
 /// Returns whether a key, by its first name, is exempt from the rule.
 pub(in crate::config) fn needs_value(key: &str) -> bool {

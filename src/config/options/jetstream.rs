@@ -263,8 +263,28 @@ pub(in crate::config) const BLOCK: &[Opt<JetStreamDraft>] = &[
         ..Opt::NEW
     },
     Opt {
+        keys: &["extension_hint"],
+        about: "Only `no_extend` works.",
+        ignores_invalid: true,
+        change: Change::Live,
+        effect: Effect::Read(|draft, entry, findings| {
+            let at = &entry.value.position;
+            let hint = findings.take(at, values::text(&entry.value.value));
+            let hint = hint.unwrap_or_default().to_lowercase();
+            draft.extension = (hint == "will_extend").then(|| at.clone());
+            if !["", "no_extend"].contains(&&*hint) {
+                findings.missing(&format!("{at}: \"extension_hint\""), NOT_REPLICATED);
+            }
+        }),
+        #[cfg(test)]
+        tests: &[warns(
+            "jetstream { extension_hint: will_extend }",
+            NOT_REPLICATED,
+        )],
+        ..Opt::NEW
+    },
+    Opt {
         keys: &[
-            "extension_hint",
             "unique_tag",
             "max_outstanding_catchup",
             "meta_compact",

@@ -7,14 +7,13 @@ use std::collections::HashSet;
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::conf::{Entry, Located, Position, Value};
-use gnatsd_core::port::PortKind;
 
 use super::{callout, permissions};
-use crate::auth::{Authorization, nkey};
+use crate::auth::{Authorization, ConnectionType, nkey};
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;
 use crate::config::draft::Draft;
-use crate::config::draft::logins::{Logins, UserDraft};
+use crate::config::draft::logins::{Logins, OtherPortUser, UserDraft};
 use crate::config::entries::{self, Unknown};
 use crate::config::error::{ConfigError, LoginError, Reason};
 use crate::config::findings::{Findings, Positions};
@@ -367,20 +366,16 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
     },
     Opt {
         keys: &["allowed_connection_types", "connection_types", "clients"],
-        about: "Kinds of connections that the user may use. STANDARD and WEBSOCKET exist here, so users with \
-                neither cannot log in.",
+        about: "Kinds of connections that the user may use: STANDARD, WEBSOCKET, LEAFNODE or LEAFNODE_WS.",
         example: "[\"STANDARD\"]",
         change: Change::Live,
         is_unset: values::is_zero_value,
         effect: Effect::Read(|user, entry, findings| {
             let value = &entry.value;
             if let Some(types) = findings.take(&value.position, connection_types(&value.value)) {
-                let has = |kind: &str| types.is_empty() || types.iter().any(|name| name == kind);
-                (user.is_allowed, user.transport) = match (has("STANDARD"), has("WEBSOCKET")) {
-                    (true, false) => (true, Some(PortKind::Client)),
-                    (false, true) => (true, Some(PortKind::WebSocket)),
-                    (both, _) => (both, None),
-                };
+                let all = ConnectionType::ALL.into_iter();
+                let listed = all.filter(|kind| types.iter().any(|name| name == kind.name()));
+                user.transport = (!types.is_empty()).then(|| listed.collect());
             }
         }),
         #[cfg(test)]
@@ -406,7 +401,7 @@ pub(in crate::config) const USER: &[Opt<UserDraft>] = &[
                 "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, MQTT]}] }",
                 |o| {
                     let mut users = o.authorization.users.iter().flatten();
-                    users.any(|user| user.transport == Some(PortKind::WebSocket))
+                    users.any(|user| user.transport == Some(vec![ConnectionType::WebSocket]))
                 },
             ),
             fails(
@@ -466,7 +461,7 @@ fn connection_types(value: &Value) -> Result<Vec<String>, Reason> {
 }
 
 /// What `users` takes, in an error message.
-const USERS: &str = "a list of blocks such as {user: a, password: b}";
+pub(super) const USERS: &str = "a list of blocks such as {user: a, password: b}";
 
 /// Reads a list of users.
 pub(super) fn read_users(logins: &mut Logins, entry: &Entry, findings: &mut Findings) {
@@ -506,7 +501,6 @@ fn read_user(value: &Located, findings: &mut Findings) -> Option<UserDraft> {
         nkey_text: None,
         nkey: None,
         permissions: None,
-        is_allowed: true,
         named_account: entries::named_account(map),
         transport: None,
     };
@@ -540,6 +534,11 @@ pub(in crate::config) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
     let (tls, websocket) = (draft.options.tls.as_ref(), draft.options.websocket.as_ref());
     if tls.is_some_and(|tls| tls.verify_and_map)
         || websocket.is_some_and(|port| port.maps_certificates())
+        || draft
+            .options
+            .leaves
+            .iter()
+            .any(|it| it.maps_certificates() && it.authorization.users.is_none())
     {
         return Vec::new();
     }
@@ -547,14 +546,7 @@ pub(in crate::config) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
         draft.no_auth_user.as_ref(),
         websocket.and_then(|port| port.authorization.no_auth_user.as_ref()),
     ];
-    let has_no_port = |name: &String| {
-        websocket.is_none()
-            && draft
-                .logins
-                .websocket_users
-                .iter()
-                .any(|(own, ..)| own == name)
-    };
+    let has_no_port = |name: &String| users_without_port(draft).any(|it| it.name == *name);
     let missing = draft.logins.without_password.iter();
     let missing = missing.filter(|(name, _)| {
         !name.is_empty() && !anonymous.contains(&Some(name)) && !has_no_port(name)
@@ -566,11 +558,15 @@ pub(in crate::config) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
     missing.map(error).collect()
 }
 
-/// Warns about each user who may use only WebSocket, if there is no port for it.
+fn users_without_port(draft: &Draft) -> impl Iterator<Item = &OtherPortUser> {
+    let users = draft.logins.users_of_other_ports.iter();
+    users.filter(|user| !user.types.iter().any(|&kind| draft.options.accepts(kind)))
+}
+
+/// Warns about each user for whose connection types there is no port.
 pub(in crate::config) fn warn_of_users_without_port(draft: &Draft, findings: &mut Findings) {
-    let users = draft.logins.websocket_users.iter();
-    for (_, position, warning) in users.filter(|_| draft.options.websocket.is_none()) {
-        findings.warn(position, warning);
+    for user in users_without_port(draft) {
+        findings.warn(&user.position, &user.warning);
     }
 }
 

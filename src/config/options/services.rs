@@ -58,7 +58,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["default_js_domain"],
-        effect: Effect::Missing("it only concerns leaf nodes, which cannot connect"),
+        effect: Effect::Missing("clients must name the domain of the hub"),
         #[cfg(test)]
         tests: &[warns(
             "default_js_domain { A: b }",
@@ -83,16 +83,6 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
         tests: &[warns(
             "streaming { cluster_id: a, tls { client_cert: b } }",
             "\"streaming\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
-        keys: &["leafnodes", "leaf"],
-        effect: Effect::Missing("leaf nodes cannot connect"),
-        #[cfg(test)]
-        tests: &[warns(
-            "leafnodes { port: 7422 }",
-            "\"leafnodes\" is not supported: ",
         )],
         ..Opt::NEW
     },

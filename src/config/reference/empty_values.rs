@@ -26,6 +26,7 @@ fn file_around(path: &str) -> String {
                 key("$ACCOUNT").public()
             )
         }
+        "leafnodes.remotes" => "leaf { remotes: [{url: 'nats://h', @ }] }".into(),
         "cluster" => "cluster { port: 1, @ }".into(),
         "websocket" => "websocket { port: 1, no_tls: true, @ }".into(),
         "accounts.NAME" => account("@"),

@@ -87,11 +87,14 @@ pub(super) fn file(path: &str, entry: &str) -> String {
         _ if path.is_empty() => entry.to_owned(),
         Some(("accounts", inner)) => account_file(inner, entry),
         Some(("mappings", _)) => format!("mappings {{ a: {{\n{entry}\nDEST: b, WEIGHT: 1 }} }}"),
+        Some((_, "remotes")) => format!("leaf {{ remotes: [{{\n{entry}\nURL: 'nats://h' }}] }}"),
         Some((_, "users")) => user(entry),
         Some((_, "limits.batch")) => file("jetstream.limits", &format!("batch {{\n{entry}\n}}")),
         Some((outer, inner)) => file(outer, &format!("{inner} {{\n{entry}\n}}")),
         None if path == "permissions" => user(&format!("permissions {{\n{entry}\n}}")),
-        None if path == "cluster" => format!("cluster {{\n{entry}\nPORT: 1 }}"),
+        None if ["cluster", "leafnodes"].contains(&path) => {
+            format!("{path} {{\n{entry}\nPORT: 1 }}")
+        }
         None if path == "websocket" => format!("websocket {{\n{entry}\nPORT: 1, NO_TLS: true }}"),
         None => format!("{path} {{\n{entry}\n}}"),
     }

@@ -363,7 +363,12 @@ impl Handshake {
         // Before the PROXY header, the address is that of the balancer, which clients must not see.
         let ip = (!matches!(self.phase, Phase::Proxy(_))).then_some(it.ip);
         (it.is_greeted, it.misses_info) = (true, ip.is_none());
-        let info = self.config.engine.info_for(it.kind);
+        let kind = if it.is_websocket_leaf {
+            PortKind::Leaf
+        } else {
+            it.kind
+        };
+        let info = self.config.engine.info_for(kind);
         info.line(it.cid, ip, it.nonce.as_ref())
     }
 
@@ -474,7 +479,9 @@ impl Handshake {
             Request::Failed(text) => Progress::Ended(Phase::Upgrade(exchange).fail(text)),
             Request::Accepted(upgrade) => {
                 self.config = Arc::clone(current);
-                self.connection.nonce = port.authenticator.wants_nonce().then(new_nonce);
+                self.connection.is_websocket_leaf = upgrade.is_leaf;
+                self.connection.nonce =
+                    (upgrade.is_leaf || port.authenticator.wants_nonce()).then(new_nonce);
                 Progress::Ended(Ending::Open(self.upgrade(exchange, upgrade)))
             }
         }

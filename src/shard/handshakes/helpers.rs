@@ -13,6 +13,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::shard::control::Control;
 use crate::shard::handshake::SlowStep;
+use crate::shard::leaf_socket::LeafSocket;
 use crate::tls::Scratch;
 
 /// Thread pool for slow TLS handshake steps. The threads are spawned on first use.
@@ -40,6 +41,14 @@ impl HandshakeHelpers {
     /// Sets the shards that get the steps back.
     pub fn set_shards(&self, shards: &[Handle<Control>]) {
         let _ = self.shards.set(shards.to_vec());
+    }
+
+    /// Sends a leaf node to the shard for servers, which is the last one.
+    pub(super) fn pass_on(&self, leaf: LeafSocket) {
+        if let Some(shard) = self.shards.get().and_then(|all| all.last()) {
+            // Sending fails only if the server has stopped.
+            let _ = shard.send(Control::OpenLeaf(Box::new(leaf)));
+        }
     }
 
     /// Runs a handshake step on a helper thread, which sends it back to `shard` as

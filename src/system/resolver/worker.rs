@@ -247,7 +247,7 @@ impl Worker {
         }
     }
 
-    /// Wants the system account, the preloaded ones, and those with routes of their own.
+    /// Wants the system account, the preloaded ones, and those with their own routes or remotes.
     fn want_configured(&mut self) {
         let (config, options) = (self.pages.config(), Arc::clone(self.store.options()));
         let pinned = config
@@ -255,6 +255,11 @@ impl Worker {
             .cluster
             .iter()
             .flat_map(|it| &it.pinned_accounts);
+        let remotes = config
+            .options
+            .remotes()
+            .iter()
+            .map(|it| Arc::clone(&it.remote.account));
         let names = options
             .preload
             .keys()
@@ -267,6 +272,7 @@ impl Worker {
             .clone()
             .into_iter()
             .chain(names)
+            .chain(remotes)
         {
             self.want(&account);
         }

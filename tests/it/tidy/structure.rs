@@ -99,7 +99,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "perf/src/wire/websocket.rs",
         ],
     ),
-    ("getrandom", &["src/auth/random.rs"]),
+    ("getrandom", &["src/random.rs"]),
     ("glommio", &["shards/src/driver/executor.rs"]),
     (
         "hashbrown",

@@ -128,6 +128,13 @@ impl Draft {
             ("users", own.users.as_ref().is_some_and(|it| !it.is_empty())),
             ("auth_callout", own.callout.is_some()),
             (
+                "a login in leafnodes",
+                self.options
+                    .leaves
+                    .iter()
+                    .any(|it| it.authorization.users.is_some()),
+            ),
+            (
                 "a user or token",
                 logins.any(|it| !it.user.is_empty() || !it.token.is_empty()),
             ),

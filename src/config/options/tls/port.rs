@@ -13,6 +13,8 @@ use crate::tls::{HandshakeFirst, TlsOptions};
 pub(in crate::config) enum Port {
     Clients,
     Routes,
+    /// No port, but the connection to a hub.
+    Remote,
 }
 
 impl Port {
@@ -39,6 +41,20 @@ impl Port {
                     let text = "\"insecure\" is not supported here: it applies to routes, in the tls block \
                                 of the cluster";
                     findings.ignore(at("insecure"), text);
+                }
+            }
+            Port::Remote => {
+                let unused = [
+                    ("verify_and_map", tls.verify_and_map),
+                    ("verify_cert_and_check_known_urls", tls.checks_known_urls),
+                    ("recheck", tls.recheck),
+                ];
+                for (key, _) in unused.into_iter().filter(|it| it.1) {
+                    findings.ignore(at(key), &format!("{key:?} has no effect in a remote"));
+                }
+                if tls.insecure {
+                    let text = "insecure: the hub is not verified. DO NOT USE IN PRODUCTION!";
+                    findings.warn(at("insecure"), text);
                 }
             }
             Port::Routes => {

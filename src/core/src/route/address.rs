@@ -13,6 +13,8 @@ pub struct ClientUrls {
     pub tcp: Vec<String>,
     /// Addresses of the ports for WebSocket clients.
     pub websocket: Vec<String>,
+    /// Addresses of the ports for leaf nodes.
+    pub leaf: Vec<String>,
 }
 
 impl ClientUrls {
@@ -21,7 +23,8 @@ impl ClientUrls {
         match kind {
             PortKind::Client => &self.tcp,
             PortKind::WebSocket => &self.websocket,
-            PortKind::Monitor | PortKind::Route | PortKind::Leaf => &[],
+            PortKind::Leaf => &self.leaf,
+            PortKind::Monitor | PortKind::Route => &[],
         }
     }
 }

@@ -185,6 +185,7 @@ impl Members {
         if let Some(Member { info: known, .. }) = self.by_id.get_mut(&info.server_id) {
             known.connect_urls.clone_from(&info.connect_urls);
             known.ws_connect_urls.clone_from(&info.ws_connect_urls);
+            known.leafnode_urls.clone_from(&info.leafnode_urls);
             known.ldm = info.ldm;
             known.import.clone_from(&info.import);
             known.export.clone_from(&info.export);

@@ -530,6 +530,7 @@ impl Mesh {
         ClientUrls {
             tcp: self.urls(|info| &info.connect_urls),
             websocket: self.urls(|info| &info.ws_connect_urls),
+            leaf: self.urls(|info| &info.leafnode_urls),
         }
     }
 

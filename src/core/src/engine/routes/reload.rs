@@ -30,6 +30,7 @@ impl Routes {
         }
         let has_new_urls = !info.ldm
             && (self.info.connect_urls != info.connect_urls
+                || self.info.leafnode_urls != info.leafnode_urls
                 || self.info.ws_connect_urls != info.ws_connect_urls);
         let has_new_pool = self.info.route_pool_size != info.route_pool_size;
         let is_outdated = |peer: &RouteInfo| has_new_urls || has_new_pool && peer.pool_size() > 0;

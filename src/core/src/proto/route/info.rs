@@ -66,6 +66,9 @@ pub struct RouteInfo {
     /// Addresses at which WebSocket clients can reach the server, as `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ws_connect_urls: Vec<String>,
+    /// Address at which the server accepts leaf nodes. nats-server ignores a list of several.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leafnode_urls: Vec<String>,
     /// Whether the server is in lame duck mode and will stop soon.
     #[serde(skip_serializing_if = "is_false")]
     pub ldm: bool,

@@ -8,7 +8,7 @@
 /// # Panics
 /// Panics if the system's random number generator fails, since authentication would be insecure
 /// without it.
-pub(super) fn random_bytes<const N: usize>() -> [u8; N] {
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the system gives random bytes");
     bytes
