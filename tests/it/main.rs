@@ -9,6 +9,7 @@ mod cluster;
 mod config;
 mod connections;
 mod jetstream;
+mod leaves;
 mod logging;
 mod memory;
 mod monitoring;

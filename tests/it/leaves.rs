@@ -1,0 +1,7 @@
+//! Leaf nodes: the server as a leaf, and as a hub.
+
+mod config;
+mod logins;
+mod pair;
+mod tls;
+mod websocket;

@@ -1,0 +1,62 @@
+//! The logins of leaves, and the accounts that they select.
+
+use super::pair::{
+    ACCOUNTS, VIOLATION, expect_joined, expect_path, expect_refused, hub, leaf, url,
+};
+use crate::support::{Nkey, both_drivers};
+
+#[test]
+fn users_of_the_block_select_accounts_and_replace_those_of_clients() {
+    both_drivers(|driver| {
+        let users = format!(
+            "{{user: u, pass: 'p@', account: A}}, {{nkey: {}, account: B}}",
+            Nkey::new(1).public()
+        );
+        let hub = hub(
+            driver,
+            &format!("authorization {{ users: [{users}] }}"),
+            &format!("{ACCOUNTS}, no_auth_user: a"),
+        )
+        .start();
+        let with = |start, keys: &str| leaf(driver, &url(start, &hub), keys);
+        let seed = |number| format!("nkey: {}", Nkey::new(number).seed());
+        expect_joined(with("nats://u:p%40@", ""), &hub, "a");
+        expect_joined(with("nats://", &seed(1)), &hub, "b");
+        expect_refused(with("nats://", &seed(2)), VIOLATION);
+        for start in ["nats://", "nats://u@", "nats://a:p@"] {
+            expect_refused(with(start, ""), VIOLATION);
+        }
+    });
+}
+
+#[test]
+fn users_of_clients_apply_with_their_connection_types() {
+    both_drivers(|driver| {
+        let rest = "no_auth_user: edge, accounts { A { users: [
+            {user: a, pass: p, clients: STANDARD}, {user: edge, pass: p, clients: LEAFNODE}] } }";
+        let hub = hub(driver, "", rest).start();
+        for start in ["nats://", "nats://edge:p@"] {
+            expect_joined(leaf(driver, &url(start, &hub), ""), &hub, "a");
+        }
+        expect_refused(leaf(driver, &url("nats://a:p@", &hub), ""), VIOLATION);
+        let mut client = hub.bare_client();
+        client.send("CONNECT {\"user\":\"edge\",\"pass\":\"p\"}\r\n");
+        assert!(client.line().contains(VIOLATION));
+    });
+}
+
+#[test]
+fn account_alone_admits_leaves_only_without_logins() {
+    both_drivers(|driver| {
+        let keys = "authorization { account: A }";
+        let open = hub(driver, keys, "accounts { A { mappings { ask: answer } } }").start();
+        let leaves = [(); 2].map(|()| leaf(driver, &url("nats://", &open), "").start());
+        let [mut from, mut to] = leaves.each_ref().map(|it| it.raw_client());
+        to.subscribe("answer", 1);
+        expect_path(&mut from, &mut to);
+        from.send("PUB ask 1\r\nx\r\n");
+        assert_eq!(to.message().payload, b"x");
+        let closed = hub(driver, keys, ACCOUNTS).start();
+        expect_refused(leaf(driver, &url("nats://", &closed), ""), VIOLATION);
+    });
+}

@@ -1,0 +1,109 @@
+//! Leaf connections with TLS, and hubs that must not get a login.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+
+use super::pair::{ACCOUNTS, VIOLATION, expect_joined, expect_refused, hub, leaf, url};
+use crate::support::certs::Subject;
+use crate::support::{Authority, Builder, Driver, Identity, TIMEOUT, both_drivers, wait_until};
+
+/// Returns a `tls` block with the files of [`with_files`], and further `keys`.
+pub(super) fn tls(keys: &str) -> String {
+    format!(
+        "tls {{ cert_file: '@DIR@/own-cert.pem', key_file: '@DIR@/own-key.pem'\n\
+             ca_file: '@DIR@/ca.pem', {keys} }}"
+    )
+}
+
+pub(super) fn with_files(builder: Builder, own: &Identity, trusted: &Authority) -> Builder {
+    own.files(builder, "own").file("ca.pem", trusted.pem())
+}
+
+#[test]
+fn leaf_verifies_the_hub_before_or_after_info() {
+    let authority = Authority::new();
+    both_drivers(|driver| {
+        for order in ["", "handshake_first: true"] {
+            let hub = with_files(
+                hub(driver, &tls(order), ""),
+                &authority.server(),
+                &authority,
+            )
+            .start();
+            let trusting = |trusted: &Authority, more: &str| {
+                let keys = format!("tls {{ ca_file: '@DIR@/ca.pem'\n{order}\n{more} }}");
+                leaf(driver, &url("nats://", &hub), &keys).file("ca.pem", trusted.pem())
+            };
+            expect_joined(trusting(&authority, ""), &hub, "");
+            expect_refused(trusting(&authority.impostor(), ""), "TLS handshake error");
+            let pin = format!("pinned_certs: ['{}']", "a".repeat(64));
+            expect_refused(trusting(&authority, &pin), "not pinned");
+        }
+    });
+}
+
+#[test]
+fn certificate_selects_the_account() {
+    let authority = Authority::new();
+    both_drivers(|driver| {
+        let keys = tls("verify_and_map: true") + ", authorization { user: 'b@test', account: B }";
+        let hub = with_files(
+            hub(driver, &keys, ACCOUNTS),
+            &authority.server(),
+            &authority,
+        )
+        .start();
+        let named = |email| {
+            let own = authority.client(Subject {
+                common_name: "x",
+                emails: &[email],
+                ..Subject::default()
+            });
+            with_files(
+                leaf(driver, &url("tls://b%40test@", &hub), &tls("")),
+                &own,
+                &authority,
+            )
+        };
+        expect_joined(named("b@test"), &hub, "b");
+        expect_refused(named("c@test"), VIOLATION);
+    });
+}
+
+#[test]
+fn hub_without_tls_or_without_info_gets_no_byte() {
+    let info = "INFO {\"client_id\":1,\"info_on_connect\":true}\r\n";
+    for (scheme, keys, greeting, reason) in [
+        ("tls", "", info, "demands TLS"),
+        ("nats", "tls {}", info, "demands TLS"),
+        (
+            "nats",
+            "first_info_timeout: '200ms'",
+            "INFO {",
+            "i/o timeout",
+        ),
+        ("nats", "", "SSH-2.0\r\n", "another protocol"),
+        ("nats", "", &"x".repeat(64 * 1024), "too long"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let url = format!("{scheme}://u:hush@{}", listener.local_addr().unwrap());
+        let leaf = leaf(
+            Driver::Epoll,
+            &url,
+            &format!("FIRST_INFO_TIMEOUT: 30, {keys}"),
+        )
+        .start();
+        let mut accepted = None;
+        wait_until(TIMEOUT, "the leaf dials", || {
+            accepted = listener.accept().ok();
+            accepted.is_some()
+        });
+        let (mut socket, _) = accepted.unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket.write_all(greeting.as_bytes()).unwrap();
+        leaf.wait_log(reason, TIMEOUT);
+        assert_eq!(socket.read(&mut [0]).unwrap_or(0), 0, "{reason}");
+        assert!(!leaf.log().contains("hush"));
+    }
+}
