@@ -83,7 +83,6 @@ impl Changes {
             accounts,
             resolver,
             cluster,
-            leaves,
             jetstream,
             // These are compared by `compare_monitoring_port` and `compare_transports`.
             http_host: _,
@@ -93,6 +92,7 @@ impl Changes {
             allow_non_tls: _,
             proxy_protocol: _,
             websocket: _,
+            leaves: _,
         } = new;
         self.value("host", &old.host, host);
         self.value("port", &old.port, port);
@@ -107,7 +107,6 @@ impl Changes {
         self.compare_monitoring_port(old, new);
         self.compare_monitoring(&old.monitoring, monitoring);
         self.compare_clusters(old.cluster.as_ref(), cluster.as_ref());
-        self.compare_leaves(old.leaves.as_ref(), leaves.as_ref());
         self.compare_streams(old.jetstream.as_ref(), jetstream.as_ref());
         self.compare_files(old, new);
         self.compare_lame_duck(old, new);
@@ -141,6 +140,7 @@ impl Changes {
         self.value("allow_non_tls", &old.allow_non_tls, &new.allow_non_tls);
         self.value("proxy_protocol", &old.proxy_protocol, &new.proxy_protocol);
         self.secret("websocket", &old.websocket, &new.websocket);
+        self.compare_leaves(old.leaves.as_ref(), new.leaves.as_ref());
     }
 
     /// Refuses the changes of top-level options that need a restart.
