@@ -1,9 +1,9 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. Except for WebSocket, accounts and streams, it only uses
-//! options that the first NATS releases already had. It is written to a temporary folder with a
-//! self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
+//! All servers get the same configuration. Except for WebSocket, accounts, streams and leaf nodes,
+//! it only uses options that the first NATS releases already had. It is written to a temporary
+//! folder with a self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
 
 use std::fmt::Write as _;
 use std::fs;
@@ -76,6 +76,26 @@ impl SyncInterval {
     }
 }
 
+/// End of a leaf connection, with the port on which the hub accepts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeafEnd {
+    Hub(u16),
+    Leaf(u16),
+}
+
+impl LeafEnd {
+    /// Returns the block `leafnodes`. It spares nats-server the cost of S2, which gnatsd lacks.
+    fn configuration(self) -> String {
+        let options = match self {
+            LeafEnd::Hub(port) => format!("listen: '127.0.0.1:{port}', compression: off"),
+            LeafEnd::Leaf(port) => {
+                format!("remotes: [{{ url: 'nats://127.0.0.1:{port}', compression: off }}]")
+            }
+        };
+        format!("leafnodes {{ {options} }}\n")
+    }
+}
+
 /// TLS and login requirements that a server imposes on its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demands {
@@ -91,6 +111,8 @@ pub(crate) struct Demands {
     pub(crate) has_imports: bool,
     /// Durability of streams, if the server needs JetStream.
     pub(crate) streams: Option<SyncInterval>,
+    /// End of the leaf connection that the server has, if any.
+    pub(crate) leaf_end: Option<LeafEnd>,
 }
 
 /// Returns the login for the account from which that of `importer` imports.
@@ -131,6 +153,7 @@ impl Demands {
             websocket: self.websocket.or(others.websocket),
             has_imports: self.has_imports || others.has_imports,
             streams: self.streams.or(others.streams),
+            leaf_end: self.leaf_end.or(others.leaf_end),
             user: match self.user {
                 User::Anonymous => others.user,
                 user => user,
@@ -153,6 +176,7 @@ impl Demands {
         if self.forbids_moves {
             text.push_str("move_connections: false\n");
         }
+        text.extend(self.leaf_end.map(LeafEnd::configuration));
         if let Some(sync) = self.streams {
             let _ = writeln!(
                 text,
@@ -359,6 +383,7 @@ mod tests {
         let files = ConfigFiles::create().unwrap();
         let folder = files.folder.path().to_owned();
         let demands = Demands {
+            leaf_end: None,
             streams: None,
             requires_tls: true,
             user: User::Policy(7),

@@ -237,9 +237,12 @@ impl fmt::Display for Shape {
 }
 
 impl Shape {
-    /// Returns whether the load needs two servers with a route between them.
-    pub(crate) fn has_route(self) -> bool {
-        matches!(self, Shape::Everyday(everyday) if everyday.way == Way::Route)
+    /// Returns what the messages pass besides one server.
+    pub(crate) fn way(self) -> Way {
+        match self {
+            Shape::Everyday(everyday) => everyday.way,
+            _ => Way::Direct,
+        }
     }
 
     /// Returns the TLS and login requirements that the server must enforce for this workload.
@@ -333,6 +336,7 @@ mod tests {
             "zipf1:16",
             "telemetry:120",
             "workers-route:170",
+            "telemetry-leaf:120",
             "blobs-tls:65536",
             "js-sync64-always:120",
             "js-recover-2m:64",

@@ -95,6 +95,7 @@ const SETS: [Set; 5] = [
             "telemetry-tls:120",
             "telemetry-route:120",
             "workers-route:170",
+            "telemetry-leaf:120",
         ],
         peers: &["uring", "gnatsd-1x", "newest", "floor"],
         references: &["newest", "gnatsd-1x"],

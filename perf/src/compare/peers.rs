@@ -18,8 +18,8 @@ use serde_json::Value;
 use crate::Result;
 use crate::compare::program;
 use crate::cpu;
-use crate::demands::{ConfigFiles, Demands};
-use crate::scenario::Scenario;
+use crate::demands::{ConfigFiles, Demands, LeafEnd};
+use crate::scenario::{Scenario, Way};
 use crate::wire::target::Target;
 
 /// Server startup timeout. Applies separately to connecting and to receiving INFO.
@@ -63,7 +63,8 @@ impl Peer {
             self.shapes.iter().partition(|begin| begin.starts_with('!'));
         let is_listed = (listed.is_empty() || listed.iter().any(|begin| names(begin)))
             && !excluded.iter().any(|begin| names(&begin[1..]));
-        is_listed && (self.takes_configuration() || !scenario.shape.demands().any())
+        let needs_file = scenario.shape.demands().any() || scenario.shape.way() == Way::Leaf;
+        is_listed && (self.takes_configuration() || !needs_file)
     }
 
     /// Returns two such servers. The second opens a route to the first.
@@ -78,6 +79,19 @@ impl Peer {
             let options = ["--cluster", own, "--routes", &seed];
             member.command.extend(options.map(str::to_owned));
             member
+        }))
+    }
+
+    /// Returns two such servers: a hub, and a leaf node that dials it.
+    ///
+    /// # Errors
+    /// Returns an error if there is no free port.
+    pub(crate) fn as_hub_and_leaf(&self) -> Result<[Peer; 2]> {
+        let port = free_port()?;
+        Ok([LeafEnd::Hub(port), LeafEnd::Leaf(port)].map(|end| {
+            let mut server = self.clone();
+            server.demands.leaf_end = Some(end);
+            server
         }))
     }
 

@@ -14,7 +14,7 @@ use crate::args::Plan;
 use crate::demands::{ConfigFiles, Demands, SyncInterval};
 use crate::loads::{self, Load, streams};
 use crate::report::Outcome;
-use crate::scenario::{Job, Scenario, Shape, Stored};
+use crate::scenario::{Job, Scenario, Shape, Stored, Way};
 
 /// Server that takes part in a comparison.
 #[derive(Debug)]
@@ -52,13 +52,21 @@ impl TestedServer {
         if let Shape::Stored(stored) = cell.scenario.shape {
             return self.measure_streams(plan, assignment, &cell.scenario, stored, files);
         }
-        let demands = self.peer.demands.and(cell.scenario.shape.demands());
-        let start = |peer: &Peer| Running::start(peer, demands, &plan.server_cpus, files);
-        let (server, second) = if cell.scenario.shape.has_route() {
-            let [first, second] = self.peer.as_cluster()?;
-            (start(&first)?, Some(start(&second)?))
-        } else {
-            (start(&self.peer)?, None)
+        let start = |peer: &Peer| {
+            let demands = peer.demands.and(cell.scenario.shape.demands());
+            Running::start(peer, demands, &plan.server_cpus, files)
+        };
+        let (server, second) = match cell.scenario.shape.way() {
+            Way::Direct | Way::Tls => (start(&self.peer)?, None),
+            Way::Route => {
+                let [first, second] = self.peer.as_cluster()?;
+                (start(&first)?, Some(start(&second)?))
+            }
+            Way::Leaf => {
+                let [hub, leaf] = self.peer.as_hub_and_leaf()?;
+                let hub = start(&hub)?;
+                (start(&leaf)?, Some(hub))
+            }
         };
         let load = Load {
             server: server.target.clone(),

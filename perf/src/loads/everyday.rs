@@ -25,8 +25,8 @@ const WRITE_BYTES_MAX: u64 = 32 * 1024;
 const WINDOW_BYTES: usize = 1024 * 1024;
 /// Most bytes in the batch of a publisher.
 const BATCH_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Time for two servers to open their route and to exchange their interest.
-const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for two servers to connect and to exchange their interest.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Clients of a load.
 struct Clients {
@@ -92,14 +92,16 @@ fn subjects(traffic: Traffic, publisher: usize, random: &mut Random) -> String {
 /// Runs an everyday load.
 pub(super) fn run(scenario: &Scenario, everyday: Everyday, load: &Load) -> Result<Outcome> {
     let far = match (everyday.way, &load.second_server) {
-        (Way::Route, Some((target, _))) => target,
-        (Way::Route, None) => return Err(format!("{everyday} needs perf compare").into()),
+        (Way::Route | Way::Leaf, Some((target, _))) => target,
+        (Way::Route | Way::Leaf, None) => {
+            return Err(format!("{everyday} needs perf compare").into());
+        }
         _ => &load.server,
     };
     let clients = Clients::of(everyday.traffic);
     let subscribers = (0..clients.subscribers).map(|index| subscribe(&clients, index, far));
     let subscribers = subscribers.collect::<Result<_>>()?;
-    if everyday.way == Way::Route {
+    if matches!(everyday.way, Way::Route | Way::Leaf) {
         wait_for_interest(&load.server, far)?;
     }
     let (mut random, mut publishers) = (Random::seeded(), Vec::new());
@@ -157,8 +159,8 @@ fn wait_for_interest(near: &Target, far: &Target) -> Result<()> {
     receiver.subscribe("ready", None)?;
     let (begin, mut buffer) = (Instant::now(), vec![0; SMALL_READ_BYTES]);
     while receiver.scanner.messages == 0 {
-        if begin.elapsed() > ROUTE_TIMEOUT {
-            return Err("no message crosses the route".into());
+        if begin.elapsed() > JOIN_TIMEOUT {
+            return Err("no message reaches the second server".into());
         }
         sender.send(b"PUB ready 0\r\n\r\n")?;
         thread::sleep(Duration::from_millis(20));

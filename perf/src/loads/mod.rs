@@ -75,7 +75,7 @@ pub(crate) struct Load {
     pub(crate) server: Target,
     /// Process ID of the server, for measuring its CPU time. `None` disables this measurement.
     pub(crate) server_pid: Option<u32>,
-    /// Address and process ID of a server that has a route to the first. Its CPU time counts, too.
+    /// Address and process ID of a server that is connected to the first. Its CPU time counts, too.
     pub(crate) second_server: Option<(Target, u32)>,
     /// Subject to publish to. Workloads with multiple subjects use it as a prefix.
     pub(crate) subject: String,

@@ -30,6 +30,8 @@ pub(crate) enum Way {
     Tls,
     /// The subscribers are clients of a second server.
     Route,
+    /// The publishers are clients of a leaf node, and the subscribers are clients of its hub.
+    Leaf,
 }
 
 const TRAFFICS: [(&str, Traffic); 7] = [
@@ -42,10 +44,11 @@ const TRAFFICS: [(&str, Traffic); 7] = [
     ("blobs", Traffic::Blobs),
 ];
 
-const WAYS: [(&str, Way); 3] = [
+const WAYS: [(&str, Way); 4] = [
     ("", Way::Direct),
     ("-tls", Way::Tls),
     ("-route", Way::Route),
+    ("-leaf", Way::Leaf),
 ];
 
 impl Everyday {
