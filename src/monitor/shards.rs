@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_core::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, SubSnapshot, SubjectCount,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals, Page, SubSnapshot,
+    SubjectCount,
 };
 use gnatsd_core::route::Membership;
 use gnatsd_shards::Handle;
@@ -53,6 +54,9 @@ pub(super) trait ShardQueries: Send + Sync {
         query: ConnQuery,
         take: &mut dyn FnMut(ConnSnapshot),
     ) -> Result<(), ShardUnavailable>;
+
+    /// Returns the leaf connections that match `query`, ignoring the query's cursor and limit.
+    fn leaves(&self, query: ConnQuery) -> Result<Vec<LeafSnapshot>, ShardUnavailable>;
 
     /// Returns the routes to other servers.
     fn routes(&self) -> Result<RouteReport, ShardUnavailable>;
@@ -204,6 +208,23 @@ impl ShardQueries for Vec<Handle<Control>> {
             take(client);
             ControlFlow::Continue(())
         })
+    }
+
+    fn leaves(&self, query: ConnQuery) -> Result<Vec<LeafSnapshot>, ShardUnavailable> {
+        let mut leaves = Vec::new();
+        let request = |from, to| {
+            let query = ConnQuery {
+                from,
+                limit: PAGE_ENTRIES,
+                ..query
+            };
+            Control::Summary(Summary::Leaves(query, to))
+        };
+        each_page(self, request, &mut |leaf| {
+            leaves.push(leaf);
+            ControlFlow::Continue(())
+        })?;
+        Ok(leaves)
     }
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {

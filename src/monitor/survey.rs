@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, Traffic};
 use gnatsd_core::interest::AccountId;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::route::Membership;
 
 use super::shards::{ShardQueries, ShardUnavailable};
@@ -15,6 +16,10 @@ use super::shards::{ShardQueries, ShardUnavailable};
 pub struct Usage {
     /// Traffic of its open and closed connections.
     pub traffic: Traffic,
+    /// Part of the traffic of an account that has passed leaf connections.
+    pub leaf_traffic: Traffic,
+    /// Number of open leaf connections of an account. They are not among its `connections`.
+    pub leaves: u64,
     /// Number of connections closed as slow consumers.
     pub slow_consumers: u64,
     /// Number of open connections. The following fields only cover these.
@@ -30,6 +35,8 @@ pub struct Usage {
 impl Usage {
     pub(super) fn add(&mut self, other: &Usage) {
         self.traffic += other.traffic;
+        self.leaf_traffic += other.leaf_traffic;
+        self.leaves += other.leaves;
         self.slow_consumers += other.slow_consumers;
         self.connections += other.connections;
         self.subscriptions += other.subscriptions;
@@ -69,7 +76,7 @@ impl Survey {
         };
         // A shard has one copy of each name, so its address is a faster key than its text.
         let mut open: HashMap<*const u8, (&ConnLoad, Usage)> = HashMap::new();
-        for load in &loads {
+        for load in loads.iter().filter(|load| load.kind != PortKind::Leaf) {
             let entry = open.entry(load.owner.as_ptr());
             entry.or_insert((load, Usage::default())).1.add(&Usage {
                 connections: 1,
@@ -80,7 +87,9 @@ impl Survey {
             });
         }
         for (load, usage) in open.into_values() {
-            survey.usage(&load.owner, load.is_route).add(&usage);
+            survey
+                .usage(&load.owner, load.kind == PortKind::Route)
+                .add(&usage);
         }
         for totals in owners {
             survey.usage(&totals.name, totals.is_route).add(&Usage {
@@ -115,7 +124,8 @@ pub(super) fn account_usages(
     for load in loads {
         if let Some(account) = load.account {
             usages.entry(account).or_default().add(&Usage {
-                connections: 1,
+                connections: load.kind.has_clients().into(),
+                leaves: (load.kind == PortKind::Leaf).into(),
                 pending_bytes: load.pending_bytes,
                 ..Usage::default()
             });
@@ -125,6 +135,7 @@ pub(super) fn account_usages(
         usages.entry(totals.account).or_default().add(&Usage {
             traffic: totals.traffic,
             slow_consumers: totals.slow_consumers,
+            leaf_traffic: totals.leaf_traffic,
             subscriptions: totals.subscriptions.held(),
             ..Usage::default()
         });

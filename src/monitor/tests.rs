@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_core::engine::snapshot::{
-    AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, ShardStats,
-    SubSnapshot, SubjectCount, Traffic,
+    AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals,
+    ShardStats, SubSnapshot, SubjectCount, Traffic,
 };
 use gnatsd_core::interest::{AccountId, ConnKey};
 use gnatsd_core::port::{PortKind, Ports};
@@ -68,7 +68,8 @@ pub(super) fn load(cid: u64) -> ConnLoad {
         place: (0, ConnKey(0)),
         owner: "".into(),
         account: Some(AccountId::DEFAULT),
-        is_route: false,
+        kind: PortKind::Client,
+        is_dialled: false,
         is_slow: false,
         start: Time(1_000),
         traffic: Traffic::default(),
@@ -129,6 +130,10 @@ impl ShardQueries for Arc<FakeShards> {
         let (senders, receivers): (Vec<_>, _) = self.stats.iter().map(|_| bounded(1)).unzip();
         self.probes.lock().unwrap().extend(senders);
         receivers
+    }
+
+    fn leaves(&self, _: ConnQuery) -> Result<Vec<LeafSnapshot>, ShardUnavailable> {
+        Ok(Vec::new())
     }
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {

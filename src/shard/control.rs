@@ -10,7 +10,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 use gnatsd_core::auth::Login;
 use gnatsd_core::engine::snapshot::{
-    ConnQuery, ConnSnapshot, Page, RouteSnapshot, ShardStats, SubSnapshot,
+    ConnQuery, ConnSnapshot, Page, RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot,
 };
 use gnatsd_core::engine::{Address, Engine, Flow, Move};
 use gnatsd_core::interest::ConnKey;
@@ -141,6 +141,18 @@ pub struct RouteReport {
     pub open: Vec<RouteSnapshot>,
     /// State of the other servers and of the configured routes.
     pub membership: Membership,
+    /// State of the configured connections to hubs.
+    pub remotes: Vec<RemoteSnapshot>,
+}
+
+impl RouteReport {
+    pub(super) fn new(engine: &Engine, now: Time) -> Self {
+        RouteReport {
+            open: engine.routes(),
+            membership: engine.membership(now),
+            remotes: engine.remotes(now),
+        }
+    }
 }
 
 /// Statistics of a shard.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crossbeam_channel::Sender;
 use gnatsd_core::engine::Engine;
 use gnatsd_core::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnSnapshot, OwnerTotals, Page, SubjectCount,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals, Page, SubjectCount,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::Membership;
@@ -35,6 +35,8 @@ pub enum Summary {
     Open(Vec<(ConnKey, u64)>, Sender<Vec<ConnSnapshot>>),
     /// Requests so many of the last closed connections, and of the slow consumers before them.
     Closed(usize, usize, Sender<Vec<ConnSnapshot>>),
+    /// Requests a page of the established leaf connections.
+    Leaves(ConnQuery, Sender<Page<LeafSnapshot>>),
     /// Requests the sample of subjects.
     Subjects(Sender<Vec<SubjectCount>>),
     /// Requests a page of the certificates of the clients with these ids, with the cursor to start
@@ -55,6 +57,7 @@ impl Summary {
             Summary::Accounts(to) => drop(to.try_send(engine.account_totals())),
             Summary::Open(wanted, to) => drop(to.try_send(engine.connections_at(&wanted, now))),
             Summary::Closed(count, slow, to) => drop(to.try_send(engine.last_closed(count, slow))),
+            Summary::Leaves(query, to) => drop(to.try_send(engine.leaves_page(&query))),
             Summary::Subjects(to) => drop(to.try_send(engine.subject_counts(now))),
             Summary::Certificates(ids, from, to) => {
                 drop(to.try_send(certificates_page(sockets, &ids, from)))

@@ -18,6 +18,7 @@ use super::endpoints::Action;
 use super::envelope::{Envelopes, identity, to_json};
 use super::events::ConnectionCounts;
 use super::options::RequestOptions;
+use super::peers::TakenSeats;
 use crate::monitor::{ActiveConfig, Pages, Query};
 use crate::shard::control::Control;
 use crate::shard::system::SystemControl;
@@ -235,7 +236,8 @@ impl Answers {
             Action::AccountInfo => self.pages.account_detail(&query).into(),
             Action::AccountConnections => match account.filter(|_| !config.info.ldm) {
                 Some(account) => {
-                    let (envelopes, count) = (&mut self.envelopes, account.seats().here());
+                    let envelopes = &mut self.envelopes;
+                    let count = TakenSeats::here(account);
                     Outcome::Bare(self.counts.event(envelopes, &self.pages, account, count))
                 }
                 None => Outcome::Silent,

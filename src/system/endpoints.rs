@@ -83,7 +83,13 @@ const JSZ: Action = Action::Page(
         Opt("leader_only", Flag("1"), "leader-only"),
     ],
 );
-const LEAFZ: Action = Action::Page("/leafz", &[]);
+const LEAFZ: Action = Action::Page(
+    "/leafz",
+    &[
+        Opt("subscriptions", Flag("1"), "subs"),
+        Opt("account", Text, "acc"),
+    ],
+);
 
 impl Action {
     /// Returns the options of the request, besides the filters.
@@ -167,7 +173,7 @@ pub(super) fn inbox(server_id: &str) -> String {
 
 /// Returns the subscriptions of the internal client. Each request has its own, so that an unknown
 /// one gets the status 503.
-pub(super) fn subjects(server_id: &str, is_clustered: bool) -> Vec<String> {
+pub(super) fn subjects(server_id: &str, has_other_servers: bool) -> Vec<String> {
     let mut subjects = vec!["$SYS.REQ.SERVER.PING".into(), "$SYS.REQ.USER.*.INFO".into()];
     for (kind, target, table) in [
         ("SERVER", "PING", &FOR_ANY_SERVER[..]),
@@ -178,7 +184,7 @@ pub(super) fn subjects(server_id: &str, is_clustered: bool) -> Vec<String> {
         let names = table.iter().map(|(name, _)| name);
         subjects.extend(names.map(|name| format!("$SYS.REQ.{kind}.{target}.{name}")));
     }
-    if is_clustered {
+    if has_other_servers {
         let events = ["*.STATSZ", "*.LAMEDUCK", "*.SHUTDOWN", "ACCOUNT.*.CONNS"];
         subjects.extend(events.map(|event| format!("$SYS.SERVER.{event}")));
         subjects.push(inbox(server_id));

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::envelope::Envelopes;
 use super::link::Output;
+use super::peers::TakenSeats;
 use crate::auth::PendingClient;
 use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, type_name};
 use crate::shard::clock::Clock;
@@ -45,6 +46,7 @@ struct Client<'a> {
     #[serde(flatten)]
     origin: Option<ShownOrigin>,
     kind: &'static str,
+    #[serde(skip_serializing_if = "str::is_empty")]
     client_type: &'static str,
 }
 
@@ -85,7 +87,7 @@ impl<'a> Content<'a> {
             stop: conn.stop.map(|(at, _)| time(at)),
             name_tag: accounts.name_tag(account),
             origin: conn.origin.as_ref().map(|it| it.shown()),
-            kind: "Client",
+            kind: conn.kind.peer_name(),
             client_type: type_name(conn),
         };
         let end = conn.stop.map(|(_, reason)| End {
@@ -166,14 +168,14 @@ pub(super) struct ConnectionCounts {
 }
 
 impl ConnectionCounts {
-    /// Returns the event for an account with `connections` clients. Its other figures may be
-    /// slightly older.
+    /// Returns the event for an account with the seats `taken`. Its other figures may be slightly
+    /// older.
     pub(super) fn event(
         &mut self,
         envelopes: &mut Envelopes,
         pages: &Pages,
         account: &Account,
-        connections: usize,
+        taken: TakenSeats,
     ) -> Vec<u8> {
         let start = Instant::now();
         if self.fresh_until.is_none_or(|until| until <= start) {
@@ -183,7 +185,8 @@ impl ConnectionCounts {
             self.fresh_until = Some(Instant::now() + start.elapsed() * TOTALS_REUSE);
         }
         let usage = Usage {
-            connections: connections as u64,
+            connections: taken.clients as u64,
+            leaves: taken.leaves as u64,
             ..self.totals.get(&account.id()).cloned().unwrap_or_default()
         };
         let content = AccountStats::new(account, &usage);

@@ -76,9 +76,12 @@ impl Listener {
                     shared.send(Command::Want(name.to_owned()));
                 }
                 let event = (event, payload);
-                let (accounts, id) = (&config.accounts, &config.info.server_id);
-                if shared.peers().handle(event, accounts, id, Instant::now()) {
-                    shared.send(Command::Greet);
+                let new =
+                    shared
+                        .peers()
+                        .handle(event, &config.accounts, &config.info, Instant::now());
+                if let Some(id) = new {
+                    shared.send(Command::Greet(id));
                 }
             }
             Some(Endpoint::Request(action, account)) if !message.reply.is_empty() => {

@@ -36,7 +36,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use crossbeam_channel::{Receiver, Sender, bounded, never, unbounded};
+use crossbeam_channel::{Receiver, Select, Sender, bounded, never, unbounded};
+use gnatsd_core::engine::SystemEvent;
 use gnatsd_core::interest::AccountId;
 use gnatsd_shards::Handle;
 
@@ -47,7 +48,7 @@ use crate::shard::system::{SystemControl, event_queue};
 pub use answers::ReloadRequest;
 use link::Link;
 use listener::Listener;
-use worker::{Command, Shared, Worker};
+use worker::{Command, Shared, Worker, retry_origins};
 
 /// Longest wait for the subscriptions of the internal client at the start. The server then starts
 /// without waiting for them.
@@ -68,8 +69,8 @@ pub struct System {
 }
 
 impl System {
-    /// Starts the services, and waits until they can be asked. Starts nothing if the server has no
-    /// system account.
+    /// Starts the services, and waits until they can be asked. A server without a system account
+    /// has none.
     ///
     /// # Errors
     /// Returns an error if the process runs out of threads.
@@ -80,6 +81,7 @@ impl System {
             .system()
             .filter(|_| config.accounts.has_system_services());
         let Some((account, last)) = account.zip(shards.last()) else {
+            watch_leaves(pages, shards)?;
             return Ok(System {
                 shared: None,
                 reloads: never(),
@@ -91,7 +93,7 @@ impl System {
             // Sending fails only if the shard has ended, and then the process ends, too.
             let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
         }
-        let subjects = endpoints::subjects(&config.info.server_id, config.route_port().is_some());
+        let subjects = endpoints::subjects(&config.info.server_id, config.has_other_servers());
         let (to_reader, hand_overs) = unbounded();
         let (link, reader) = Link::open(
             shards,
@@ -150,4 +152,31 @@ impl System {
             shared.send(command);
         }
     }
+}
+
+/// Tells the streams about new leaf connections on a server without a [`Worker`].
+fn watch_leaves(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<()> {
+    let config = pages.config();
+    let is_needed = config.has_other_servers() && config.options.jetstream.is_some();
+    let Some(route_shard) = shards.last().filter(|_| is_needed) else {
+        return Ok(());
+    };
+    let (to_queue, events) = event_queue();
+    // Sending fails only if the shard has ended, and then the process ends, too.
+    let _ = route_shard.send(Control::System(SystemControl::Report(to_queue)));
+    let pages = Arc::clone(pages);
+    let watch = move || {
+        let mut select = Select::new();
+        select.recv(events.channel());
+        loop {
+            select.ready();
+            if let Some(SystemEvent::LeafJoined) = events.take(1).next() {
+                retry_origins(&pages);
+            }
+        }
+    };
+    thread::Builder::new()
+        .name("system".to_owned())
+        .spawn(watch)
+        .map(drop)
 }

@@ -1,18 +1,26 @@
 //! The other servers whose events arrive, and their connections in each account.
+//!
+//! Only the members of the cluster use seats. A server behind a leaf connection has its own accounts.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use gnatsd_core::accounts::{Account, Accounts};
 use gnatsd_core::interest::AccountId;
+use gnatsd_core::proto::info::ServerInfo;
 use serde::Deserialize;
 
 use super::endpoints::PeerEvent;
 
 /// Time without an event after which a server is forgotten. Source: nats-server 2.15.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
+/// Like [`SILENCE_MAX`] for a server behind a leaf connection, whose loss no route shows.
+/// nats-server 2.9 sends a heartbeat every 30 s.
+const DISTANT_SILENCE_MAX: Duration = Duration::from_secs(40);
+/// Number of servers from which only members are added.
+const DISTANT_SERVERS_MAX: usize = 16_384;
 /// Maximum number of servers.
-const SERVERS_MAX: usize = 4096;
+const SERVERS_MAX: usize = DISTANT_SERVERS_MAX + 4096;
 /// Maximum length of the id of a server, in bytes.
 const ID_BYTES_MAX: usize = 256;
 
@@ -21,9 +29,32 @@ const ID_BYTES_MAX: usize = 256;
 #[serde(default)]
 struct Fields {
     id: String,
+    cluster: String,
     server: Option<Box<Fields>>,
     acc: String,
     conns: u32,
+    leafnodes: u32,
+}
+
+/// Seats that one server uses in an account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct TakenSeats {
+    pub(super) clients: usize,
+    pub(super) leaves: usize,
+}
+
+impl TakenSeats {
+    /// Returns the seats of this server.
+    pub(super) fn here(account: &Account) -> Self {
+        TakenSeats {
+            clients: account.seats().here(),
+            leaves: account.leaf_seats().here(),
+        }
+    }
+
+    pub(super) fn is_empty(self) -> bool {
+        self == Self::default()
+    }
 }
 
 /// Returns the id of the server that has sent the event LAMEDUCK with this payload.
@@ -35,9 +66,11 @@ pub(super) fn leaving_server(payload: &[u8]) -> Option<String> {
 #[derive(Debug)]
 struct Peer {
     seen: Instant,
+    /// Whether it has named this cluster as its own, or has had a route.
+    is_member: bool,
     /// Whether it is in lame duck mode. Its clients then need seats on the other servers.
     is_leaving: bool,
-    connections: HashMap<AccountId, usize>,
+    connections: HashMap<AccountId, TakenSeats>,
 }
 
 /// The other servers by their ids.
@@ -50,27 +83,50 @@ impl Peers {
         self.0.len() + 1
     }
 
-    /// Applies an event, unless it is invalid or has `own_id`. Returns whether its server is new.
+    pub(super) fn has_members(&self) -> bool {
+        self.0.values().any(|peer| peer.is_member)
+    }
+
+    pub(super) fn is_member(&self, id: &str) -> bool {
+        self.0.get(id).is_some_and(|peer| peer.is_member)
+    }
+
+    /// Records that the server `id` has a route.
+    pub(super) fn mark_member(&mut self, id: &str, accounts: &Accounts) {
+        if let Some(peer) = self.0.get_mut(id).filter(|peer| !peer.is_member) {
+            peer.is_member = true;
+            self.count_all(accounts);
+        }
+    }
+
+    /// Applies an event, unless it is invalid or comes from the `own` server. Returns the id of its
+    /// server if that is new.
     pub(super) fn handle(
         &mut self,
         (event, payload): (PeerEvent, &[u8]),
         accounts: &Accounts,
-        own_id: &str,
+        own: &ServerInfo,
         now: Instant,
-    ) -> bool {
+    ) -> Option<String> {
         let fields: Fields = serde_json::from_slice(payload).unwrap_or_default();
-        let id = fields.server.map_or(fields.id, |server| server.id);
+        let Fields { id, cluster, .. } = fields.server.as_deref().unwrap_or(&fields);
         if event == PeerEvent::Shutdown {
             self.forget(accounts, |other, _| other == id);
-            return false;
+            return None;
         }
-        let is_new = !self.0.contains_key(&id);
-        let is_valid = (1..=ID_BYTES_MAX).contains(&id.len()) && id != own_id;
-        if !is_valid || is_new && self.0.len() >= SERVERS_MAX {
-            return false;
+        let is_new = !self.0.contains_key(id);
+        let is_valid = (1..=ID_BYTES_MAX).contains(&id.len()) && *id != own.server_id;
+        let is_member = !cluster.is_empty() && *cluster == own.cluster;
+        let servers_max = match is_member {
+            true => SERVERS_MAX,
+            false => DISTANT_SERVERS_MAX,
+        };
+        if !is_valid || is_new && self.0.len() >= servers_max {
+            return None;
         }
-        let peer = self.0.entry(id).or_insert_with(|| Peer {
+        let peer = self.0.entry(id.clone()).or_insert_with(|| Peer {
             seen: now,
+            is_member,
             is_leaving: false,
             connections: HashMap::new(),
         });
@@ -83,19 +139,30 @@ impl Peers {
             && !peer.is_leaving
             && let Some(account) = accounts.named(fields.acc.as_bytes())
         {
-            match fields.conns {
-                0 => peer.connections.remove(&account.id()),
-                count => peer.connections.insert(account.id(), count as usize),
+            let taken = TakenSeats {
+                clients: fields.conns as usize,
+                leaves: fields.leafnodes as usize,
             };
-            self.count(account);
+            match taken.is_empty() {
+                true => peer.connections.remove(&account.id()),
+                false => peer.connections.insert(account.id(), taken),
+            };
+            if peer.is_member {
+                count(&self.members(), account);
+            }
         }
-        is_new
+        is_new.then(|| id.clone())
     }
 
-    /// Forgets the servers that are silent, or that are not among the `members` with a route.
-    pub(super) fn retain(&mut self, members: &[String], accounts: &Accounts, now: Instant) {
+    /// Forgets the servers that are silent, and the members that are not among the `routed` ones.
+    pub(super) fn retain(&mut self, routed: &[String], accounts: &Accounts, now: Instant) {
+        routed.iter().for_each(|id| self.mark_member(id, accounts));
         self.forget(accounts, |id, peer| {
-            now.duration_since(peer.seen) > SILENCE_MAX || members.iter().all(|other| other != id)
+            let silence = now.duration_since(peer.seen);
+            match peer.is_member {
+                true => silence > SILENCE_MAX || routed.iter().all(|other| other != id),
+                false => silence > DISTANT_SILENCE_MAX,
+            }
         });
     }
 
@@ -107,16 +174,27 @@ impl Peers {
         }
     }
 
-    /// Tells each account how many of its seats the other servers use.
+    /// Tells each account how many of its seats the other members use.
     pub(super) fn count_all(&self, accounts: &Accounts) {
-        accounts.iter().for_each(|account| self.count(account));
+        let members = self.members();
+        accounts.iter().for_each(|account| count(&members, account));
     }
 
-    fn count(&self, account: &Account) {
-        let counts = self.0.values();
-        let counts = counts.filter_map(|peer| peer.connections.get(&account.id()));
-        account.seats().set_elsewhere(counts.sum());
+    fn members(&self) -> Vec<&Peer> {
+        self.0.values().filter(|peer| peer.is_member).collect()
     }
+}
+
+fn count(members: &[&Peer], account: &Account) {
+    let taken = members
+        .iter()
+        .filter_map(|peer| peer.connections.get(&account.id()));
+    account
+        .seats()
+        .set_elsewhere(taken.clone().map(|it| it.clients).sum());
+    account
+        .leaf_seats()
+        .set_elsewhere(taken.map(|it| it.leaves).sum());
 }
 
 #[cfg(test)]
@@ -144,12 +222,19 @@ mod tests {
 
         fn handle(&mut self, event: PeerEvent, json: &str) -> bool {
             let event = (event, json.as_bytes());
-            self.peers.handle(event, &self.accounts, "own", self.now)
+            let own = ServerInfo {
+                server_id: "own".into(),
+                cluster: "C".into(),
+                ..ServerInfo::default()
+            };
+            self.peers
+                .handle(event, &self.accounts, &own, self.now)
+                .is_some()
         }
 
         fn count(&mut self, id: &str, account: &str, count: i64) -> bool {
             let json = format!(
-                r#"{{"id":"x","server":{{"id":"{id}"}},"acc":"{account}","conns":{count}}}"#
+                r#"{{"id":"x","server":{{"id":"{id}","cluster":"C"}},"acc":"{account}","conns":{count}}}"#
             );
             self.handle(PeerEvent::Connections, &json)
         }
@@ -175,6 +260,21 @@ mod tests {
         }
         cluster.handle(PeerEvent::Statistics, "{broken");
         assert_eq!(cluster.state(), (3, 4));
+    }
+
+    #[test]
+    fn server_of_another_cluster_uses_no_seats_unless_it_has_a_route() {
+        let mut cluster = Cluster::new();
+        let event = r#"{"server":{"id":"e","cluster":"E"},"acc":"$G","conns":4,"leafnodes":1}"#;
+        cluster.handle(PeerEvent::Connections, event);
+        cluster.peers.retain(&[], &cluster.accounts, cluster.now);
+        assert_eq!(cluster.state(), (2, 0));
+        cluster
+            .peers
+            .retain(&["e".into()], &cluster.accounts, cluster.now);
+        assert_eq!(cluster.state(), (2, 4));
+        let account = cluster.accounts.get(AccountId::DEFAULT).unwrap();
+        assert_eq!(account.leaf_seats().elsewhere(), 1);
     }
 
     #[test]

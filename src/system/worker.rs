@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select, Sender};
-use gnatsd_core::accounts::Account;
+use gnatsd_core::accounts::{Account, AccountLimits};
 use gnatsd_core::engine::{EventSubject, SystemEvent};
 use gnatsd_core::interest::AccountId;
 use gnatsd_shards::Handle;
@@ -16,7 +16,7 @@ use super::endpoints::inbox;
 use super::envelope::to_json;
 use super::events::publish_client_event;
 use super::link::{Link, Output};
-use super::peers::Peers;
+use super::peers::{Peers, TakenSeats};
 use super::queue::FairQueue;
 use super::resolver::Resolver;
 use crate::monitor::Pages;
@@ -37,8 +37,8 @@ const EVENTS_PER_STEP: usize = 1024;
 pub(super) enum Command {
     /// A request has arrived in the empty queue.
     Answer,
-    /// The first event of another server has arrived.
-    Greet,
+    /// The first event of the server with this id has arrived.
+    Greet(String),
     /// The accounts may have changed, or events of other servers may have been lost.
     Reconfigure,
     /// Another server has clients in this account, which the resolver has not loaded.
@@ -97,7 +97,14 @@ impl Shared {
     pub(super) fn may_have_audience(&self) -> bool {
         let config = self.pages.config();
         let is_used = |own: &Arc<Account>| own.seats().here() > 0 || !own.spec().exports.is_empty();
-        config.route_port().is_some() || config.accounts.system().is_some_and(is_used)
+        config.has_other_servers() || config.accounts.system().is_some_and(is_used)
+    }
+}
+
+/// Lets mirrors and sources look for their origins behind a new leaf connection.
+pub(super) fn retry_origins(pages: &Pages) {
+    if let Some(streams) = pages.health().streams() {
+        streams.retry_external_origins();
     }
 }
 
@@ -110,7 +117,7 @@ pub(super) struct Worker {
     /// Time of the next heartbeat, and the pause before it. `None` while there is no audience.
     heartbeat: Option<(Instant, Duration)>,
     /// Accounts whose last event had connections, with their number and the time of that event.
-    announced: BTreeMap<AccountId, (usize, Instant)>,
+    announced: BTreeMap<AccountId, (TakenSeats, Instant)>,
 }
 
 impl Worker {
@@ -172,7 +179,8 @@ impl Worker {
         match command {
             Command::Answer => {}
             Command::Want(name) => self.resolver.iter().for_each(|it| it.suggest(&name)),
-            Command::Greet => {
+            Command::Greet(id) if !self.is_member(&id) => {}
+            Command::Greet(_) => {
                 self.resolver.iter().for_each(Resolver::note_new_member);
                 self.publish_statistics();
                 self.request_counts(self.shared.pages.config().accounts.iter());
@@ -215,7 +223,14 @@ impl Worker {
                 SystemEvent::WantedAccount(name) => {
                     self.resolver.iter().for_each(|it| it.suggest(&name))
                 }
-                SystemEvent::Members | SystemEvent::LeafJoined => {
+                SystemEvent::LeafJoined => {
+                    retry_origins(&self.shared.pages);
+                    // The other server learns of this one from the heartbeat.
+                    if let Some((due, _)) = &mut self.heartbeat {
+                        *due = (*due).min(Instant::now() + HEARTBEAT_PAUSE_MIN);
+                    }
+                }
+                SystemEvent::Members => {
                     self.forget_lost_peers();
                     self.heartbeat = None;
                 }
@@ -273,10 +288,10 @@ impl Worker {
         let accounts = Arc::clone(&self.shared.pages.config().accounts);
         self.announced.retain(|&id, _| accounts.get(id).is_some());
         for account in accounts.iter().filter(|a| a.id() != AccountId::DEFAULT) {
-            let count = account.seats().here();
+            let count = TakenSeats::here(account);
             let is_due = match self.announced.get(&account.id()) {
                 Some(&(last, at)) => last != count || now >= at + COUNT_INTERVAL,
-                None => count > 0,
+                None => !count.is_empty(),
             };
             if is_due {
                 self.publish_count(account);
@@ -286,7 +301,8 @@ impl Worker {
     }
 
     fn publish_count(&mut self, account: &Account) {
-        let (pages, count) = (&self.shared.pages, account.seats().here());
+        let pages = &self.shared.pages;
+        let count = TakenSeats::here(account);
         let Answers {
             counts, envelopes, ..
         } = &mut self.answers;
@@ -300,25 +316,44 @@ impl Worker {
                 .concat();
             self.output.publish(subject.as_bytes(), &event);
         }
-        match count {
-            0 => self.announced.remove(&account.id()),
-            _ => self.announced.insert(account.id(), (count, Instant::now())),
+        match count.is_empty() {
+            true => self.announced.remove(&account.id()),
+            false => self.announced.insert(account.id(), (count, Instant::now())),
         };
     }
 
     /// Asks the other servers for their connections in each account with a limit.
     fn request_counts<'a>(&mut self, accounts: impl Iterator<Item = &'a Arc<Account>>) {
-        if self.shared.peers().active_servers() == 1 {
+        if !self.shared.peers().has_members() {
             return;
         }
         let config = self.shared.pages.config();
         let reply = inbox(&config.info.server_id);
-        for account in accounts.filter(|account| account.limits().connections_max.is_some()) {
+        let has_limit = |it: &AccountLimits| it.connections_max.or(it.leaves_max).is_some();
+        for account in accounts.filter(|account| has_limit(account.limits())) {
             let (name, server) = (&**account.name(), self.answers.envelopes.server(&config));
             let subject = format!("$SYS.REQ.ACCOUNT.{name}.CONNS");
             let payload = to_json(&json!({"server": server, "acc": name}));
             self.output.request(&subject, &reply, b"", &payload);
         }
+    }
+
+    /// Returns whether the server `id` is in the cluster, and not behind a leaf connection.
+    fn is_member(&self, id: &str) -> bool {
+        let pages = &self.shared.pages;
+        if self.shared.peers().is_member(id) {
+            return true;
+        }
+        // Members can have no name for their cluster, or may not have agreed on one yet.
+        let has_route = pages
+            .member_ids()
+            .is_some_and(|ids| ids.iter().any(|it| it == id));
+        if has_route {
+            self.shared
+                .peers()
+                .mark_member(id, &pages.config().accounts);
+        }
+        has_route
     }
 
     /// Forgets the servers that have lost their routes, so that their clients find free seats here.

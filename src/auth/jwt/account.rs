@@ -92,6 +92,7 @@ impl AccountJwt {
             name: key.into(),
             limits: AccountLimits {
                 connections_max: limits.limit("conn")?,
+                leaves_max: limits.limit("leaf")?,
                 subscriptions_max: limits.limit("subs")?,
                 payload_bytes_max: limits.limit("payload")?,
             },

@@ -293,12 +293,16 @@ pub(in crate::config) const LIMITS: &[Opt<AccountLimits>] = &[
     },
     Opt {
         keys: &["max_leafnodes", "max_leafs"],
-        about: "Changes nothing, because leaf nodes cannot connect.",
+        about: "Maximum number of accepted leaf nodes in the whole cluster.",
+        default: "-1",
         change: Change::Live,
-        effect: Effect::Granted,
+        effect: Effect::Set(|limits, value| {
+            limits.leaves_max = usize::try_from(values::int(value)?).ok();
+            Ok(())
+        }),
         #[cfg(test)]
         tests: &[reads("accounts { A { limits { max_leafs: 1 } } }", |o| {
-            o.accounts.accounts[0].limits == AccountLimits::default()
+            o.accounts.accounts[0].limits.leaves_max == Some(1)
         })],
         ..Opt::NEW
     },

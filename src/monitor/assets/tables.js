@@ -176,6 +176,63 @@ const routes = () => ({
   },
 });
 
+/** Returns a row for each listed leaf connection, and for each remote that is down. */
+function leafRows(snapshot, search) {
+  const open = found(snapshot, "leaves", search).map((row) => ({
+    ...row,
+    id: `#${row.cid}`,
+    remark: `${row.is_hub ? "hub" : "leaf"} at ${address(row.ip, row.port)}`,
+    state: row.is_slow ? "slow" : "up",
+    age: snapshot.now - row.start,
+  }));
+  const down = snapshot.down_remotes.map(({ account, urls, down_ms, last_error }, at) => ({
+    id: `remote ${at}`,
+    name: urls.join(", "),
+    account: snapshot.accounts && account,
+    remark: last_error,
+    is_hub: true,
+    state: "down",
+    age: down_ms,
+  }));
+  const isMatch = (row) => matches(search, row.name, row.account, row.remark, row.state);
+  return [...down.filter(isMatch), ...open];
+}
+
+const isNotUp = (row) => row.state !== "up";
+
+const leaves = () => ({
+  title: "Leaf connections",
+  limit: 6,
+  key: field("id"),
+  order: (a, b) => isNotUp(b) - isNotUp(a) || b.is_hub - a.is_hub || busiestFirst(a, b),
+  isMarked: isNotUp,
+  columns: [
+    name("Server", (row) => row.name || "unnamed", { remark: field("remark") }),
+    from("large", USER),
+    state("State", field("state"), (row) => (isNotUp(row) ? "warning" : "good"), { width: 4 }),
+    number("Since", field("age"), duration, {
+      hint: "Time since the connection was opened or has ended",
+    }),
+    from("wide", SUBSCRIPTIONS),
+    from("wide", ROUND_TRIP),
+    from("medium", MSGS_IN),
+    from("medium", MSGS_OUT),
+    from("large", PENDING),
+  ],
+  select: (snapshot, search) => {
+    const { server, totals, leaves, down_remotes } = snapshot;
+    const down = down_remotes.length > 0 ? `, ${down_remotes.length} down` : "";
+    const isPart = !search && leaves.length < totals.leafnodes;
+    const part = isPart ? " · the slowest, busiest and newest are listed" : "";
+    return {
+      rows: leafRows(snapshot, search),
+      note: `${exact(totals.leafnodes)} up${down}${part}`,
+      empty: "No leaf node is connected.",
+      isHidden: !server.has_leaves,
+    };
+  },
+});
+
 const connections = (actions) => ({
   title: "Connections",
   limit: 8,
@@ -411,6 +468,7 @@ export function createTables(actions) {
   const definitions = {
     shards,
     routes,
+    leaves,
     streams,
     consumers,
     connections,

@@ -166,7 +166,7 @@ impl<'a> AccountDetail<'a> {
             expired: false,
             complete: true,
             jetstream_enabled: request.config.info.jetstream && account.has_jetstream(),
-            leafnode_connections: 0,
+            leafnode_connections: usage.leaves,
             client_connections: usage.connections,
             subscriptions: usage.subscriptions,
             mappings: mappings.collect(),

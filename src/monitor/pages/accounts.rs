@@ -69,7 +69,7 @@ impl<'a> Accstatz<'a> {
         let listed = request.config.accounts.iter().filter_map(|account| {
             let (name, usage) = (account.name(), usages.get(&account.id()).unwrap_or(&unused));
             let is_wanted = wanted.is_empty() || wanted.contains(name.as_bytes());
-            (is_wanted && (includes_unused || usage.connections > 0))
+            (is_wanted && (includes_unused || usage.connections + usage.leaves > 0))
                 .then(|| AccountStats::new(account, usage))
         });
         Ok(Accstatz {
@@ -91,13 +91,13 @@ pub(super) fn accstatz_unless_empty(request: &Request<'_>) -> Result<Option<Cont
     page.map(|page| request.json(&page)).transpose()
 }
 
-/// Returns the figures of each account that has been used. Without configured accounts, those of
-/// `$G` are the totals of the server.
+/// Returns the figures of each account that has been used. Without configured accounts and leaf
+/// nodes, those of `$G` are the totals of the server.
 pub(super) fn usages(
     request: &Request<'_>,
 ) -> Result<BTreeMap<AccountId, Usage>, ShardUnavailable> {
     let shards = &*request.pages.shards;
-    match request.config.accounts.is_configured() {
+    match request.config.accounts.is_configured() || request.config.has_leaves() {
         true => account_usages(shards, &shards.loads()?),
         false => Ok([(AccountId::DEFAULT, server_usage(&shards.stats()?))].into()),
     }
@@ -127,6 +127,7 @@ pub(super) fn server_usage(reports: &[ShardReport]) -> Usage {
         },
         slow_consumers: sum(reports, |r| r.engine.slow_consumers),
         connections: sum(reports, |r| r.engine.connections),
+        leaves: sum(reports, |r| r.engine.leaves),
         subscriptions: sum(reports, |r| r.engine.interest.subscriptions),
         ..Usage::default()
     }
@@ -135,20 +136,21 @@ pub(super) fn server_usage(reports: &[ShardReport]) -> Usage {
 impl<'a> AccountStats<'a> {
     /// Describes the account `name`.
     pub fn new(account: &'a Account, usage: &Usage) -> Self {
-        let traffic = |msgs, bytes| Traffic {
-            all: Messages { msgs, bytes },
+        let traffic = |read: fn(snapshot::Traffic) -> Messages| Traffic {
+            all: read(usage.traffic),
+            leafs: read(usage.leaf_traffic),
             ..Traffic::default()
         };
         AccountStats {
             acc: account.name(),
             name: account.name_tag(),
             conns: usage.connections,
-            leafnodes: 0,
+            leafnodes: usage.leaves,
             // It includes leaf nodes, but no closed connections.
-            total_conns: usage.connections,
+            total_conns: usage.connections + usage.leaves,
             num_subscriptions: usage.subscriptions,
-            sent: traffic(usage.traffic.out_msgs, usage.traffic.out_bytes),
-            received: traffic(usage.traffic.in_msgs, usage.traffic.in_bytes),
+            sent: traffic(|it| Messages::new(it.out_msgs, it.out_bytes)),
+            received: traffic(|it| Messages::new(it.in_msgs, it.in_bytes)),
             slow_consumers: usage.slow_consumers,
         }
     }

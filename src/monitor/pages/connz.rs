@@ -216,6 +216,7 @@ struct Connz<'a> {
 struct ConnInfo {
     cid: u64,
     kind: &'static str,
+    #[serde(skip_serializing_if = "str::is_empty")]
     r#type: &'static str,
     ip: String,
     port: u16,
@@ -467,7 +468,7 @@ pub(super) fn tls_names(conn: &ConnSnapshot) -> Option<(&'static str, String)> {
 
 fn count_connections(reports: &[ShardReport], state: State, closed_max: u64) -> u64 {
     let (open, closed) = (
-        sum(reports, |r| r.engine.connections),
+        sum(reports, |r| r.engine.connections + r.engine.leaves),
         sum(reports, |r| r.engine.closed).min(closed_max),
     );
     match state {
@@ -495,7 +496,7 @@ impl ConnInfo {
         let end = conn.stop.map_or(now, |(at, _)| at);
         ConnInfo {
             cid: conn.cid,
-            kind: "Client",
+            kind: conn.kind.peer_name(),
             r#type: type_name(&conn),
             ip: conn.ip.to_string(),
             port: conn.port,

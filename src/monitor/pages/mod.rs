@@ -10,6 +10,7 @@ mod connz;
 mod figures;
 mod healthz;
 mod jsz;
+mod leafz;
 mod members;
 mod metrics;
 mod root;
@@ -28,6 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
+use gnatsd_core::engine::snapshot::RemoteSnapshot;
 use gnatsd_core::time::Time;
 use gnatsd_shards::Handle;
 use serde::Serialize;
@@ -85,7 +87,10 @@ const PAGES: &[Page] = &[
     Page::new("/accountz", account_detail::accountz),
     Page::new("/accstatz", accounts::accstatz),
     Page::new("/gatewayz", services::gatewayz),
-    Page::new("/leafz", services::leafz),
+    Page {
+        effort: |_| Effort::List,
+        ..Page::new("/leafz", leafz::page)
+    },
     Page {
         effort: jsz::effort,
         ..Page::new("/jsz", jsz::page)
@@ -185,6 +190,14 @@ impl Request<'_> {
             true => json::compact(page)?,
             false => json::pretty(page)?,
         }))
+    }
+
+    /// Returns the state of the configured connections to hubs.
+    fn remotes(&self) -> Result<Vec<RemoteSnapshot>, ShardUnavailable> {
+        match self.config.has_leaves() {
+            true => Ok(self.pages.shards.routes()?.remotes),
+            false => Ok(Vec::new()),
+        }
     }
 
     /// Converts a shard timestamp to milliseconds since 1970.

@@ -124,6 +124,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let RouteReport {
         open: mut routes,
         membership,
+        ..
     } = request.pages.shards.routes()?;
     routes.sort_by_key(|route| route.connection.cid);
     if has_subjects {
@@ -184,6 +185,7 @@ mod tests {
         let (addr, _) = serve(FakeShards {
             routes: RouteReport {
                 membership: Default::default(),
+                remotes: Vec::new(),
                 open: vec![RouteSnapshot {
                     connection,
                     remote_id: "S".into(),

@@ -1,7 +1,7 @@
-//! `/gatewayz` and `/leafz`: services of nats-server 2.x that this server does not have.
+//! `/gatewayz`: a service of nats-server 2.x that this server does not have.
 //!
-//! Collectors request these pages from every server and stop at the first error. The responses are
-//! those of nats-server 2.15 without gateways and leaf nodes.
+//! Collectors request this page from every server and stop at the first error. The response is that
+//! of nats-server 2.15 without gateways.
 
 use serde::Serialize;
 
@@ -32,26 +32,6 @@ pub(super) fn gatewayz(request: &Request<'_>) -> Result<Content, PageError> {
         now: request.now(),
         outbound_gateways: Empty {},
         inbound_gateways: Empty {},
-    })
-}
-
-/// Content of the `/leafz` page.
-#[derive(Serialize)]
-struct Leafz<'a> {
-    server_id: &'a str,
-    now: String,
-    leafnodes: u64,
-    leafs: [(); 0],
-}
-
-/// Creates the `/leafz` page.
-pub(super) fn leafz(request: &Request<'_>) -> Result<Content, PageError> {
-    request.query.boolean("subs")?;
-    request.json(&Leafz {
-        server_id: &request.config.info.server_id,
-        now: request.now(),
-        leafnodes: 0,
-        leafs: [],
     })
 }
 

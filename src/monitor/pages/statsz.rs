@@ -95,7 +95,7 @@ pub(super) fn page(request: &Request<'_>, active_servers: usize) -> Result<Conte
         active_accounts: config
             .accounts
             .iter()
-            .filter(|it| it.seats().here() > 0)
+            .filter(|it| it.seats().here() + it.leaf_seats().here() > 0)
             .count(),
         subscriptions: sum(&all, |r| r.engine.interest.subscriptions),
         sent: sent(&all),
@@ -103,9 +103,9 @@ pub(super) fn page(request: &Request<'_>, active_servers: usize) -> Result<Conte
         received: received(&all),
         received_from_clients: received(&clients),
         slow_consumers: sum(&all, |r| r.engine.slow_consumers),
-        slow_consumer_stats: ByKind::new(&all, |r| r.engine.slow_consumers),
+        slow_consumer_stats: ByKind::slow_consumers(&all),
         stale_connections: sum(&all, |r| r.engine.stale_connections),
-        stale_connection_stats: ByKind::new(&all, |r| r.engine.stale_connections),
+        stale_connection_stats: ByKind::stale_connections(&all),
         stalled_clients: sum(&all, |r| r.engine.stalled_clients),
         routes: routes.into_iter().map(RouteStats::from).collect(),
         active_servers,

@@ -3,7 +3,7 @@
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
 
-use super::figures::{ByKind, Figure, Source, Varz};
+use super::figures::{Figure, Source, Varz};
 use super::{Content, PageError, Request};
 use crate::shard::control::ShardReport;
 
@@ -19,8 +19,8 @@ impl Serialize for Varz<'_> {
             match (figure.source, figure.total(self)) {
                 (_, Value::Null) => {}
                 // A `Value` would sort these fields.
-                (Source::SumByKind(read), _) => {
-                    page.serialize_entry(figure.name, &ByKind::new(&self.reports, read))?;
+                (Source::SumByKind(split), _) => {
+                    page.serialize_entry(figure.name, &split(&self.reports))?;
                 }
                 (_, value) => page.serialize_entry(figure.name, &value)?,
             }

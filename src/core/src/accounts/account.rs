@@ -8,7 +8,7 @@ use super::id::AccountId;
 use super::import::{ServiceImport, StreamImport};
 use super::index::PatternIndex;
 use super::mapping::Mapping;
-use super::seats::Seats;
+use super::seats::{AccountSeats, Seats};
 use super::spec::{AccountLimits, AccountSpec};
 use crate::auth::AccountTerms;
 
@@ -17,7 +17,7 @@ use crate::auth::AccountTerms;
 pub struct Account {
     pub(super) id: AccountId,
     pub(super) spec: AccountSpec,
-    pub(super) seats: Arc<Seats>,
+    pub(super) seats: Arc<AccountSeats>,
     pub(super) role: Role,
     pub(super) answers_imports: bool,
     pub(super) measures_latency: bool,
@@ -59,9 +59,14 @@ impl Account {
         self.spec.terms.as_ref()
     }
 
-    /// Returns the count of the account's connections.
-    pub fn seats(&self) -> &Arc<Seats> {
-        &self.seats
+    /// Returns the count of the account's clients.
+    pub fn seats(&self) -> &Seats {
+        &self.seats.clients
+    }
+
+    /// Returns the count of the leaf nodes that were accepted into the account.
+    pub fn leaf_seats(&self) -> &Seats {
+        &self.seats.leaves
     }
 
     /// Returns whether the account has mappings or configured service imports. Otherwise only

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::seats::Seats;
+use super::seats::AccountSeats;
 
 /// Name of the account of the clients that belong to no other account.
 pub const DEFAULT_ACCOUNT: &str = "$G";
@@ -60,7 +60,7 @@ impl AccountId {
 const NAME_PARTS: usize = 64;
 
 /// What an account keeps when it is replaced or removed.
-type Identity = (AccountId, Arc<Seats>);
+type Identity = (AccountId, Arc<AccountSeats>);
 
 /// Names of all accounts that the process has had. Copies share most of their memory.
 #[derive(Clone, Debug)]

@@ -3,8 +3,15 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+/// The seats of an account, for each of its two limits.
+#[derive(Debug, Default)]
+pub(super) struct AccountSeats {
+    pub(super) clients: Seats,
+    pub(super) leaves: Seats,
+}
+
 /// Count of the connections of an account. A *seat* is one connection that counts for
-/// `max_connections`.
+/// `max_connections` or `max_leafnodes`.
 ///
 /// All shards share the count, and a reload keeps it.
 #[derive(Debug, Default)]

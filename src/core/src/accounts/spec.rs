@@ -98,6 +98,8 @@ impl AccountSpec {
 pub struct AccountLimits {
     /// Maximum number of connections in the whole cluster.
     pub connections_max: Option<usize>,
+    /// Maximum number of accepted leaf nodes in the whole cluster.
+    pub leaves_max: Option<usize>,
     /// Maximum number of subscriptions of each connection.
     pub subscriptions_max: Option<usize>,
     /// Maximum size of a message in bytes.

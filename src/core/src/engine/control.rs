@@ -215,7 +215,8 @@ impl Engine {
         } = &mut self.parts;
         cx.now = now;
         let key = connections.find_client(cid)?;
-        let accepts_info = connections[key].client.accepts_async_info();
+        let accepts_info =
+            connections[key].is_client() && connections[key].client.accepts_async_info();
         if accepts_info {
             connections.send_info_with(cx, key, true);
         }

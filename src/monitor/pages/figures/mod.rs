@@ -48,8 +48,8 @@ pub(super) enum Source {
     Sum(fn(&ShardReport) -> u64),
     /// Sum over the shards that serve clients.
     SumOfClients(fn(&ShardReport) -> u64),
-    /// Totals broken down by connection type. The gateway and leaf node totals are always zero.
-    SumByKind(fn(&ShardReport) -> u64),
+    /// Totals broken down by connection type.
+    SumByKind(fn(&[ShardReport]) -> ByKind),
     /// Per-shard number, reported in the `shards` array.
     EachShard(fn(&ShardReport) -> u64),
     /// Per-shard string, reported in the `shards` array.
@@ -123,8 +123,8 @@ impl Figure {
         match self.source {
             Source::Server(value) => value(varz),
             Source::Sum(read) | Source::SumAndEachShard(read) => sum(&varz.reports, read).into(),
-            Source::SumOfClients(read) => ByKind::new(&varz.reports, read).clients.into(),
-            Source::SumByKind(read) => json!(ByKind::new(&varz.reports, read)),
+            Source::SumOfClients(read) => ByKind::new(&varz.reports, read, 0).clients.into(),
+            Source::SumByKind(split) => json!(split(&varz.reports)),
             Source::EachShard(_) | Source::EachShardText(_) => Value::Null,
         }
     }
@@ -175,7 +175,18 @@ pub(super) struct ByKind {
 }
 
 impl ByKind {
-    pub(super) fn new(reports: &[ShardReport], read: fn(&ShardReport) -> u64) -> Self {
+    pub(super) fn slow_consumers(reports: &[ShardReport]) -> Self {
+        let leafs = sum(reports, |r| r.engine.slow_leaves);
+        ByKind::new(reports, |r| r.engine.slow_consumers, leafs)
+    }
+
+    pub(super) fn stale_connections(reports: &[ShardReport]) -> Self {
+        let leafs = sum(reports, |r| r.engine.stale_leaves);
+        ByKind::new(reports, |r| r.engine.stale_connections, leafs)
+    }
+
+    /// Splits a counter, of which `leafs` belong to leaf connections.
+    fn new(reports: &[ShardReport], read: fn(&ShardReport) -> u64, leafs: u64) -> Self {
         let sum = |owns_routes| {
             let reports = reports.iter();
             let reports = reports.filter(|report| report.owns_routes == owns_routes);
@@ -183,9 +194,9 @@ impl ByKind {
         };
         ByKind {
             clients: sum(false),
-            routes: sum(true),
+            routes: sum(true).saturating_sub(leafs),
             gateways: 0,
-            leafs: 0,
+            leafs,
         }
     }
 }

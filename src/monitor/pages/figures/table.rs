@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::Source::{
     EachShard, EachShardText, Server, Sum, SumAndEachShard, SumByKind, SumOfClients,
 };
-use super::{Figure, Varz, field};
+use super::{ByKind, Figure, Varz, field};
 use crate::auth::jwt::unverified_claims;
 use crate::config::Options;
 use crate::monitor::pages::jsz;
@@ -145,13 +145,10 @@ pub(super) const FIGURES: &[Figure] = &[
         "tls_cert_not_after",
         Server(|v| certificate_end(v.request.config.tls(PortKind::Client))),
     ),
-    field(
-        "slow_consumer_stats",
-        SumByKind(|r| r.engine.slow_consumers),
-    ),
+    field("slow_consumer_stats", SumByKind(ByKind::slow_consumers)),
     field(
         "stale_connection_stats",
-        SumByKind(|r| r.engine.stale_connections),
+        SumByKind(ByKind::stale_connections),
     ),
     field(
         "http_base_path",
@@ -176,7 +173,8 @@ pub(super) const FIGURES: &[Figure] = &[
     field("system_account", Server(system_account)),
     // The number of threads that serve connections has this name in Go.
     field("gomaxprocs", Sum(|r| u64::from(!r.owns_routes))),
-    field("leafnodes", Server(|_| 0.into())),
+    field("leafnodes", Sum(|r| r.engine.leaves))
+        .gauge("leafnodes", "Open connections to leaf nodes and hubs."),
     field("gateway", Server(|_| json!({}))),
     field("leaf", Server(|_| json!({}))),
     field("mqtt", Server(|_| json!({}))),
@@ -240,6 +238,10 @@ pub(super) const FIGURES: &[Figure] = &[
     field("dropped_requests", Sum(|r| r.engine.dropped_requests)).counter(
         "dropped_requests",
         "Imported requests forgotten because too many waited for a reply.",
+    ),
+    field("oversized_for_hubs", Sum(|r| r.engine.oversized_for_hubs)).counter(
+        "oversized_for_hubs",
+        "Messages not sent to a hub because they exceed its max_payload.",
     ),
     field("denied_operations", Server(denied_operations))
         .counter(

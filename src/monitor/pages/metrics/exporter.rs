@@ -28,9 +28,9 @@ pub(super) const FIELD_HELP: &str =
 const ACCOUNT_SERIES: [(&str, fn(&Usage) -> u64); 9] = [
     ("current_connections", |u| u.connections),
     // It includes leaf nodes, but no closed connections.
-    ("total_connections", |u| u.connections),
+    ("total_connections", |u| u.connections + u.leaves),
     ("subscriptions", |u| u.subscriptions),
-    ("leaf_nodes", |_| 0),
+    ("leaf_nodes", |u| u.leaves),
     ("sent_messages", |u| u.traffic.out_msgs),
     ("sent_bytes", |u| u.traffic.out_bytes),
     ("received_messages", |u| u.traffic.in_msgs),
@@ -101,7 +101,7 @@ pub(super) fn write_accstatz(out: &mut Exposition, accounts: &BTreeMap<&str, Usa
 /// Writes the sums over the open connections. Unlike those of the exporter, they cover all of them.
 fn write_connz(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) {
     let mut all = Usage::default();
-    for load in survey.loads.iter().filter(|load| !load.is_route) {
+    for load in survey.loads.iter().filter(|load| load.kind.has_clients()) {
         all.traffic += load.traffic;
         all.subscriptions += load.subscriptions;
         all.pending_bytes += load.pending_bytes;

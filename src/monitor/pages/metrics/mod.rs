@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::engine::snapshot::OTHER_OWNERS;
+use gnatsd_core::engine::snapshot::{OTHER_OWNERS, RemoteSnapshot};
 use gnatsd_core::route::{MemberState, MemberStatus};
 use gnatsd_shards::TURN_LIMITS;
 use serde_json::Value;
@@ -118,6 +118,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     );
     write_accounts(&mut out, &varz, &survey)?;
     write_members(&mut out, &survey.membership.members);
+    write_remotes(&mut out, &request.remotes()?);
     let routes = survey
         .routes
         .iter()
@@ -268,7 +269,7 @@ fn write_turns(out: &mut Exposition, varz: &Varz<'_>) {
 /// Writes the series of the accounts with our names, and with those of the exporter.
 fn write_accounts(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) -> Result<(), PageError> {
     let (request, accounts) = (varz.request, &varz.request.config.accounts);
-    let used = match accounts.is_configured() {
+    let used = match accounts.is_configured() || request.config.has_leaves() {
         true => named_usages(request, &survey.loads)?,
         false => [(DEFAULT_ACCOUNT.into(), server_usage(&varz.reports))].into(),
     };
@@ -302,6 +303,21 @@ fn write_members(out: &mut Exposition, members: &[MemberStatus]) {
     out.metric("member_up", Type::Gauge, help);
     for (name, is_up) in by_name {
         out.series(&[("member", name)], u8::from(is_up));
+    }
+}
+
+/// Writes which of the configured connections to hubs are up.
+fn write_remotes(out: &mut Exposition, remotes: &[RemoteSnapshot]) {
+    // Two remotes can differ only in their logins.
+    let mut by_labels = BTreeMap::new();
+    for remote in remotes {
+        let labels = (&*remote.account, remote.urls.join(","));
+        *by_labels.entry(labels).or_insert(true) &= remote.down_for.is_none();
+    }
+    let help = "Whether this leaf node has the configured connection to its hub.";
+    out.metric("remote_up", Type::Gauge, help);
+    for ((account, urls), is_up) in by_labels {
+        out.series(&[("account", account), ("remote", &urls)], u8::from(is_up));
     }
 }
 

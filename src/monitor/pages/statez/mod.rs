@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, ConnQuery, ConnSnapshot};
+use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,7 +30,7 @@ use crate::monitor::history::COLUMNS;
 use crate::monitor::shards::sum;
 use crate::monitor::survey::{Survey, Usages};
 use readings::{LISTED_MAX, Reading};
-use rows::{ConnRow, Link, OwnerRow, Rates};
+use rows::{ConnRow, DownRemoteRow, LeafRow, Link, OwnerRow, Rates};
 use search::Search;
 use streams::{StreamLists, StreamReading};
 
@@ -50,8 +51,9 @@ const OWNERS_MAX: usize = 100;
 /// Number of subjects in the list.
 const SUBJECTS_MAX: usize = 50;
 /// Fields of `/varz` that are repeated as `totals`.
-const TOTALS: [&str; 14] = [
+const TOTALS: [&str; 15] = [
     "connections",
+    "leafnodes",
     "total_connections",
     "subscriptions",
     "in_msgs",
@@ -90,6 +92,7 @@ struct Overview<'a> {
     routes: Vec<OwnerRow<'a>>,
     members: Vec<MemberInfo<'a, i64>>,
     down_routes: Vec<DownRouteInfo<'a>>,
+    down_remotes: Vec<DownRemoteRow<'a>>,
     users: Vec<OwnerRow<'a>>,
     /// `None` unless accounts are configured.
     accounts: Option<Vec<OwnerRow<'a>>>,
@@ -100,6 +103,7 @@ struct Overview<'a> {
 #[derive(Serialize)]
 struct Lists<'a> {
     connections: Vec<ConnRow<'a>>,
+    leaves: Vec<LeafRow<'a>>,
     closed: Vec<ConnRow<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     jetstream: Option<StreamLists<'a>>,
@@ -167,6 +171,7 @@ impl Sample {
             reading.accounts = accounts::named_usages(request, &survey.loads)?;
         }
         let down_routes = unexplained_routes(&survey.membership);
+        let remotes = request.remotes()?;
         let members = survey.membership.members.iter();
         let open = shards.open_connections(&selected)?;
         let closed = newest(shards.last_closed(CLOSED_MAX, CLOSED_SLOW_MAX)?);
@@ -185,6 +190,11 @@ impl Sample {
                 .map(|member| MemberInfo::new(member, |at| request.millis(at)))
                 .collect(),
             down_routes: down_routes.into_iter().map(Into::into).collect(),
+            down_remotes: remotes
+                .iter()
+                .filter_map(DownRemoteRow::new)
+                .take(LISTED_MAX)
+                .collect(),
             users: match reading.users.keys().all(|name| name.is_empty()) {
                 true => Vec::new(),
                 false => busiest(previous, &reading, |of| &of.users),
@@ -218,6 +228,7 @@ fn server(varz: &Varz<'_>) -> Value {
         "port": info.port,
         "cluster": Some(&info.cluster).filter(|name| !name.is_empty()),
         "is_clustered": varz.options.cluster.is_some(),
+        "has_leaves": varz.request.config.has_leaves(),
         "tls_required": info.tls_required,
         "auth_required": info.auth_required,
         "cores": varz.request.pages.cores,
@@ -269,7 +280,10 @@ fn routes<'a>(
     previous: &Reading,
     reading: &'a Reading,
 ) -> Result<Vec<OwnerRow<'a>>, PageError> {
-    let mut links: Vec<&ConnLoad> = loads.iter().filter(|load| load.is_route).collect();
+    let mut links: Vec<&ConnLoad> = loads
+        .iter()
+        .filter(|load| load.kind == PortKind::Route)
+        .collect();
     links.sort_unstable_by_key(|load| Reverse(load.cid));
     let oldest: HashMap<&str, u64> = links.iter().map(|load| (&*load.owner, load.cid)).collect();
     let links = request.pages.shards.open_connections(&links)?;
@@ -327,15 +341,26 @@ fn lists(
     closed: &[ConnSnapshot],
     jetstream: Option<StreamLists<'_>>,
 ) -> serde_json::Result<Vec<u8>> {
-    let connections = open.iter().map(|conn| {
+    let mut connections = Vec::new();
+    let mut leaves = Vec::new();
+    for conn in open {
         let (rates, is_slow) = reading.of_connection(conn.cid);
-        ConnRow::new(request, conn, rates, is_slow)
-    });
+        let connection = ConnRow::new(request, conn, rates, is_slow);
+        match conn.kind {
+            PortKind::Leaf if conn.account.name().is_none() => {}
+            PortKind::Leaf => leaves.push(LeafRow {
+                connection,
+                is_hub: reading.is_to_hub(conn.cid),
+            }),
+            _ => connections.push(connection),
+        }
+    }
     let closed = closed.iter();
     let closed =
         closed.map(|conn| ConnRow::new(request, conn, Rates::default(), is_closed_as_slow(conn)));
     serde_json::to_vec(&Lists {
-        connections: connections.collect(),
+        connections,
+        leaves,
         closed: closed.collect(),
         jetstream,
     })
@@ -349,8 +374,15 @@ fn search(request: &Request<'_>, sample: &Sample, text: &[u8]) -> Result<Vec<u8>
         let is_slow = is_closed_as_slow(conn) || reading.of_connection(conn.cid).1;
         search.matches(conn, super::connz::account_name(request, conn), is_slow)
     };
-    let (shards, mut open, mut closed) = (&request.pages.shards, Vec::new(), Vec::new());
+    let shards = &request.pages.shards;
+    let mut clients = Vec::new();
+    let mut leaves = Vec::new();
+    let mut closed = Vec::new();
     shards.connections(ConnQuery::default(), &mut |conn| {
+        let open = match conn.kind {
+            PortKind::Leaf => &mut leaves,
+            _ => &mut clients,
+        };
         if (open.len() < LISTED_MAX || search.is_for_id(conn.cid)) && matches(&conn) {
             open.truncate(LISTED_MAX - 1);
             open.push(conn);
@@ -366,6 +398,7 @@ fn search(request: &Request<'_>, sample: &Sample, text: &[u8]) -> Result<Vec<u8>
             closed = newest(std::mem::take(&mut closed));
         }
     })?;
+    let open = [clients, leaves].concat();
     let jetstream = sample.streams.lists(Some(&search));
     Ok(lists(request, reading, &open, &newest(closed), jetstream)?)
 }

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::{ConnLoad, Traffic};
+use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 
 use super::rows::Rates;
 use crate::monitor::survey::{Survey, Usage, Usages};
 
-/// Maximum number of open connections in the list.
+/// Maximum number of open connections in a list.
 pub(super) const LISTED_MAX: usize = 100;
 /// Number of places in the list for each of the criteria besides the rate of messages.
 const PLACES: usize = 20;
@@ -25,6 +26,7 @@ struct Activity {
     /// Time in which `new` has been counted.
     time: Duration,
     is_slow: bool,
+    is_dialled: bool,
 }
 
 /// Counters of all connections and their owners at one time.
@@ -40,14 +42,17 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// Creates the reading that follows `previous`, and selects the clients that are of most
-    /// interest: slow ones, busy ones and new ones.
+    /// Creates the reading that follows `previous`, and selects the clients and the leaf
+    /// connections that are of most interest: slow ones, busy ones and new ones.
     pub(super) fn new<'a>(
         previous: &Reading,
         survey: &'a Survey,
         at: Time,
     ) -> (Self, Vec<&'a ConnLoad>) {
-        let clients = survey.loads.iter().filter(|load| !load.is_route);
+        let loads = survey
+            .loads
+            .iter()
+            .filter(|load| load.kind != PortKind::Route);
         let activity = |load: &ConnLoad| {
             let before = previous.connections.get(&load.cid);
             let (since, before) =
@@ -57,9 +62,10 @@ impl Reading {
                 new: load.traffic - before,
                 time: at.since(since).max(RATE_TIME_MIN),
                 is_slow: load.is_slow,
+                is_dialled: load.is_dialled,
             }
         };
-        let all: Vec<_> = clients.map(|load| (load, activity(load))).collect();
+        let all: Vec<_> = loads.map(|load| (load, activity(load))).collect();
         let reading = Reading {
             at,
             connections: all
@@ -70,10 +76,13 @@ impl Reading {
             routes: survey.routes.clone(),
             accounts: Usages::new(),
         };
-        (reading, select(&all))
+        let (clients, leaves): (Vec<_>, Vec<_>) = all
+            .into_iter()
+            .partition(|(load, _)| load.kind.has_clients());
+        (reading, [select(&clients), select(&leaves)].concat())
     }
 
-    /// Returns the number of open client connections.
+    /// Returns the number of open connections, without routes.
     pub(super) fn client_count(&self) -> usize {
         self.connections.len()
     }
@@ -82,6 +91,11 @@ impl Reading {
     pub(super) fn of_connection(&self, cid: u64) -> (Rates, bool) {
         let activity = self.connections.get(&cid).copied().unwrap_or_default();
         (Rates::new(activity.new, activity.time), activity.is_slow)
+    }
+
+    /// Returns whether an open connection leads to a hub.
+    pub(super) fn is_to_hub(&self, cid: u64) -> bool {
+        self.connections.get(&cid).is_some_and(|it| it.is_dialled)
     }
 
     /// Returns the rates of an owner. `before` is what the reading at `since` had of it.
@@ -100,7 +114,9 @@ fn select<'a>(all: &[(&'a ConnLoad, Activity)]) -> Vec<&'a ConnLoad> {
         (count as f64 / activity.time.as_secs_f64()).ceil() as u64
     }
     let criteria: [fn(&ConnLoad, &Activity) -> u64; 4] = [
-        |load, _| u64::from(load.is_slow) << 62 | load.pending_bytes,
+        |load, _| {
+            u64::from(load.is_dialled) << 63 | u64::from(load.is_slow) << 62 | load.pending_bytes
+        },
         |load, _| load.rtt.map_or(0, |rtt| rtt.as_micros() as u64),
         |_, a| per_second(a.new.in_bytes + a.new.out_bytes, a),
         // The last criterion fills the list.
@@ -138,6 +154,22 @@ mod tests {
     use crate::monitor::tests::load;
 
     #[test]
+    fn many_leaves_displace_neither_clients_nor_the_hub() {
+        let mut survey = Survey {
+            loads: (1..=5000).map(load).collect(),
+            ..Survey::default()
+        };
+        survey.loads[1..]
+            .iter_mut()
+            .for_each(|load| load.kind = PortKind::Leaf);
+        survey.loads[1].is_dialled = true;
+        let (reading, selected) = Reading::new(&Reading::default(), &survey, Time::ZERO);
+        let cids: Vec<u64> = selected.iter().map(|load| load.cid).collect();
+        assert_eq!(cids, Vec::from_iter((1..=2).chain(4902..=5000)));
+        assert!(reading.is_to_hub(2) && !reading.is_to_hub(5000));
+    }
+
+    #[test]
     fn slow_busy_and_new_connections_are_selected_by_their_current_rates() {
         let second = |n| Time::ZERO + Duration::from_secs(n);
         let mut survey = Survey {
@@ -156,7 +188,7 @@ mod tests {
         survey.loads[500..600]
             .iter_mut()
             .for_each(|load| load.pending_bytes = 9);
-        survey.loads[999].is_route = true;
+        survey.loads[999].kind = PortKind::Route;
         let (reading, selected) = Reading::new(&first, &survey, second(12));
         let cids: Vec<u64> = selected.iter().map(|load| load.cid).collect();
         let want: Vec<u64> = (1..=4).chain(582..=600).chain(923..=999).collect();

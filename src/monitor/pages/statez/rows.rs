@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use gnatsd_core::engine::snapshot::{ConnSnapshot, Traffic};
+use gnatsd_core::engine::snapshot::{ConnSnapshot, RemoteSnapshot, Traffic};
+use gnatsd_core::port::PortKind;
 use serde::Serialize;
 
 use crate::monitor::format::{cut, rounded};
@@ -102,7 +103,45 @@ impl Link {
     }
 }
 
-/// Row of an open or closed client connection.
+/// Row of an open leaf connection.
+#[derive(Serialize)]
+pub(super) struct LeafRow<'a> {
+    #[serde(flatten)]
+    pub(super) connection: ConnRow<'a>,
+    /// Whether the other server is the hub.
+    pub(super) is_hub: bool,
+}
+
+/// Row of a remote without a connection.
+#[derive(Serialize)]
+pub(super) struct DownRemoteRow<'a> {
+    account: Cow<'a, str>,
+    urls: &'a [String],
+    down_ms: u128,
+    last_error: Option<Cow<'a, str>>,
+}
+
+impl<'a> DownRemoteRow<'a> {
+    /// Returns `None` if the remote has its connection.
+    pub(super) fn new(remote: &'a RemoteSnapshot) -> Option<Self> {
+        Some(DownRemoteRow {
+            account: cut(&remote.account),
+            urls: &remote.urls,
+            down_ms: remote.down_for?.as_millis(),
+            last_error: remote.last_error.as_deref().map(cut),
+        })
+    }
+}
+
+/// Returns the type of a connection as its row has it.
+pub(super) fn shown_type(conn: &ConnSnapshot) -> &'static str {
+    match conn.kind {
+        PortKind::Leaf => "leafnode",
+        _ => type_name(conn),
+    }
+}
+
+/// Row of an open or closed connection.
 #[derive(Serialize)]
 pub(super) struct ConnRow<'a> {
     cid: u64,
@@ -141,7 +180,7 @@ impl<'a> ConnRow<'a> {
             account: account_name(request, conn).map(cut),
             lang: cut(&conn.lang),
             version: cut(&conn.version),
-            r#type: type_name(conn),
+            r#type: shown_type(conn),
             tls_version: tls_names(conn).map(|(version, _)| version),
             link: Link::new(request, conn),
             last_activity: request.millis(conn.last_activity),

@@ -5,7 +5,7 @@
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::ConnSnapshot;
 
-use crate::monitor::pages::connz::type_name;
+use super::rows::shown_type;
 use crate::monitor::pages::metrics::NO_USER;
 use crate::text::host_port;
 
@@ -56,7 +56,7 @@ impl Search {
             &user,
             if conn.user.is_empty() { NO_USER } else { "" },
             &host_port(&conn.ip.to_string(), conn.port),
-            &format!("{}{tls}", type_name(conn)),
+            &format!("{}{tls}", shown_type(conn)),
             &format!("{} {}", conn.lang, conn.version),
             if is_slow { "slow" } else { "" },
             conn.stop.map_or("", |(_, reason)| match reason {

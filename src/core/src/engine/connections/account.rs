@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Connection, Connections, Farewell};
-use crate::accounts::{Account, AccountId, StreamImport};
+use crate::accounts::{Account, AccountId, Seats, StreamImport};
 use crate::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::{Level, Limits};
@@ -66,10 +66,36 @@ impl Connection {
         interest.set_imports(&mut self.subs, id, imports, is_urgent);
     }
 
+    /// Returns the count in `account` that this connection belongs to, and its limit. Internal
+    /// clients and connections to hubs need no seat.
+    fn seats_in<'a>(&self, account: &'a Account) -> Option<(&'a Seats, Option<usize>)> {
+        if self.is_internal() || self.peer.is_dialled() {
+            return None;
+        }
+        Some(match self.peer.is_leaf() {
+            true => (account.leaf_seats(), account.limits().leaves_max),
+            false => (account.seats(), account.limits().connections_max),
+        })
+    }
+
+    /// Gives up the seat if `account` has a new limit that is exceeded, and returns whether it did.
+    /// While a limit stays the same, the count of the other servers may only be out of date.
+    fn release_surplus_seat(&mut self, account: &Account) -> bool {
+        let Some((seats, Some(max))) = self.seats_in(account) else {
+            return false;
+        };
+        let old_max = self.home().and_then(|old| self.seats_in(old)?.1);
+        let is_surplus = old_max != Some(max) && seats.release_above(max);
+        self.home.take_if(|_| is_surplus);
+        is_surplus
+    }
+
     /// Removes a client that has ended from the account's count of connections.
     pub(super) fn leave_account(&mut self) {
-        if let Some(account) = self.home.take().filter(|_| !self.is_internal()) {
-            account.seats().release();
+        if let Some(account) = self.home.take()
+            && let Some((seats, _)) = self.seats_in(&account)
+        {
+            seats.release();
         }
     }
 }
@@ -105,21 +131,15 @@ impl Connections {
             );
             return None;
         };
-        let (seats, max) = (account.seats(), account.limits().connections_max);
         let is_new = connection.home().is_none_or(|old| old.id() != account.id());
         let has_seat = if is_new {
             connection.leave_account();
             self.reload.remove_member(connection);
-            seats.take(max)
+            connection
+                .seats_in(&account)
+                .is_none_or(|(seats, max)| seats.take(max))
         } else {
-            // Surplus clients are closed only when a reload lowers the limit. At other times the
-            // count of the other servers may be out of date.
-            let has_changed = connection
-                .home()
-                .is_some_and(|old| old.limits().connections_max != max);
-            let is_surplus = has_changed && max.is_some_and(|max| seats.release_above(max));
-            connection.home.take_if(|_| is_surplus);
-            !is_surplus
+            !connection.release_surplus_seat(&account)
         };
         if !has_seat {
             let text = ProtocolError::MaxAccountConnections.wire_text();
@@ -127,7 +147,7 @@ impl Connections {
             return None;
         }
         let has_other_imports = connection.streams() != account.streams();
-        connection.misses_info |= is_new && accounts.is_configured();
+        connection.misses_info |= is_new && accounts.is_configured() && !connection.peer.is_leaf();
         (connection.account, connection.is_translated) = (account.id(), account.translates());
         connection.home = Some(account);
         if is_new {

@@ -217,6 +217,7 @@ impl Connections {
         reason: CloseReason,
     ) {
         cx.stats.slow_consumers += 1;
+        cx.stats.slow_leaves += u64::from(self[key].peer.is_leaf());
         let who = self[key].identity(true);
         let text = format_args!("Slow Consumer Detected: {limit} Exceeded{who}");
         cx.log.add(Level::Info, &self[key].peer, text);

@@ -220,7 +220,7 @@ impl Connections {
     /// # Cost
     /// Visits all connections. Only an operator can cause this call.
     pub(crate) fn find_client(&self, cid: u64) -> Option<ConnKey> {
-        self.open_keys(|c| (c.is_client() || c.peer.is_leaf()) && c.peer.cid == cid)
+        self.open_keys(|c| c.is_client_or_leaf() && c.peer.cid == cid)
             .pop()
     }
 

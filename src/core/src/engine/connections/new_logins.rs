@@ -5,10 +5,16 @@ use crate::engine::snapshot::ConnAccount;
 use crate::interest::{AccountId, ConnKey};
 
 impl Connection {
+    /// Returns whether this is a client or a leaf connection. `/connz` and the events show these.
+    pub(crate) fn is_client_or_leaf(&self) -> bool {
+        self.is_client() || self.peer.is_leaf()
+    }
+
     /// Returns the account of a client that has logged in, or does not have to. It stays the same
     /// after the end of the connection.
     pub(crate) fn login_account_id(&self) -> Option<AccountId> {
-        (self.is_client() && (self.has_login() || self.user.is_some())).then_some(self.account)
+        (self.is_client_or_leaf() && (self.has_login() || self.user.is_some()))
+            .then_some(self.account)
     }
 
     /// Like [`login_account_id`](Self::login_account_id), with the name of the account.

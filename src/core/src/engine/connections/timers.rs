@@ -224,6 +224,7 @@ impl Connections {
             PingAction::Ping => self.send(cx, key, encode::PING),
             PingAction::Close => {
                 cx.stats.stale_connections += 1;
+                cx.stats.stale_leaves += u64::from(peer.is_leaf());
                 let text = format_args!("Stale {} Connection - Closing", peer.kind.peer_name());
                 cx.log.add(Level::Debug, &peer, text);
                 let text = ProtocolError::StaleConnection.wire_text();

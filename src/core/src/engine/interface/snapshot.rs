@@ -49,8 +49,12 @@ pub struct ShardStats {
     pub out_bytes: u64,
     /// Number of connections closed as slow consumers.
     pub slow_consumers: u64,
+    /// Number of the slow consumers that were leaf connections.
+    pub slow_leaves: u64,
     /// Number of connections closed because of unanswered PINGs.
     pub stale_connections: u64,
+    /// Number of the stale connections that were leaf connections.
+    pub stale_leaves: u64,
     /// Number of times a publisher was paused for a lagging subscriber.
     pub stalled_clients: u64,
     /// Current memory usage of the shard's connections, in bytes. Covers pending output, buffered
@@ -156,12 +160,14 @@ pub struct ConnLoad {
     pub cid: u64,
     /// Shard that owns the connection, and its key there.
     pub place: (u16, ConnKey),
-    /// Name of its owner, see [`OwnerTotals::name`].
+    /// Name of its owner, see [`OwnerTotals::name`]. It is empty for a leaf connection.
     pub owner: Arc<str>,
     /// Account of a client that has logged in.
     pub account: Option<AccountId>,
-    /// Whether the peer is another server.
-    pub is_route: bool,
+    /// Kind of the connection.
+    pub kind: PortKind,
+    /// Whether this server has opened the connection.
+    pub is_dialled: bool,
     /// Whether its socket is full and data piles up.
     pub is_slow: bool,
     /// Time at which the connection was accepted.
@@ -195,8 +201,10 @@ pub struct OwnerTotals {
 pub struct AccountTotals {
     /// Number of the account.
     pub account: AccountId,
-    /// Traffic of its clients, up to the last [`ConnLoad`] of each, or up to its end.
+    /// Traffic of its connections, up to the last [`ConnLoad`] of each, or up to its end.
     pub traffic: Traffic,
+    /// Part of `traffic` that has passed leaf connections.
+    pub leaf_traffic: Traffic,
     /// Number of clients closed as slow consumers.
     pub slow_consumers: u64,
     /// Subscriptions of clients and other servers, and shadows of importers.
@@ -206,7 +214,7 @@ pub struct AccountTotals {
 /// Account of a connection. It keeps the name, which a reload can remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnAccount {
-    /// The peer has not logged in, or is another server.
+    /// The peer has not logged in, or is another member of the cluster.
     None,
     /// The client is in `$G`.
     Default,

@@ -12,6 +12,7 @@ use crate::engine::context::Context;
 use crate::engine::snapshot::ConnSnapshot;
 use crate::interest::Interest;
 use crate::meter::RECEIVER_WORK;
+use crate::port::PortKind;
 
 /// Memory limit for the closed connection history, in bytes. This is enough for 10 000 connections
 /// with short names. It grows with a longer list.
@@ -104,7 +105,7 @@ impl ByteQueue {
     }
 }
 
-/// Most recently closed connections, oldest first.
+/// Most recently closed connections, oldest first. Routes are only counted.
 #[derive(Debug)]
 pub(crate) struct ClosedConnections {
     entries: VecDeque<ClosedConnection>,
@@ -190,7 +191,7 @@ impl ClosedConnections {
         if let Some((_, reason)) = snapshot.stop {
             self.counts[reason as usize] += 1;
         }
-        if self.len_max == 0 {
+        if self.len_max == 0 || snapshot.kind == PortKind::Route {
             return;
         }
         if self.entries.len() >= self.len_max {

@@ -60,7 +60,7 @@ impl Events {
 
     /// Records the end of a client, after the logins before it.
     pub(crate) fn record_end(&mut self, parts: &mut Parts, key: ConnKey, reason: CloseReason) {
-        if !parts.connections.records_logins() || !parts.connections[key].is_client() {
+        if !parts.connections.records_logins() || !parts.connections[key].is_client_or_leaf() {
             return;
         }
         self.record_logins(parts);

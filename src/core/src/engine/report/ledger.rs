@@ -18,7 +18,7 @@ const USERS_MAX: usize = 10_000;
 const SERVERS_MAX: usize = 1000;
 
 /// Totals of the *owners* of connections. The owner of a client is its user, and the owner of a
-/// route is the other server.
+/// route is the other server. A leaf connection only counts for its account.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// Totals by the name of the owner, with the time at which they were last updated.
@@ -30,8 +30,14 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Adds the new traffic of an open connection to its owner. Returns the name in the ledger.
-    pub(super) fn book(&mut self, connection: &Connection, owner: &str, now: Time) -> Arc<str> {
+    /// Adds the new traffic of an open connection to its account and its owner. Returns the name
+    /// of the owner in the ledger.
+    pub(super) fn book(
+        &mut self,
+        connection: &Connection,
+        owner: Option<&str>,
+        now: Time,
+    ) -> Option<Arc<str>> {
         let before = std::mem::replace(self.booked_of(connection), connection.traffic);
         self.add(connection, owner, (before, false), now)
     }
@@ -50,7 +56,7 @@ impl Ledger {
     }
 
     /// Adds the rest of the traffic of a connection that ends or leaves. `owner` is `None` for a
-    /// route to a server that has not joined.
+    /// leaf connection, and for a route to a server that has not joined.
     pub(crate) fn close(
         &mut self,
         connection: &Connection,
@@ -60,23 +66,22 @@ impl Ledger {
     ) {
         let booked = self.booked.get_mut(connection.id().key().0 as usize);
         let before = booked.map(std::mem::take).unwrap_or_default();
-        if let Some(owner) = owner {
-            self.add(connection, owner, (before, is_slow_consumer), now);
-        }
+        self.add(connection, owner, (before, is_slow_consumer), now);
     }
 
     fn add(
         &mut self,
         connection: &Connection,
-        owner: &str,
+        owner: Option<&str>,
         (before, is_slow_consumer): (Traffic, bool),
         now: Time,
-    ) -> Arc<str> {
+    ) -> Option<Arc<str>> {
         if let Some(account) = connection.login_account_id() {
             let (traffic, slow_consumers) = self.accounts.entry(account).or_default();
             *traffic += connection.traffic - before;
             *slow_consumers += u64::from(is_slow_consumer);
         }
+        let owner = owner?;
         let (totals, seen) = match self.owners.get_mut(owner) {
             Some(entry) => entry,
             None => self.insert(owner, connection.peer.is_route()),
@@ -84,7 +89,7 @@ impl Ledger {
         totals.traffic += connection.traffic - before;
         totals.slow_consumers += u64::from(is_slow_consumer);
         *seen = now;
-        Arc::clone(&totals.name)
+        Some(Arc::clone(&totals.name))
     }
 
     /// # Cost

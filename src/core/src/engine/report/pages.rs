@@ -8,7 +8,7 @@ use crate::engine::parts::Parts;
 use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{
     AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, RouteSnapshot, ShardStats,
-    SubSnapshot, SubjectCount,
+    SubSnapshot, SubjectCount, Traffic,
 };
 use crate::engine::{Engine, SystemEvent};
 use crate::interest::ConnKey;
@@ -102,13 +102,12 @@ impl Engine {
         ShardStats {
             connections: 0,
             connections_total: 0,
-            closed: 0,
             routes: routes.member_count() as u64,
             ..stats
         }
     }
 
-    /// Returns a page of client connections.
+    /// Returns a page of the connections of clients and leaf nodes.
     ///
     /// This may queue PINGs to measure round-trip times, so run a turn afterwards. The measurement
     /// starts at `now`.
@@ -124,12 +123,6 @@ impl Engine {
         } = &mut self.parts;
         cx.now = now;
         let has_cid = |cid| query.cid.is_none_or(|wanted| wanted == cid);
-        if cx.is_cluster_shard {
-            return Page {
-                items: Vec::new(),
-                next: None,
-            };
-        }
         if query.closed {
             let name = |id| cx.config.accounts.get(id).map(|account| &**account.name());
             let is_wanted = |conn: &ConnSnapshot| {
@@ -147,7 +140,7 @@ impl Engine {
             .map(|c| (c.id().key().0, c));
         let page = fill_page(places, query.limit, |connection| {
             let is_listed = connection.is_open()
-                && connection.is_client()
+                && connection.is_client_or_leaf()
                 && has_cid(connection.peer.cid)
                 && query
                     .account
@@ -183,13 +176,18 @@ impl Engine {
             .take(limit as usize)
             .filter(|c| c.is_open() && !c.is_internal());
         let items = open.filter_map(|connection| {
-            let owner = owner_of(connection, self.routes.as_deref())?;
+            let owner = owner_of(connection, self.routes.as_deref());
+            // Other servers appear when they have joined.
+            if owner.is_none() && connection.home().is_none() {
+                return None;
+            }
             Some(ConnLoad {
                 cid: connection.peer.cid,
                 place: (cx.shard, connection.id().key()),
-                owner: self.ledger.book(connection, owner, now),
+                owner: self.ledger.book(connection, owner, now).unwrap_or_default(),
                 account: connection.login_account_id(),
-                is_route: connection.peer.is_route(),
+                kind: connection.peer.kind,
+                is_dialled: connection.peer.is_dialled(),
                 is_slow: is_slow(connection, now),
                 start: connection.start,
                 traffic: connection.traffic,
@@ -225,6 +223,10 @@ impl Engine {
             (booked.is_some() || subscriptions.inserts > 0).then_some(AccountTotals {
                 account,
                 traffic,
+                leaf_traffic: match self.is_cluster_shard() {
+                    true => traffic,
+                    false => Traffic::default(),
+                },
                 slow_consumers,
                 subscriptions,
             })
@@ -290,10 +292,7 @@ impl Engine {
 
     /// Returns the last `count` closed clients, and up to `slow_count` slow consumers before them.
     pub fn last_closed(&self, count: usize, slow_count: usize) -> Vec<ConnSnapshot> {
-        match self.is_cluster_shard() {
-            true => Vec::new(),
-            false => self.closed.newest(count, slow_count),
-        }
+        self.closed.newest(count, slow_count)
     }
 
     /// Changes the number of closed connections that this shard keeps.

@@ -233,9 +233,9 @@ fn link_follows_the_imports_of_its_account_and_ends_with_it() {
         ]);
         s.connect("P", "PUB a 0\r\n\r\n");
         assert_eq!(s.received(link), "MSG a 1 0\r\n\r\n");
-        let seats = Arc::clone(s.accounts.named(b"A").unwrap().seats());
+        let account = Arc::clone(s.accounts.named(b"A").unwrap());
         s.reload(std::slice::from_ref(&exporter));
-        assert!(s.ended(link).is_some() && seats.here() == 0);
+        assert!(s.ended(link).is_some() && account.seats().here() == 0);
     });
 }
 
