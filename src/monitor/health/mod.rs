@@ -137,7 +137,7 @@ impl Health {
     }
 
     /// Returns the streams, if the server stores any.
-    pub fn streams(&self) -> Option<&StreamsHandle> {
+    pub(super) fn streams(&self) -> Option<&StreamsHandle> {
         self.streams.get().map(|streams| &**streams)
     }
 
