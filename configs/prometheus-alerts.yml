@@ -109,6 +109,14 @@ groups:
           summary: "{{ $labels.server_id }}: A configured route is down{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Start that server, or correct the routes in the configuration."
 
+      - alert: GnatsdRemoteDown
+        expr: gnatsd_health_cause{cause="remote_down"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The connection to a hub is down{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Local clients and streams keep working. Check the hub, the network and the login."
+
       - alert: GnatsdCertificateExpired
         expr: gnatsd_health_cause{cause="certificate_expired"} == 1
         for: 0m

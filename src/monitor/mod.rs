@@ -87,12 +87,7 @@ impl ActiveConfig {
 
     /// Returns whether the server may have leaf connections.
     pub fn has_leaves(&self) -> bool {
-        self.ports.get(PortKind::Leaf).is_some()
-    }
-
-    /// Returns whether the server may have routes or leaf connections.
-    pub fn has_other_servers(&self) -> bool {
-        self.options.cluster.is_some() || self.has_leaves()
+        self.options.leaves.is_some()
     }
 
     /// Returns the TLS configuration of a port, or `None` if there is no such port with TLS.

@@ -47,6 +47,9 @@ pub(super) trait ShardQueries: Send + Sync {
     /// Asks each shard for its counters, and returns the receivers of the answers without waiting.
     fn probe(&self) -> Vec<Receiver<ShardReport>>;
 
+    /// Returns the leaf connections that match `query`, ignoring the query's cursor and limit.
+    fn leaves(&self, query: ConnQuery) -> Result<Vec<LeafSnapshot>, ShardUnavailable>;
+
     /// Calls `take` for each connection that matches `query`, ignoring the query's cursor and
     /// limit.
     fn connections(
@@ -54,9 +57,6 @@ pub(super) trait ShardQueries: Send + Sync {
         query: ConnQuery,
         take: &mut dyn FnMut(ConnSnapshot),
     ) -> Result<(), ShardUnavailable>;
-
-    /// Returns the leaf connections that match `query`, ignoring the query's cursor and limit.
-    fn leaves(&self, query: ConnQuery) -> Result<Vec<LeafSnapshot>, ShardUnavailable>;
 
     /// Returns the routes to other servers.
     fn routes(&self) -> Result<RouteReport, ShardUnavailable>;

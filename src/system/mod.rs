@@ -93,7 +93,8 @@ impl System {
             // Sending fails only if the shard has ended, and then the process ends, too.
             let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
         }
-        let subjects = endpoints::subjects(&config.info.server_id, config.has_other_servers());
+        let subjects =
+            endpoints::subjects(&config.info.server_id, config.options.connects_servers());
         let (to_reader, hand_overs) = unbounded();
         let (link, reader) = Link::open(
             shards,
@@ -157,7 +158,7 @@ impl System {
 /// Tells the streams about new leaf connections on a server without a [`Worker`].
 fn watch_leaves(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<()> {
     let config = pages.config();
-    let is_needed = config.has_other_servers() && config.options.jetstream.is_some();
+    let is_needed = config.has_leaves() && config.options.jetstream.is_some();
     let Some(route_shard) = shards.last().filter(|_| is_needed) else {
         return Ok(());
     };

@@ -1,6 +1,6 @@
 //! The other servers whose events arrive, and their connections in each account.
 //!
-//! Only the members of the cluster use seats. A server behind a leaf connection has its own accounts.
+//! Only members of the cluster use seats. A server behind a leaf connection has its own accounts.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

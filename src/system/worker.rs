@@ -97,7 +97,7 @@ impl Shared {
     pub(super) fn may_have_audience(&self) -> bool {
         let config = self.pages.config();
         let is_used = |own: &Arc<Account>| own.seats().here() > 0 || !own.spec().exports.is_empty();
-        config.has_other_servers() || config.accounts.system().is_some_and(is_used)
+        config.options.connects_servers() || config.accounts.system().is_some_and(is_used)
     }
 }
 

@@ -7,6 +7,7 @@ mod certificates;
 mod counters;
 mod fields;
 mod health;
+pub(crate) mod leaves;
 mod state;
 
 use std::collections::BTreeMap;

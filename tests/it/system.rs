@@ -5,6 +5,7 @@
 mod cluster;
 mod events;
 mod floods;
+mod leaves;
 mod pages;
 mod quiet;
 mod requests;
@@ -150,7 +151,7 @@ fn column(list: &Value, name: &str) -> Value {
 
 /// Checks that `got` has each field of `want`, also in nested objects.
 #[track_caller]
-fn assert_has(got: &Value, want: &Value) {
+pub(crate) fn assert_has(got: &Value, want: &Value) {
     fn has(got: &Value, want: &Value) -> bool {
         match want.as_object() {
             Some(fields) => fields.iter().all(|(name, want)| has(&got[name], want)),

@@ -214,6 +214,16 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         },
     },
     Kind {
+        name: "remote_down",
+        gravity: Gravity::Critical,
+        title: "the connection to a hub is down",
+        remedy: "Local clients and streams keep working. Check the hub, the network and the login.",
+        section: "leaves",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdRemoteDown", "2m")),
+        find: down_remotes,
+    },
+    Kind {
         name: "certificate_expired",
         gravity: Gravity::Critical,
         title: "a certificate has expired",
@@ -432,6 +442,24 @@ fn missing_members(facts: &Facts<'_>, found: &mut Found) {
         let is_dialled = member.state == MemberState::Unreachable || !member.urls.is_empty();
         let end = sentence_end(member.last_error.as_deref().filter(|_| is_dialled));
         found.add(name, format!("The member {name}{place} {what}{end}"));
+    }
+}
+
+fn down_remotes(facts: &Facts<'_>, found: &mut Found) {
+    for remote in facts
+        .shards
+        .remotes
+        .iter()
+        .filter(|it| it.down_for.is_some())
+    {
+        let account = cut(&remote.account);
+        let urls = remote.urls.join(",");
+        let end = sentence_end(remote.last_error.as_deref());
+        let text = format!(
+            "Account '{account}' has no connection to its hub at {}{end}",
+            cut(&urls)
+        );
+        found.add(&format!("{account}/{urls}"), text);
     }
 }
 

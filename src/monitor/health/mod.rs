@@ -137,7 +137,7 @@ impl Health {
     }
 
     /// Returns the streams, if the server stores any.
-    pub(super) fn streams(&self) -> Option<&StreamsHandle> {
+    pub fn streams(&self) -> Option<&StreamsHandle> {
         self.streams.get().map(|streams| &**streams)
     }
 
@@ -218,9 +218,9 @@ impl Health {
 
     fn observe_shards(&self) -> Result<(), ShardUnavailable> {
         let reports = self.shards.stats()?;
-        let membership = match self.config.read().options.cluster {
-            Some(_) => self.shards.routes()?.membership,
-            None => Default::default(),
+        let routes = match self.config.read().options.connects_servers() {
+            true => self.shards.routes()?,
+            false => Default::default(),
         };
         let now = self.clock.now();
         let slow_count = sum(&reports, |r| r.engine.slow_consumers);
@@ -235,7 +235,8 @@ impl Health {
         let facts = &mut self.answers().shards;
         *facts = ShardFacts {
             connections: sum(&reports, |r| r.engine.connections),
-            membership,
+            membership: routes.membership,
+            remotes: routes.remotes,
             slow_consumers,
             last_slow_consumer: last_slow.map(|conn| (conn.cid, (*conn.name).into())),
             dropped: facts

@@ -321,6 +321,31 @@ def state_names_its_causes(browser: Browser, program: str) -> None:
         expect(page.locator("#state")).to_have_text("Draining")
 
 
+def leaves_and_a_lost_hub_are_listed(browser: Browser, program: str) -> None:
+    name = "<svg/onload=alert(1)>"
+    with configured(program, 'server_name: hub, leafnodes { listen: "127.0.0.1:-1" }') as hub:
+        address = wait_for("the port for leaves", lambda: re.search(r"leafnode connections on (\S+)\s", hub.log()))[1]
+        text = f'server_name: "{name}", leafnodes {{ remotes: [{{ url: "nats://{address}" }}] }}'
+        with configured(program, text) as edge:
+            with opened(browser, hub) as page:
+                expect(titles(page, "leaves")).to_have_text([name])
+                expect(rows(page, "connections")).to_have_count(0)
+                page.fill("#search", "nobody")
+                expect(rows(page, "leaves")).to_have_count(0)
+                page.fill("#search", "onload")
+                expect(titles(page, "leaves")).to_have_text([name])
+            with opened(browser, edge) as page:
+                expect(rows(page, "leaves")).to_contain_text(f"hub at {address}")
+                expect(page.locator("#state")).to_have_text("Healthy")
+                hub.stop()
+                expect(page.locator("#state")).to_have_text("Degraded")
+                expect(page.locator("#causes")).to_contain_text(address)
+                expect(page.locator("#leaves .marked .title")).to_have_text([address])
+                expect(page.locator("#leaves .head p")).to_have_text("0 up, 1 down")
+                assert_accessible(page)
+                assert_fits(page)
+
+
 def accounts_stay_apart_and_each_text_finds_its_row(browser: Browser, program: str) -> None:
     user = "warehouse-replenishment-service"
     users = {"SHOP": user, "B": "b"}
@@ -406,6 +431,7 @@ CHECKS = [
     page_survives_a_restart,
     failed_polls_have_their_own_states,
     state_names_its_causes,
+    leaves_and_a_lost_hub_are_listed,
     accounts_stay_apart_and_each_text_finds_its_row,
     streams_show_their_size_and_consumers_their_backlog,
     trouble_is_found_among_many_streams,

@@ -19,6 +19,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
 
+use super::leaves::{hub_conf, leaf_conf};
 use super::metrics;
 use crate::callout;
 use crate::jetstream::{fill, login, request};
@@ -45,7 +46,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 28] = [
+const CASES: [(&str, Case); 29] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -62,6 +63,7 @@ const CASES: [(&str, Case); 28] = [
     ("messages_lost", messages_lost),
     ("member_missing", member_missing),
     ("route_down", route_down),
+    ("remote_down", remote_down),
     ("certificate_expired", |cause| certificate(cause, -2)),
     ("account_unserved", account_unserved),
     ("storage_limit", |cause| limit(cause, "max_file: LIMIT", "")),
@@ -324,6 +326,14 @@ fn route_down(cause: &str) {
     let watched = Watched::start(with_conf(&cluster_conf(&[url], "")));
     watched.expect(cause, Effect::None);
     reload(&watched.server, &cluster_conf(&[], ""));
+    watched.expect_end(cause);
+}
+
+fn remote_down(cause: &str) {
+    let port = reserve_port();
+    let watched = Watched::start(with_conf(&leaf_conf("", port, "$G")));
+    watched.expect(cause, Effect::None);
+    let _hub = with_conf(&hub_conf(port)).start();
     watched.expect_end(cause);
 }
 

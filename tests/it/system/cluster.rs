@@ -16,7 +16,7 @@ fn member(driver: Driver, name: &str, seed: Option<&Server>) -> Server {
 
 /// Waits until `server` counts `count` servers.
 #[track_caller]
-fn wait_active(server: &Server, count: usize) {
+pub(super) fn wait_active(server: &Server, count: usize) {
     let mut admin = User::log_in(server, "sys");
     let name = format!("SERVER.{}.STATSZ", admin.server_id());
     wait_until(TIMEOUT, &format!("{count} active servers"), || {
@@ -26,7 +26,7 @@ fn wait_active(server: &Server, count: usize) {
 
 /// Returns the sorted names of the first `count` servers that answer a request.
 #[track_caller]
-fn answering(user: &mut User, name: &str, count: usize) -> Vec<String> {
+pub(super) fn answering(user: &mut User, name: &str, count: usize) -> Vec<String> {
     let sid = user.post(name, "");
     let answers = (0..count).map(|_| json_of(&user.find(|message| message.sid == sid)));
     let names = answers.map(|answer| answer["server"]["name"].as_str().unwrap().to_owned());

@@ -13,7 +13,7 @@ use super::Source::{
 };
 use super::{ByKind, Figure, Varz, field};
 use crate::auth::jwt::unverified_claims;
-use crate::config::Options;
+use crate::config::{Options, RemoteOptions};
 use crate::monitor::pages::jsz;
 use crate::monitor::shards::sum;
 use crate::monitor::{format, process};
@@ -176,7 +176,7 @@ pub(super) const FIGURES: &[Figure] = &[
     field("leafnodes", Sum(|r| r.engine.leaves))
         .gauge("leafnodes", "Open connections to leaf nodes and hubs."),
     field("gateway", Server(|_| json!({}))),
-    field("leaf", Server(|_| json!({}))),
+    field("leaf", Server(leaf)),
     field("mqtt", Server(|_| json!({}))),
     field(
         "jetstream",
@@ -241,7 +241,7 @@ pub(super) const FIGURES: &[Figure] = &[
     ),
     field("oversized_for_hubs", Sum(|r| r.engine.oversized_for_hubs)).counter(
         "oversized_for_hubs",
-        "Messages not sent to a hub because they exceed its max_payload.",
+        "Messages dropped at a leaf connection because of max_payload.",
     ),
     field("denied_operations", Server(denied_operations))
         .counter(
@@ -382,8 +382,7 @@ fn cluster(page: &Varz<'_>) -> Value {
             certificate_end(page.request.config.tls(PortKind::Route)),
         ),
     ];
-    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
-    fields.collect()
+    object(fields)
 }
 
 /// Returns the `websocket` object, which is empty without a port for WebSocket clients.
@@ -425,8 +424,62 @@ fn websocket(page: &Varz<'_>) -> Value {
         ("compression", if_true(options.upgrade.compression)),
         ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
     ];
-    let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
-    fields.collect()
+    object(fields)
+}
+
+/// Returns the `leaf` object, which is empty without a port for leaf nodes and without remotes.
+fn leaf(page: &Varz<'_>) -> Value {
+    let Some(options) = &page.options.leaves else {
+        return json!({});
+    };
+    let tls = options.tls.as_ref();
+    let of_port = page.request.config.ports.get(PortKind::Leaf).map(|port| {
+        [
+            ("host", options.host.as_str().into()),
+            ("port", port.number.into()),
+            (
+                "auth_timeout",
+                options.authorization.timeout.as_secs_f64().into(),
+            ),
+            (
+                "tls_timeout",
+                tls.map(|tls| tls.timeout.as_secs_f64()).into(),
+            ),
+            ("tls_required", if_true(tls.is_some())),
+            (
+                "tls_verify",
+                if_true(tls.is_some_and(|tls| tls.verify || tls.verify_and_map)),
+            ),
+            ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
+        ]
+    });
+    let remotes = (!options.remotes.is_empty())
+        .then(|| ("remotes", options.remotes.iter().map(remote).collect()));
+    object(of_port.into_iter().flatten().chain(remotes))
+}
+
+/// Describes a remote without its login.
+fn remote(RemoteOptions { remote, .. }: &RemoteOptions) -> Value {
+    let deny = object([
+        ("exports", if_not_empty(&remote.deny_exports)),
+        ("imports", if_not_empty(&remote.deny_imports)),
+    ]);
+    object([
+        ("local_account", (*remote.account).into()),
+        (
+            "urls",
+            remote.urls.iter().map(ToString::to_string).collect(),
+        ),
+        ("deny", Some(deny).filter(|it| *it != json!({})).into()),
+    ])
+}
+
+/// Returns an object with the fields that are not `null`.
+fn object(fields: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+    fields
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .collect()
 }
 
 fn websocket_urls(page: &Varz<'_>) -> Value {
