@@ -282,3 +282,27 @@ fn mapping_does_not_move_the_requests() {
     let server = Server::with(Driver::Epoll).conf(&conf).start();
     Service::start(&server).admit(&server, json!({"aud": "A"}));
 }
+
+#[test]
+fn service_decides_about_a_leaf_node() {
+    let conf =
+        conf(30, "A {}") + "leafnodes { listen: '127.0.0.1:-1', authorization { timeout: 30 } }";
+    let server = Server::with(Driver::Epoll).conf(&conf).start();
+    let mut service = Service::start(&server);
+    let port = server.wait_address("Listening for leafnode connections on ", TIMEOUT);
+    for (allowed, answer) in [
+        ("LEAFNODE", r#""remote_account":"A""#),
+        ("STANDARD", VIOLATION.trim_end()),
+    ] {
+        let mut leaf = RawClient::connect(([127, 0, 0, 1], port.unwrap()).into());
+        leaf.send("CONNECT {\"name\":\"edge\",\"user\":\"guest\"}\r\n");
+        let request = service.request();
+        assert_eq!(request.nats["client_info"]["kind"], "Leafnode");
+        service.grant(
+            &request,
+            json!({"aud": "A", "nats": {"allowed_connection_types": [allowed]}}),
+        );
+        let line = leaf.line();
+        assert!(line.contains(answer), "{line}");
+    }
+}
