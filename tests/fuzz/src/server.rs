@@ -3,10 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use gnatsd_core::auth::{Login, User};
+use gnatsd_core::auth::{Credentials, Login, User};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Audience, Edge, Engine, EngineConfig, NewConnection, Next, Setup};
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::leaf::HubGreeting;
+use gnatsd_core::port::PortKind;
+use gnatsd_core::proto::leaf::HubInfo;
 use gnatsd_core::time::Time;
 
 use crate::sockets::{LaneEnds, MockSocket, MockSockets};
@@ -18,7 +21,7 @@ const ROUNDS_MAX: usize = 100_000;
 
 /// Shard and key of a connection. Open all connections before one can end, because the key of a
 /// closed connection is used again.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Conn(usize, ConnKey);
 
 /// Engines of all shards with their sockets.
@@ -58,18 +61,48 @@ impl Server {
         }
     }
 
-    /// Opens a connection on a shard.
+    /// Opens the connection of a client, or a route on the shard for routes.
     pub fn open(&mut self, shard: usize) -> Conn {
-        let (engine, sockets) = &mut self.shards[shard];
-        let conn = Conn(shard, sockets.open());
-        self.connections.push(conn);
-        let cid = self.connections.len() as u64;
-        let mut opening = NewConnection::new(cid, IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
-        if engine.is_cluster_shard() {
-            opening.kind = gnatsd_core::port::PortKind::Route;
+        match self.shards[shard].0.is_cluster_shard() {
+            true => self.open_on_port(shard, PortKind::Route),
+            false => self.open_on_port(shard, PortKind::Client),
         }
+    }
+
+    /// Accepts a connection to a port on a shard.
+    pub fn open_on_port(&mut self, shard: usize, kind: PortKind) -> Conn {
+        let (conn, opening) = self.add_socket(shard, kind);
+        let (engine, sockets) = &mut self.shards[shard];
         engine.open(sockets, conn.1, opening, Time::ZERO);
         conn
+    }
+
+    /// Lets the only remote reach its hub, which has yet to confirm the login.
+    pub fn open_to_hub(&mut self) -> Conn {
+        self.shards[1].0.start_routes(Time::ZERO);
+        self.run_until_idle();
+        let (conn, mut opening) = self.add_socket(1, PortKind::Leaf);
+        let (engine, sockets) = &mut self.shards[1];
+        opening.dial = Some(sockets.hub_dials.pop().expect("a remote").id);
+        let greeting = HubGreeting {
+            info: HubInfo {
+                client_id: 1,
+                info_on_connect: true,
+                ..HubInfo::default()
+            },
+            signed: Credentials::default(),
+        };
+        engine.open_to_hub(sockets, conn.1, opening, greeting, Time::ZERO);
+        conn
+    }
+
+    /// Adds a socket. The id of its connection is its position in `connections` plus one.
+    fn add_socket(&mut self, shard: usize, kind: PortKind) -> (Conn, NewConnection) {
+        let conn = Conn(shard, self.shards[shard].1.open());
+        self.connections.push(conn);
+        let cid = self.connections.len() as u64;
+        let opening = NewConnection::new(cid, IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
+        (conn, NewConnection { kind, ..opening })
     }
 
     /// Lets the next logins succeed. Those of clients lead into `account`.
@@ -80,9 +113,23 @@ impl Server {
             account: Some(account.into()),
             terms: None,
         });
+        self.set_login(&Login::Granted(user));
+    }
+
+    /// Sets the result of the next logins.
+    pub fn set_login(&mut self, login: &Login) {
         for (_, sockets) in &mut self.shards {
-            sockets.login = Login::Granted(Arc::clone(&user));
+            sockets.login = login.clone();
         }
+    }
+
+    /// Ends the check of a login, if one is pending.
+    pub fn finish_login(&mut self, conn: Conn, login: Login) {
+        let at = self.connections.iter().rposition(|&other| other == conn);
+        let cid = at.expect("a connection") as u64 + 1;
+        let (engine, sockets) = &mut self.shards[conn.0];
+        engine.handle_login_result(sockets, conn.1, cid, login, Time::ZERO);
+        self.run_until_idle();
     }
 
     /// Opens a link of the streams on shard 0.

@@ -50,6 +50,22 @@ pub fn read_route(output: &[u8], account: &[u8]) -> Vec<Seen> {
     })
 }
 
+/// Returns the messages in the output for a leaf connection.
+///
+/// # Panics
+/// As for [`read_client`].
+pub fn read_leaf(output: &[u8]) -> Vec<Seen> {
+    read(output, |verb, words| match (verb, words) {
+        (b"LMSG" | b"HMSG", [subject] | [subject, b"|", _, ..]) => Some([subject, b""]),
+        (b"LMSG" | b"HMSG", [subject, reply] | [subject, b"+", reply, _, ..]) => {
+            Some([subject, reply])
+        }
+        (b"LS+", [_] | [_, _, _]) | (b"LS-", [_] | [_, _]) => None,
+        (b"PING" | b"PONG", []) | (b"INFO" | b"-ERR", _) => None,
+        _ => panic!("a leaf cannot read {}", output.escape_ascii()),
+    })
+}
+
 /// Splits `output` into operations. `subjects` gets the verb and the words before the sizes, and
 /// returns the subject and the reply subject of a message.
 fn read<'a>(

@@ -23,7 +23,7 @@ mod turns;
 
 use frame::Case;
 // `sockets` imports these modules from the root of its crate.
-use gnatsd_core::{auth, client, engine, interest, route};
+use gnatsd_core::{auth, client, engine, interest, leaf, route};
 
 fn main() {
     let cases: Vec<Case> = parse::CASES

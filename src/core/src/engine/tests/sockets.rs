@@ -18,6 +18,7 @@ use crate::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, LogLine, MovedConnection, Ready, Received, Sent,
 };
 use crate::interest::ConnKey;
+use crate::leaf::HubDial;
 use crate::route::{ClientUrls, Dial};
 
 /// Input that a client sends again and again.
@@ -144,6 +145,8 @@ pub(super) struct MockSockets {
     pub(super) room_requests: Vec<(u16, Lane)>,
     /// Outbound route connections requested by the engine.
     pub(super) dials: Vec<Dial>,
+    /// Connections to hubs requested by the engine.
+    pub(super) hub_dials: Vec<HubDial>,
     /// Client URLs most recently reported by the engine.
     pub(super) client_urls: Vec<String>,
     /// Cluster name most recently reported by the engine.
@@ -170,6 +173,7 @@ impl Default for MockSockets {
             ends: None,
             room_requests: Vec::new(),
             dials: Vec::new(),
+            hub_dials: Vec::new(),
             client_urls: Vec::new(),
             cluster_name: String::new(),
             log: Vec::new(),
@@ -443,6 +447,10 @@ impl Edge for MockSockets {
 
     fn dial(&mut self, dial: Dial) {
         self.dials.push(dial);
+    }
+
+    fn dial_hub(&mut self, dial: HubDial) {
+        self.hub_dials.push(dial);
     }
 
     fn announce_client_urls(&mut self, urls: &ClientUrls) {
