@@ -212,7 +212,8 @@ pub enum Fault {
     RepeatedVisit,
     /// A shard slept even though it had pending work.
     MissedWakeUp,
-    /// A message was sent to a shard that had no subscribers left.
+    /// A message was sent to a shard that had no subscribers left, or a server has kept
+    /// interest that had ended.
     StaleInterest,
     /// A shard did too much work in one event loop iteration.
     LongTurn,

@@ -8,7 +8,7 @@ use gnatsd_sim::{MUTANTS, Moment, Options, Search, Summary, mutant_named, run, r
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
-       gnatsd-sim --clusters | --accounts | --pressure [--seeds N | --seed N [--trace]] [--mutant NAME]
+       gnatsd-sim --clusters | --leaves | --accounts | --pressure [--seeds N | --seed N [--trace]] [--mutant NAME]
        gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
@@ -19,6 +19,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --mutants      each rule in turn: the first seed that finds it, within --seeds
   --seed N       this world alone
   --clusters     simulate several servers and a network with faults
+  --leaves       like --clusters, with trees of leaf nodes
   --accounts     simulate accounts with imports and mappings, on 1 to 3 servers
   --pressure     simulate replies through imports for a slow requester
   --shards N     so many shards instead of what the seed says
@@ -77,6 +78,10 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--search" => args.search = true,
             "--minutes" => args.minutes = Some(number(value()?)?),
             "--clusters" => args.options.clusters = true,
+            "--leaves" => {
+                args.options.clusters = true;
+                args.options.leaves = true;
+            }
             "--moves" => args.options.moves = true,
             "--accounts" => args.options.accounts = true,
             "--pressure" => args.options.pressure = true,

@@ -37,6 +37,8 @@ struct Judge<'a> {
     received: Vec<Vec<(MsgId, Tick)>>,
     /// Time from which the members of queue groups on other servers may have been unreachable.
     routes_fail_from: Tick,
+    /// Whether a message may reach a subscription twice or late through a tree of leaves.
+    has_two_ways: &'a dyn Fn(&Sub, &Msg) -> bool,
     findings: Vec<Finding>,
 }
 
@@ -73,12 +75,18 @@ pub fn judge(history: &History) -> Vec<Finding> {
 
 /// Checks the history of a cluster for the faults that no failure of the network excuses: messages
 /// that are repeated, reordered, changed or unexpected, and operations without a response. Routes
-/// may be lost from the time `routes_fail_from`.
-pub(crate) fn judge_received(history: &History, routes_fail_from: Tick) -> Vec<Finding> {
+/// may be lost from the time `routes_fail_from`. A message that `has_two_ways` to a subscription
+/// may arrive twice or late.
+pub(crate) fn judge_received(
+    history: &History,
+    routes_fail_from: Tick,
+    has_two_ways: &dyn Fn(&Sub, &Msg) -> bool,
+) -> Vec<Finding> {
     let mut judge = Judge::new(history);
     // A publisher's server does not confirm that the other servers have handled a message.
     judge.confirmed.fill(NEVER);
     judge.routes_fail_from = routes_fail_from;
+    judge.has_two_ways = has_two_ways;
     for sub in 0..history.subs.len() {
         judge.check_received(sub);
     }
@@ -109,6 +117,7 @@ impl<'a> Judge<'a> {
             messages: Vec::new(),
             received: Vec::new(),
             routes_fail_from: NEVER,
+            has_two_ways: &|_, _| false,
             findings: Vec::new(),
         };
         let mut by_subject = vec![Vec::new(); names];
@@ -249,7 +258,7 @@ impl<'a> Judge<'a> {
             if self.messages[id].binary_search(&msg).is_err() {
                 self.find(Fault::Unexpected, what(self));
             }
-            if self.received(id, msg) != tick {
+            if self.received(id, msg) != tick && !(self.has_two_ways)(sub, m) {
                 self.find(Fault::Duplicate, what(self));
             }
             let is_over = |pos: u32| {
@@ -472,6 +481,9 @@ impl<'a> Judge<'a> {
             if let Some((before, before_pos)) = last[from]
                 && before_pos > pos
             {
+                if (self.has_two_ways)(&self.history.subs[sub], &self.history.msgs[msg]) {
+                    continue;
+                }
                 let text = format!(
                     "{} got {} at {tick}, after {}",
                     self.describe_sub(sub),

@@ -60,6 +60,7 @@ fn flags(options: &Options) -> String {
     let accounts = options.accounts.then(|| " --accounts".to_owned());
     clusters
         .into_iter()
+        .chain(options.leaves.then(|| " --leaves".to_owned()))
         .chain(accounts)
         .chain(options.pressure.then(|| " --pressure".to_owned()))
         .chain(mutant)

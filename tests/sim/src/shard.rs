@@ -6,20 +6,24 @@
 use std::cell::{Ref, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::iter::successors;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
-use gnatsd_core::auth::{Login, Nonce, Refusal, User};
+use gnatsd_core::auth::{Credentials, Login, Nonce, Refusal, User};
 use gnatsd_core::client::{Client, CloseReason};
+use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::engine::{
     Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, MovedConnection, Mutant, Next,
     Received, Sent, Setup,
 };
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::leaf::{HubDial, HubGreeting};
 use gnatsd_core::meter::{ENDLESS_TURN, limit_calls, take_steps};
+use gnatsd_core::proto::leaf::HubInfo;
 use gnatsd_core::route::{Dial, Lookup, Task};
 use gnatsd_core::time::Time;
 
@@ -124,6 +128,38 @@ fn start_engine(setup: Setup, mutant: Option<Mutant>, now: Time) -> Box<Engine> 
     engine
 }
 
+/// Returns what a leaf needs of the first INFO of its hub.
+fn hub_greeting() -> HubGreeting {
+    HubGreeting {
+        info: HubInfo {
+            client_id: 1,
+            info_on_connect: true,
+            ..HubInfo::default()
+        },
+        signed: Credentials::default(),
+    }
+}
+
+/// Returns the routes with the ids of their servers, and then the leaf connections without ids.
+fn other_servers(engine: &Engine) -> impl Iterator<Item = (ConnSnapshot, String)> {
+    let query = ConnQuery {
+        subjects: true,
+        limit: u32::MAX,
+        ..ConnQuery::default()
+    };
+    let pages = successors(Some(engine.leaves_page(&query)), move |page| {
+        page.next
+            .map(|from| engine.leaves_page(&ConnQuery { from, ..query }))
+    });
+    let leaves = pages
+        .flat_map(|page| page.items)
+        .map(|leaf| (leaf.connection, String::new()));
+    let routes = engine.routes().into_iter();
+    routes
+        .map(|route| (route.connection, route.remote_id))
+        .chain(leaves)
+}
+
 /// Runs the loop of a simulated shard (thread). It has the same steps as the loop in
 /// `gnatsd-shards`.
 fn run_loop(
@@ -136,6 +172,7 @@ fn run_loop(
     let now = shared.borrow().now;
     let temporary_user = setup.config.auth.anonymous.clone();
     let is_slow = is_slow(&setup);
+    let has_leaves = setup.config.leaves.is_some();
     let mut engine = start_engine(setup, mutant, now);
     let mut edge = ShardEdge {
         shard,
@@ -146,37 +183,15 @@ fn run_loop(
         temporary_user,
         socket_steps: SOCKET_STEPS,
         is_slow,
+        reported_interest: has_leaves.then_some([0; 2]),
     };
     let (mut ready, mut deferred) = (Vec::new(), VecDeque::new());
     loop {
         let now = edge.shared.borrow().now;
         loop {
             match edge.next_control(&engine, &mut deferred) {
-                Some(Control::Move(plan)) => engine.begin_moves(&plan),
-                Some(Control::Open(socket, opening)) => {
-                    if mutant != Some(Mutant::OldGreeting) {
-                        engine.poll_config(&mut edge, now);
-                    }
-                    let key = edge.shared_mut().sockets.attach(shard, socket);
-                    engine.open(&mut edge, key, opening, now);
-                }
-                Some(Control::FailedDial(dial)) => engine.handle_failed_dial(dial, "failed", now),
-                Some(Control::Resolved(id, addresses)) => {
-                    let found = Some(&addresses[..]).filter(|found| !found.is_empty());
-                    engine.handle_lookup(id, found.ok_or("no such host"), now);
-                }
-                Some(Control::Configure(rollout)) => {
-                    engine.prepare_reconfiguration(&mut edge, now);
-                    edge.step(Step::Config);
-                    edge.shared_mut().receive_config(shard, rollout);
-                }
-                Some(Control::Stop) => {
-                    engine.stop(now);
-                    // A stopping shard closes all its connections in one turn.
-                    edge.socket_steps = 0;
-                    edge.shared_mut().disruptions += 1;
-                }
                 Some(Control::Exit) => return engine,
+                Some(control) => edge.apply(&mut engine, control, now),
                 None => break,
             }
         }
@@ -188,7 +203,10 @@ fn run_loop(
         ready.clear();
         match next {
             Next::Again => edge.step(Step::Loop),
-            Next::Park(until) => edge.park(until),
+            Next::Park(until) => {
+                edge.report_interest(&engine);
+                edge.park(until);
+            }
             Next::Stop => return engine,
         }
     }
@@ -209,6 +227,8 @@ struct ShardEdge<'a> {
     socket_steps: u64,
     /// Whether some turns are late.
     is_slow: bool,
+    /// Versions of the interest and of the routes at the last report. `None` outside of a tree.
+    reported_interest: Option<[u64; 2]>,
 }
 
 impl ShardEdge<'_> {
@@ -231,6 +251,54 @@ impl ShardEdge<'_> {
         deferred.remove(first?)
     }
 
+    /// Passes a control message to the engine.
+    fn apply(&mut self, engine: &mut Engine, control: Control, now: Time) {
+        let shard = self.shard;
+        match control {
+            Control::Move(plan) => engine.begin_moves(&plan),
+            Control::Open(socket, opening) => {
+                if self.shared().mutant != Some(Mutant::OldGreeting) {
+                    engine.poll_config(self, now);
+                }
+                let key = self.shared_mut().sockets.attach(shard, socket);
+                engine.open(self, key, opening, now);
+            }
+            Control::OpenToHub(socket, opening) => {
+                let key = self.shared_mut().sockets.attach(shard, socket);
+                engine.open_to_hub(self, key, opening, hub_greeting(), now);
+            }
+            Control::FailedDial(dial) => engine.handle_failed_dial(dial, "failed", now),
+            Control::FailedHubDial(dial) => engine.handle_failed_hub_dial(dial, "failed", now),
+            Control::Resolved(id, addresses) => {
+                let found = Some(&addresses[..]).filter(|found| !found.is_empty());
+                engine.handle_lookup(id, found.ok_or("no such host"), now);
+            }
+            Control::Configure(rollout) => {
+                engine.prepare_reconfiguration(self, now);
+                self.step(Step::Config);
+                self.shared_mut().receive_config(shard, rollout);
+            }
+            Control::Stop => {
+                engine.stop(now);
+                // A stopping shard closes all its connections in one turn.
+                self.socket_steps = 0;
+                self.shared_mut().disruptions += 1;
+            }
+            Control::Exit => unreachable!("the loop has ended"),
+        }
+    }
+
+    /// Records the subjects of the other servers of a tree, if they may have changed.
+    fn report_interest(&mut self, engine: &Engine) {
+        let routes = &mut self.shared.borrow_mut().routes;
+        let versions = [engine.interest_version(), routes.changes];
+        if self.reported_interest.is_some_and(|old| old != versions) {
+            self.reported_interest = Some(versions);
+            let servers = other_servers(engine).map(|(it, _)| (it.cid as usize - 1, it.subjects));
+            routes.interest = servers.collect();
+        }
+    }
+
     /// Leaves the moves so far out of the length of the turn. They have a limit of their own.
     fn forget_steps(&self) {
         take_steps();
@@ -248,9 +316,9 @@ impl ShardEdge<'_> {
             shared.trace(format_args!("shard {shard}: log {}", line.text));
         }
         // The list is expensive. Routes that end are removed from it at once.
-        if self.owns_routes && engine.stats().routes != shared.routes.registered.len() as u64 {
-            let routes = engine.routes().into_iter();
-            let routes = routes.map(|route| (route.connection.cid as usize - 1, route.remote_id));
+        let stats = self.owns_routes.then(|| engine.stats());
+        if stats.is_some_and(|it| it.routes + it.leaves != shared.routes.registered.len() as u64) {
+            let routes = other_servers(engine).map(|(it, id)| (it.cid as usize - 1, id));
             shared.routes.update(routes.collect());
         }
     }
@@ -467,6 +535,10 @@ impl Edge for ShardEdge<'_> {
 
     fn dial(&mut self, dial: Dial) {
         self.shared_mut().routes.tasks.push(Task::Dial(dial));
+    }
+
+    fn dial_hub(&mut self, dial: HubDial) {
+        self.shared_mut().routes.hub_dials.push(dial);
     }
 
     fn resolve(&mut self, lookup: Lookup) {

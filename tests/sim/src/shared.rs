@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use gnatsd_core::engine::held::Suspended;
 use gnatsd_core::engine::{EngineConfig, Move, Mutant, NewConnection};
+use gnatsd_core::leaf::HubDial;
 use gnatsd_core::meter::take_steps;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::route::{DialId, Task};
 use gnatsd_core::time::Time;
 
@@ -31,6 +33,10 @@ pub(crate) enum Control {
     Open(SocketId, NewConnection),
     /// A connection to another server could not be opened.
     FailedDial(DialId),
+    /// A connection to a hub was opened, and its first INFO was read.
+    OpenToHub(SocketId, NewConnection),
+    /// A connection to a hub could not be opened.
+    FailedHubDial(DialId),
     /// The name of other servers was resolved. An unknown name has no addresses.
     Resolved(DialId, Vec<SocketAddr>),
     /// A new configuration was sent to all shards. The value is an index into [`Shared::rollouts`].
@@ -100,7 +106,12 @@ pub(crate) struct Sleep {
 pub(crate) struct RouteState {
     /// Lookups and dials that the network has not started yet.
     pub(crate) tasks: Vec<Task>,
-    /// Socket of each registered route, with the id of the other server.
+    /// Dials of hubs that the network has not started yet.
+    pub(crate) hub_dials: Vec<HubDial>,
+    /// Subjects of each connection in `registered` when the shard last slept. Only in a tree.
+    pub(crate) interest: BTreeMap<SocketId, Vec<Box<[u8]>>>,
+    /// Socket of each registered route, with the id of the other server. Established leaf
+    /// connections follow, without an id.
     pub(crate) registered: Vec<(SocketId, String)>,
     /// Number of times that `registered` has changed.
     pub(crate) changes: u64,
@@ -212,7 +223,11 @@ impl Shared {
         let id = self.sockets.all.len();
         self.sockets.all.push(socket);
         let cid = id as u64 + 1;
-        self.send(shard, Control::Open(id, NewConnection { cid, ..opening }));
+        let control = match opening.kind == PortKind::Leaf && opening.dial.is_some() {
+            true => Control::OpenToHub,
+            false => Control::Open,
+        };
+        self.send(shard, control(id, NewConnection { cid, ..opening }));
         id
     }
 

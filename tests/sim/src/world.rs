@@ -40,6 +40,8 @@ pub struct Options {
     pub mutant: Option<Mutant>,
     /// Whether to simulate a cluster of several servers instead of one server.
     pub clusters: bool,
+    /// Whether leaf connections join those servers to a tree. It needs `clusters`.
+    pub leaves: bool,
     /// Whether to simulate several accounts, on one to three servers.
     pub accounts: bool,
     /// Whether to simulate a service that answers faster than its requester reads.
@@ -120,6 +122,8 @@ pub struct Tally {
     pub dials: u64,
     /// Number of routes that ended after both servers had used them.
     pub lost_routes: u64,
+    /// Number of subjects that the servers of a tree had to know of each other.
+    pub checked_interest: u64,
     /// Number of deliveries to other servers, of deliveries to queue groups and of statuses 503
     /// that a cluster had promised.
     pub promised: [u64; 3],
@@ -150,6 +154,7 @@ impl Tally {
         self.slowed += other.slowed;
         self.dials += other.dials;
         self.lost_routes += other.lost_routes;
+        self.checked_interest += other.checked_interest;
         self.promised = std::array::from_fn(|at| self.promised[at] + other.promised[at]);
         self.imported = std::array::from_fn(|at| self.imported[at] + other.imported[at]);
         self.splits = std::array::from_fn(|at| self.splits[at] + other.splits[at]);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use gnatsd_core::engine::NewConnection;
 use gnatsd_core::port::PortKind;
-use gnatsd_core::route::{Dial, DialId, Task};
+use gnatsd_core::route::{DialId, Lookup, Task};
 use gnatsd_core::time::Time;
 
 use super::Cluster;
-use super::names::ROUTE_PORT;
+use super::names::LEAF_PORT;
 use super::network::End;
 use super::process::ProcessId;
 use crate::history::Fault;
@@ -24,10 +24,26 @@ const DIAL_PERIOD: Duration = Duration::from_secs(10);
 /// [`DIAL_PERIOD`].
 const DIALS_MAX: usize = 40;
 
+/// What a server has asked for.
+#[derive(Debug)]
+enum Request {
+    Resolve(Lookup),
+    /// The port tells whether the connection is a route or goes to a hub.
+    Dial(DialId, SocketAddr),
+}
+
+/// Returns the report of a failed dial.
+fn failure(id: DialId, address: SocketAddr) -> Control {
+    match address.port() {
+        LEAF_PORT => Control::FailedHubDial(id),
+        _ => Control::FailedDial(id),
+    }
+}
+
 /// Lookup or dial that is in progress.
 pub(super) struct Attempt {
     process: ProcessId,
-    task: Task,
+    task: Request,
     /// Whether the dialled address does not answer, so that the attempt waits for its timeout.
     times_out: bool,
     /// Time at which the attempt continues.
@@ -40,13 +56,21 @@ impl Cluster<'_> {
         let server = &self.processes[process];
         let tasks = std::mem::take(&mut server.shared.borrow_mut().routes.tasks);
         let host = server.host;
-        for task in tasks {
+        let tasks = tasks.into_iter().map(|task| match task {
+            Task::Resolve(lookup) => Request::Resolve(lookup),
+            Task::Dial(dial) => Request::Dial(dial.id, dial.address),
+        });
+        let hub_dials = std::mem::take(&mut server.shared.borrow_mut().routes.hub_dials);
+        let hub_dials = hub_dials
+            .iter()
+            .map(|dial| Request::Dial(dial.id, dial.url.address.socket().expect("an IP address")));
+        for task in tasks.chain(hub_dials) {
             let target = match &task {
-                Task::Resolve(lookup) => lookup.name.host.clone(),
-                Task::Dial(dial) => dial.address.ip().to_string(),
+                Request::Resolve(lookup) => lookup.name.host.clone(),
+                Request::Dial(_, address) => address.ip().to_string(),
             };
             self.trace(format_args!("host {host}: {task:?}"));
-            self.tally.dials += u64::from(matches!(task, Task::Dial(_)));
+            self.tally.dials += u64::from(matches!(task, Request::Dial(..)));
             self.count_attempt(process, target);
             self.attempts.push(Attempt {
                 process,
@@ -80,12 +104,12 @@ impl Cluster<'_> {
                 continue;
             }
             let result = match attempt.task {
-                Task::Resolve(ref lookup) => {
+                Request::Resolve(ref lookup) => {
                     let addresses = self.names.resolve(&lookup.name.host, &mut self.rng);
                     Some(Control::Resolved(lookup.id, addresses))
                 }
-                Task::Dial(ref dial) if attempt.times_out => Some(Control::FailedDial(dial.id)),
-                Task::Dial(Dial { id, address, .. }) => self.dial(attempt, id, address),
+                Request::Dial(id, address) if attempt.times_out => Some(failure(id, address)),
+                Request::Dial(id, address) => self.dial(attempt, id, address),
             };
             if let Some(result) = result {
                 let server = &self.processes[process];
@@ -101,7 +125,15 @@ impl Cluster<'_> {
     fn dial(&mut self, attempt: Attempt, id: DialId, address: SocketAddr) -> Option<Control> {
         let own = self.processes[attempt.process].host;
         let passes = |from, to| self.network.passes(from, to, self.now);
-        let owner = self.names.owner(address.ip());
+        // The dial of a hub includes its first INFO.
+        let is_silent = |host: usize| {
+            address.port() == LEAF_PORT
+                && self.running[host].is_some_and(|hub| self.processes[hub].is_paused(self.now))
+        };
+        let owner = self
+            .names
+            .owner(address.ip())
+            .filter(|&host| !is_silent(host));
         let Some(host) = owner.filter(|&host| passes(own, host) && passes(host, own)) else {
             self.attempts.push(Attempt {
                 times_out: true,
@@ -111,25 +143,34 @@ impl Cluster<'_> {
             return None;
         };
         let Some(other) = self.running[host] else {
-            return Some(Control::FailedDial(id));
+            return Some(failure(id, address));
         };
-        self.connect(attempt.process, id, other);
+        self.connect(attempt.process, id, other, address.port());
         None
     }
 
     /// Creates the link for a dial of the server `own` that has reached the server `other`.
-    fn connect(&mut self, own: ProcessId, dial: DialId, other: ProcessId) {
+    fn connect(&mut self, own: ProcessId, dial: DialId, other: ProcessId, port: u16) {
         if self.is_quiet {
             let text = format!("connects to process {other} after the quiet time");
             let finding = self.processes[own].finding(Fault::TooManyDials, &text);
             self.findings.push(finding);
         }
+        let is_leaf = port == LEAF_PORT;
+        if is_leaf {
+            self.record_way(own, other);
+        }
         let sides = [(own, other, Some(dial)), (other, own, None)];
         let ends = sides.map(|(process, peer, dial)| {
-            let port = if dial.is_some() { ROUTE_PORT } else { 40_000 };
+            let port = if dial.is_some() { port } else { 40_000 };
             let opening = NewConnection {
                 dial,
-                kind: PortKind::Route,
+                kind: if is_leaf {
+                    PortKind::Leaf
+                } else {
+                    PortKind::Route
+                },
+                is_greeted: is_leaf,
                 ..NewConnection::new(0, self.processes[peer].address.into(), port)
             };
             let [arrived_max, unread_max] = [0; 2].map(|_| *self.rng.pick(self.socket_sizes));

@@ -80,15 +80,20 @@ impl Cluster<'_> {
     /// Returns whether two running servers must have a route after the quiet time.
     fn needs_route(&self, a: ProcessId, b: ProcessId) -> bool {
         let [host_a, host_b] = [a, b].map(|process| self.processes[process].host);
+        if !self.plan.is_same_site(host_a, host_b) {
+            return false;
+        }
         let is_known = self.listed_with(host_a)[host_b] || self.met_pairs.contains(&pair(a, b));
         self.is_listed(host_a, host_b) || is_known && !self.removed_pairs.contains(&pair(a, b))
     }
 
     /// Checks that each server has one working route to each server that it can know, and no other.
+    /// A leaf must also have one connection to a hub.
     pub(super) fn check_mesh(&mut self) {
         self.is_quiet = true;
         let running: Vec<ProcessId> = self.running.iter().flatten().copied().collect();
         let mut working = vec![0; self.processes.len()];
+        let mut hubs = vec![0; self.processes.len()];
         for (at, &a) in running.iter().enumerate() {
             for &b in &running[at + 1..] {
                 let mut links = self.network.links.iter();
@@ -99,6 +104,10 @@ impl Cluster<'_> {
                 });
                 working[a] += usize::from(has_route);
                 working[b] += usize::from(has_route);
+                let is_member = self
+                    .plan
+                    .is_same_site(self.processes[a].host, self.processes[b].host);
+                hubs[b] += usize::from(has_route && !is_member);
                 if !has_route && self.needs_route(a, b) {
                     let [a, b] = [a, b].map(|process| self.processes[process].host);
                     let text = format!("hosts {a} and {b} do not have exactly one working route");
@@ -109,6 +118,12 @@ impl Cluster<'_> {
         }
         for process in running {
             let server = &self.processes[process];
+            let mut listed = self.plan.hosts[server.host].hubs.iter();
+            if hubs[process] != usize::from(listed.any(|&hub| self.running[hub].is_some())) {
+                let text = format!("{} connections to hubs work", hubs[process]);
+                self.findings
+                    .push(server.finding(Fault::WrongRoutes, &text));
+            }
             let routes = &server.shared.borrow().routes.registered;
             if routes.len() != working[process] {
                 let text = format!("{} of the routes {routes:?} work", working[process]);

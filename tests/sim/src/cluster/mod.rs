@@ -4,8 +4,11 @@
 //!   seed ──> plan (timeline, traffic) ──> events ──> processes ══ network ══ processes
 //!
 //!            dials, names: open the links of the network
+//!            tree:         joins servers and clusters with leaf connections
+//!            two_ways:     finds the messages that a tree may repeat
 //!            rests:        records which routes are in place
 //!            promises:     checks the deliveries and the statuses 503
+//!            interest:     checks what the servers of a tree know of each other
 //!            liveness:     checks that routes stay open and come back
 //!            stage:        lends the servers to a simulation with other clients
 //! ```
@@ -17,6 +20,7 @@
 mod clients;
 mod dials;
 mod events;
+mod interest;
 mod liveness;
 mod names;
 mod network;
@@ -27,8 +31,11 @@ mod rests;
 mod stage;
 mod timeline;
 mod traffic;
+mod tree;
+mod two_ways;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use corosensei::stack::DefaultStack;
@@ -93,6 +100,10 @@ pub(crate) struct Cluster<'a> {
     removed_pairs: BTreeSet<(ProcessId, ProcessId)>,
     /// Time of the first fault that may end a route.
     routes_fail_from: Tick,
+    /// For each host, the leaf and the hub of the last connection that its remote has opened.
+    last_hub_links: [Option<(ProcessId, ProcessId)>; HOSTS_MAX],
+    /// Times of the messages that may have been on their way when a leaf got another way.
+    two_ways: Vec<RangeInclusive<Tick>>,
     /// Whether the quiet time after the last fault has passed.
     is_quiet: bool,
     findings: Vec<Finding>,
@@ -103,7 +114,7 @@ impl<'a> Cluster<'a> {
     /// Plans the cluster of a seed. `stacks` lends call stacks to the shards.
     pub(crate) fn new(seed: u64, options: &Options, stacks: &'a mut Vec<DefaultStack>) -> Self {
         let mut rng = Rng::new(seed);
-        let plan = timeline::create_plan(rng.split());
+        let plan = timeline::create_plan(rng.split(), options.leaves);
         Cluster::with_plan(rng, plan, options, stacks)
     }
 
@@ -139,6 +150,8 @@ impl<'a> Cluster<'a> {
             met_pairs: BTreeSet::new(),
             removed_pairs: BTreeSet::new(),
             routes_fail_from: NEVER,
+            last_hub_links: [None; HOSTS_MAX],
+            two_ways: Vec::new(),
             is_quiet: false,
             findings: Vec::new(),
             tally: Tally::default(),
@@ -151,8 +164,8 @@ impl<'a> Cluster<'a> {
     pub(crate) fn run(mut self) -> Result<Tally, Vec<Finding>> {
         let plan = &self.plan;
         self.trace(format_args!(
-            "{:?}, {:?}, PINGs every {:?}, {:?}",
-            plan.topology, plan.severity, plan.ping_interval, plan.hosts
+            "{:?}, {:?}, PINGs every {:?}, {:?}, {:?}",
+            plan.topology, plan.severity, plan.ping_interval, plan.hosts, plan.sites
         ));
         self.run_steps();
         // A fault that has ended the run comes first, because it causes gaps in the history.
@@ -162,7 +175,11 @@ impl<'a> Cluster<'a> {
                 findings.extend(server.end(&mut self.tally, self.stacks).err());
             }
         }
-        findings.extend(oracle::judge_received(&self.history, self.routes_fail_from));
+        findings.extend(oracle::judge_received(
+            &self.history,
+            self.routes_fail_from,
+            &|sub, msg| self.has_two_ways(sub, msg),
+        ));
         let (promised, broken) = promises::judge(&self);
         findings.extend(broken);
         self.tally.promised = promised;

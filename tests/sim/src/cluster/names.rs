@@ -7,6 +7,8 @@ use crate::rng::Rng;
 
 /// Port on which all servers accept routes.
 pub(super) const ROUTE_PORT: u16 = 6222;
+/// Port on which the servers of a tree accept leaves.
+pub(super) const LEAF_PORT: u16 = 7422;
 /// Name that stands for all hosts.
 pub(super) const ALL_HOSTS: &str = "bus";
 

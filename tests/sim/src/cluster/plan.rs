@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::tree::Site;
 use crate::rng::Rng;
 use crate::scenario::{self, Action, ClientId};
 
@@ -111,7 +112,9 @@ pub(super) struct HostOptions {
     /// Number of shards with clients. The shard for the routes follows them.
     pub(super) client_shards: usize,
     pub(super) routes: Vec<RouteEntry>,
-    /// Whether the name of the cluster is configured.
+    /// Hosts in the URLs of the remote. They are in one site.
+    pub(super) hubs: Vec<HostId>,
+    /// Whether the name of the cluster is configured, or that of a single server in a tree.
     pub(super) has_cluster_name: bool,
     /// Whether the other servers are told the name of the host instead of its address.
     pub(super) advertises_name: bool,
@@ -129,6 +132,8 @@ pub(super) struct Plan {
     /// Option `ping_interval` of the routes.
     pub(super) ping_interval: Duration,
     pub(super) hosts: Vec<HostOptions>,
+    /// Sites in the order of their hosts.
+    pub(super) sites: Vec<Site>,
     /// Host and settings of each client.
     pub(super) clients: Vec<(HostId, scenario::Plan)>,
     /// Events with their times since the start of the simulation.
@@ -142,6 +147,14 @@ impl Plan {
         Plan::with_hosts(rng, count)
     }
 
+    /// Like [`new`](Self::new), for a tree of leaves.
+    pub(super) fn with_leaves(rng: &mut Rng) -> Self {
+        let count = *rng.pick(&[2, 3, 3, 4, 4, HOSTS_MAX]);
+        let mut plan = Plan::with_hosts(rng, count);
+        plan.make_tree(rng);
+        plan
+    }
+
     /// Chooses the options of `count` hosts. A single one has no routes.
     pub(super) fn with_hosts(rng: &mut Rng, count: usize) -> Self {
         let topology = Topology::random(rng);
@@ -150,6 +163,7 @@ impl Plan {
         let host = |at| HostOptions {
             client_shards: *rng.pick(&[1, 1, 2, 2, SHARDS_MAX - 1]),
             routes: topology.routes(count),
+            hubs: Vec::new(),
             has_cluster_name: count - at <= named_hosts,
             advertises_name: has_host_names && rng.once_in(4),
             knows_address: !rng.once_in(4),
@@ -165,6 +179,10 @@ impl Plan {
             has_host_names,
             ping_interval: Duration::from_secs(*rng.pick(&[5, 30, 30, 30, 120, 120])),
             hosts,
+            sites: vec![Site {
+                hosts: 0..count,
+                ..Site::default()
+            }],
             clients: Vec::new(),
             events: Vec::new(),
         }

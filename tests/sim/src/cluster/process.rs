@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use corosensei::stack::DefaultStack;
 use gnatsd_core::auth::AuthRules;
-use gnatsd_core::engine::{ClusterConfig, EngineConfig, Setup};
+use gnatsd_core::engine::{ClusterConfig, EngineConfig, PortRules, Setup, Timeouts};
+use gnatsd_core::leaf::LeafConfig;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::route::RouteInfo;
 use gnatsd_core::route::{Address, MeshConfig, RouteUrl};
 use gnatsd_core::time::Time;
@@ -27,6 +29,8 @@ use crate::world::{self, Options, Tally};
 const OPERATION_BYTES_MAX: usize = 4 * 1024;
 /// Time for which a route may accept no data.
 const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
+/// Time in which a leaf must log in.
+const LEAF_LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Index of a server in the order of the starts. A restart creates another one.
 pub(super) type ProcessId = usize;
@@ -159,7 +163,42 @@ impl Process {
             },
             ..ClusterConfig::default()
         });
+        if plan.has_leaves() {
+            self.add_leaf_options(plan, &mut config);
+        }
         config
+    }
+
+    /// Adds the names, the port for leaves and the remote of a server in a tree.
+    fn add_leaf_options(&self, plan: &Plan, config: &mut EngineConfig) {
+        let site = plan.site(self.host);
+        config.info.server_id.clone_from(&self.server_id);
+        config.info.server_name = match plan.hosts[self.host].has_cluster_name {
+            true => format!("n{}", self.host),
+            false => self.server_id.clone(),
+        };
+        config.cluster.take_if(|_| site.hosts.len() == 1);
+        if let Some(ClusterConfig { info, .. }) = &mut config.cluster {
+            if !info.cluster_dynamic {
+                info.cluster = format!("site{}", site.hosts.start);
+            }
+            info.lnoc = true;
+            info.lnocu = true;
+            info.ln = true;
+            config.info.cluster.clone_from(&info.cluster);
+        }
+        *config.other_ports.slot(PortKind::Leaf) = Some(PortRules {
+            info: config.info.clone(),
+            auth: AuthRules {
+                timeout: LEAF_LOGIN_TIMEOUT,
+                ..AuthRules::default()
+            },
+            timeouts: Timeouts::of(&config.limits),
+        });
+        config.leaves = Some(LeafConfig {
+            remotes: Vec::from_iter(plan.remote(self.host).map(Arc::new)),
+            reconnect_delay: Duration::from_millis(site.reconnect_millis),
+        });
     }
 
     /// Sends the options in `plan` to all shards.

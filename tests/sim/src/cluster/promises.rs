@@ -10,7 +10,7 @@ use super::Cluster;
 use super::plan::HostId;
 use super::process::ProcessId;
 use super::rests::{Rest, Settled};
-use crate::history::{ConnId, Fault, Finding, Msg, MsgId, NEVER, Sub, Tick};
+use crate::history::{ConnId, Fault, Finding, History, Msg, MsgId, NEVER, Sub, Tick};
 
 /// Index in [`Tally::promised`](crate::world::Tally::promised) for deliveries to other servers.
 const COPIES: usize = 0;
@@ -64,6 +64,14 @@ pub(super) fn judge(cluster: &Cluster<'_>) -> ([u64; 3], Vec<Finding>) {
     (promises.counts, promises.findings)
 }
 
+/// Returns whether a subscription has had its UNSUB, its maximum or its end by the time `tick`.
+pub(super) fn has_ended(history: &History, sub: &Sub, tick: Tick) -> bool {
+    let is_full = |max: usize| sub.got.get(max - 1).is_some_and(|&(_, at)| at <= tick);
+    history.conns[sub.conn].left <= tick
+        || sub.unsub.is_some_and(|unsub| unsub.sent <= tick)
+        || sub.max.is_some_and(|u| u.sent <= tick && is_full(u.max))
+}
+
 fn has_received(sub: &Sub, id: MsgId) -> bool {
     sub.got.iter().any(|&(msg, _)| msg == id)
 }
@@ -99,12 +107,8 @@ impl<'a> Promises<'a> {
         (is_handled && state(start) == state(end)).then_some(Window { start, end })
     }
 
-    /// Returns whether a subscription has had its UNSUB, its maximum or its end by the time `tick`.
     fn has_ended(&self, sub: &Sub, tick: Tick) -> bool {
-        let is_full = |max: usize| sub.got.get(max - 1).is_some_and(|&(_, at)| at <= tick);
-        self.cluster.history.conns[sub.conn].left <= tick
-            || sub.unsub.is_some_and(|unsub| unsub.sent <= tick)
-            || sub.max.is_some_and(|u| u.sent <= tick && is_full(u.max))
+        has_ended(&self.cluster.history, sub, tick)
     }
 
     fn find(&mut self, fault: Fault, id: MsgId, window: Window<'_>, text: &str) {
@@ -158,10 +162,20 @@ impl<'a> Promises<'a> {
         let (host, _) = self.place(sub.conn);
         let is_local = self.place(sub.conn) == self.place(msg.conn);
         let request = self.direct_request(msg, sub);
+        let plan = &self.cluster.plan;
+        let (from, _) = self.place(msg.conn);
+        if plan.denies(history.name(msg.subject), from, host) {
+            if has_received(sub, id) {
+                let text = format!("message {id} has passed a deny list on its way to host {host}");
+                let fault = Fault::Unexpected;
+                self.findings.push(Finding { fault, text });
+            }
+            return;
+        }
         let route = |rest: &Rest| {
-            let link = self.server(rest, msg.conn)?.links[host];
+            self.server(rest, msg.conn)?;
             self.server(rest, sub.conn)?;
-            (is_local || link.is_some()).then_some(link)
+            plan.path(rest, from, host)
         };
         let Some(window) = self.window(request.unwrap_or(msg).sent, msg, route) else {
             return;
@@ -199,6 +213,26 @@ impl<'a> Promises<'a> {
         if !members.iter().any(stays) || members.iter().any(disconnects) {
             return;
         }
+        // A message does not return over a leaf connection, and one from a hub takes no route.
+        let is_at_home = |sub: &Sub| {
+            self.cluster
+                .plan
+                .is_same_site(self.place(sub.conn).0, self.place(msg.conn).0)
+        };
+        let is_dead_end = |sub: &&Sub| {
+            let takes_over = |other: &&Sub| {
+                self.place(other.conn) == self.place(sub.conn)
+                    || is_at_home(other) && is_at_home(sub)
+            };
+            self.has_ended(sub, end)
+                && !self.has_ended(sub, start)
+                && !members
+                    .iter()
+                    .any(|other| stays(other) && takes_over(other))
+        };
+        if members.iter().any(is_dead_end) {
+            return;
+        }
         self.counts[GROUP_MESSAGES] += 1;
         if !members.iter().any(|sub| has_received(sub, id)) {
             let group = members[0].queue.map(|queue| history.name(queue));
@@ -221,15 +255,23 @@ impl<'a> Promises<'a> {
             let fault = Fault::FalseNoResponders;
             self.findings.push(Finding { fault, text });
         }
-        let server = |rest: &Rest| self.server(rest, conn).filter(|s| s.unsettled_routes == 0);
+        let plan = &self.cluster.plan;
+        let server = |rest: &Rest| {
+            let own = self
+                .server(rest, conn)
+                .filter(|s| s.unsettled_routes == 0)?;
+            // In a tree, interest also comes from servers that are further away.
+            let others = plan.has_leaves().then_some(rest.servers);
+            (others.is_none() || rest.is_calm).then_some((own, others))
+        };
         let wants_status = msg.reply.is_some() && history.conns[conn].kind.headers;
         let window = wants_status.then(|| self.window(msg.sent, msg, server));
         let Some(window) = window.flatten() else {
             return;
         };
-        let links = server(window.start).map(|server| server.links);
         let may_be_known = |sub: &&Sub| {
-            let has_route = links.is_some_and(|links| links[self.place(sub.conn).0].is_some());
+            let path = plan.path(window.start, self.place(conn).0, self.place(sub.conn).0);
+            let has_route = path.is_some_and(|links| !links.is_empty());
             (has_route || self.place(sub.conn) == self.place(conn))
                 && sub.sent <= window.end.tick
                 && !self.has_ended(sub, window.start.tick)

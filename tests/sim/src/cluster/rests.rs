@@ -3,7 +3,7 @@
 //! A *rest* is a moment at which nothing can run until the clock advances. A server is *settled* at
 //! a rest if it has handled everything that its clients have sent. A route is settled if both
 //! servers are, and if they have read everything on it. The two servers then know each other's
-//! interest, and have delivered each other's messages.
+//! interest, and have delivered each other's messages. A leaf connection counts as a route here.
 
 use super::Cluster;
 use super::liveness::pair;
@@ -31,7 +31,9 @@ pub(super) struct Rest {
     pub(super) tick: Tick,
     /// For each host, its server if that is running and settled.
     pub(super) servers: [Option<Settled>; HOSTS_MAX],
-    /// Whether all running servers are settled, and have settled routes to each other and no other.
+    /// Whether all running servers and all of their routes are settled.
+    pub(super) is_calm: bool,
+    /// Whether the rest is calm, and there is a path between any two running servers.
     pub(super) is_whole: bool,
 }
 
@@ -44,7 +46,8 @@ impl Cluster<'_> {
             let shared = self.processes[end.process].shared.borrow();
             let mut routes = shared.routes.registered.iter();
             routes.clone().any(|(socket, _)| *socket == end.socket)
-                && routes.all(|(socket, id)| (*socket == end.socket) == (id == other_id))
+                && (!self.plan.is_same_site(end.host, other.host)
+                    || routes.all(|(socket, id)| (*socket == end.socket) == (id == other_id)))
         })
     }
 
@@ -84,7 +87,6 @@ impl Cluster<'_> {
                 links: [None; HOSTS_MAX],
             })
         });
-        let mut settled_routes = 0;
         for at in 0..self.network.links.len() {
             let link = &self.network.links[at];
             let [a, b] = [0, 1].map(|end| (link.ends[end].host, link.ends[end].process));
@@ -100,20 +102,29 @@ impl Cluster<'_> {
                     server.unsettled_routes -= 1;
                 }
             }
-            settled_routes += 1;
             if !std::mem::replace(&mut self.network.links[at].is_established, true) {
                 self.met_pairs.insert(pair(a.1, b.1));
             }
         }
-        let running = self.running.iter().flatten().count();
-        let is_complete = |server: &&Settled| server.unsettled_routes == 0;
-        let rest = Rest {
+        self.add_rest(servers);
+    }
+
+    /// Adds a rest, unless nothing has changed since the last one.
+    fn add_rest(&mut self, servers: [Option<Settled>; HOSTS_MAX]) {
+        let hosts = || (0..HOSTS_MAX).filter(|&host| self.running[host].is_some());
+        let mut rest = Rest {
             tick: self.history.now(),
             servers,
-            is_whole: servers.iter().flatten().filter(is_complete).count() == running
-                && 2 * settled_routes + running == running * running,
+            is_calm: hosts().all(|host| servers[host].is_some_and(|it| it.unsettled_routes == 0)),
+            is_whole: false,
         };
-        if self.rests.last() != Some(&rest) {
+        let state = |rest: &Rest| (rest.tick, rest.servers, rest.is_calm);
+        if self.rests.last().map(state) != Some(state(&rest)) {
+            rest.is_whole = rest.is_calm
+                && hosts().all(|a| hosts().all(|b| self.plan.path(&rest, a, b).is_some()));
+            if rest.is_calm && self.plan.has_leaves() {
+                self.check_interest(&rest);
+            }
             self.rests.push(rest);
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::plan::{Damage, Event, HOSTS_MAX, HostId, Plan, Severity, Topology, pick_millis};
 use super::traffic::Traffic;
 use crate::rng::Rng;
+use crate::scenario::Action;
 
 /// Time for which the complete mesh is watched after the quiet time.
 const WATCH_TIME: Duration = Duration::from_secs(35);
@@ -29,8 +30,11 @@ struct Timeline {
 }
 
 /// Creates the plan of a cluster. Its events are sorted by time.
-pub(super) fn create_plan(mut rng: Rng) -> Plan {
-    let mut plan = Plan::new(&mut rng);
+pub(super) fn create_plan(mut rng: Rng, has_leaves: bool) -> Plan {
+    let mut plan = match has_leaves {
+        true => Plan::with_leaves(&mut rng),
+        false => Plan::new(&mut rng),
+    };
     let mut timeline = Timeline {
         traffic: Traffic::new(rng.split(), &mut plan),
         rng,
@@ -66,6 +70,14 @@ impl Timeline {
         now = now.max(self.faults_end) + quiet_time(self.plan.ping_interval);
         self.plan.add(now, Event::CheckMesh);
         self.traffic.add_probes(&mut self.plan, now);
+        if self.plan.has_leaves() {
+            for client in 0..self.plan.clients.len() {
+                self.plan.add(
+                    now + WATCH_TIME / 2,
+                    Event::Act(client, vec![Action::Close]),
+                );
+            }
+        }
         self.plan.add(now + WATCH_TIME, Event::CheckMesh);
     }
 
@@ -117,7 +129,7 @@ impl Timeline {
             0..=1 => return self.partition(at, host, &MILLIS),
             2..=3 => return self.pause(at, host, &MILLIS),
             4..=5 => return self.restart(at, host),
-            6 => {
+            6 if !self.plan.has_leaves() => {
                 let routes = Topology::random(&mut self.rng).routes(self.plan.hosts.len());
                 self.plan.add(at, Event::Reload(host, routes));
             }

@@ -2,7 +2,7 @@
 
 use gnatsd_tiers::by_tier;
 
-use crate::{Options, run, run_many};
+use crate::{Options, Tally, run, run_many};
 
 fn clusters() -> Options {
     Options {
@@ -13,8 +13,24 @@ fn clusters() -> Options {
 
 #[test]
 fn promises_of_clusters_hold() {
-    let seeds = by_tier(40, 500);
-    let summary = run_many(1, seeds, 2, 3, &clusters());
+    check_seeds(by_tier(40, 500), &clusters());
+}
+
+#[test]
+fn promises_of_trees_of_leaves_hold() {
+    let seeds = by_tier(30, 400);
+    let tally = check_seeds(
+        seeds,
+        &Options {
+            leaves: true,
+            ..clusters()
+        },
+    );
+    assert!(tally.checked_interest > 50 * seeds, "{tally:?}");
+}
+
+fn check_seeds(seeds: u64, options: &Options) -> Tally {
+    let summary = run_many(1, seeds, 2, 3, options);
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(summary.seeds, seeds);
@@ -23,6 +39,7 @@ fn promises_of_clusters_hold() {
     assert!(tally.lost_routes > seeds / 2, "{tally:?}");
     assert!(tally.lane_stalls > seeds, "{tally:?}");
     assert!(tally.promised.iter().all(|&n| n > 4 * seeds), "{tally:?}");
+    tally
 }
 
 /// Replays a seed in which a server forgot a member that had restarted between its report and the
