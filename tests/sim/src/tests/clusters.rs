@@ -11,6 +11,13 @@ fn clusters() -> Options {
     }
 }
 
+fn leaves() -> Options {
+    Options {
+        leaves: true,
+        ..clusters()
+    }
+}
+
 #[test]
 fn promises_of_clusters_hold() {
     check_seeds(by_tier(40, 500), &clusters());
@@ -19,13 +26,7 @@ fn promises_of_clusters_hold() {
 #[test]
 fn promises_of_trees_of_leaves_hold() {
     let seeds = by_tier(30, 400);
-    let tally = check_seeds(
-        seeds,
-        &Options {
-            leaves: true,
-            ..clusters()
-        },
-    );
+    let tally = check_seeds(seeds, &leaves());
     assert!(tally.checked_interest > 50 * seeds, "{tally:?}");
 }
 
@@ -49,6 +50,16 @@ fn check_seeds(seeds: u64, options: &Options) -> Tally {
 fn seeds_of_fixed_cluster_faults_pass() {
     for seed in [5316, 9328] {
         if let Err(failure) = run(seed, &clusters()) {
+            panic!("{failure}");
+        }
+    }
+}
+
+/// Replays seeds in which a server lowers the weight of a queue group during a held delivery.
+#[test]
+fn seeds_of_fixed_leaf_faults_pass() {
+    for seed in [3976, 5620] {
+        if let Err(failure) = run(seed, &leaves()) {
             panic!("{failure}");
         }
     }

@@ -114,7 +114,7 @@ pub(super) enum Ending {
     /// More receivers follow.
     Unfinished,
     Finished,
-    /// The delivery is finished, and this shard has got new subscriptions since it began.
+    /// The delivery is finished, and this shard may have members that it has not tried.
     FinishedLate,
 }
 

@@ -460,7 +460,9 @@ impl Held {
             None => fanout.copy(&message, Some(&guard)),
         };
         self.progress = fanout.finish();
-        let is_late = interest.has_new_subscriptions(&self.receivers)
+        // The members on other servers were chosen at the start, so others may be left.
+        let is_late = cx.is_cluster_shard
+            || interest.has_new_subscriptions(&self.receivers)
             || self.revision != connections.revision();
         let ending = match is_done {
             true if is_late => Ending::FinishedLate,

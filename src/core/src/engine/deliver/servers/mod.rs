@@ -133,7 +133,13 @@ impl Fanout<'_> {
         for receiver in receivers {
             match receiver.group {
                 Some(name_hash) if !is_open || !guard.contains(self.subs, receiver.target.sub) => {
-                    self.leave_unserved(name_hash)
+                    match is_open
+                        .then(|| self.other_member(receiver, guard))
+                        .flatten()
+                    {
+                        Some(other) => left.push(other),
+                        None => self.leave_unserved(name_hash),
+                    }
                 }
                 _ => left.extend(is_open.then_some(*receiver)),
             }
@@ -141,6 +147,25 @@ impl Fanout<'_> {
         if !left.is_empty() {
             self.send(&left, message, origin);
         }
+    }
+
+    /// Returns a member that replaces the ended `receiver` in its copy. A server that lowers the
+    /// weight of a group still wants the message, and may not be able to take a second copy.
+    fn other_member(&mut self, receiver: &Receiver, guard: &StillReceives<'_>) -> Option<Receiver> {
+        let set = self.set;
+        let members = set
+            .group_with_hash(receiver.group?)?
+            .members
+            .walk(&mut self.meter);
+        let current = members
+            .iter()
+            .filter(|it| guard.contains(self.subs, it.sub));
+        let mut others = current.map(|&target| Receiver {
+            target,
+            is_shadow: self.subs[target.sub].parent().is_some(),
+            ..*receiver
+        });
+        others.find(|other| other.copy_key(set) == receiver.copy_key(set))
     }
 
     /// Lets the publisher pause for an accepted leaf only if nobody else waits for its message.
