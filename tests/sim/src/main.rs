@@ -96,6 +96,12 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             _ => return Err(format!("{word} is unknown\n{USAGE}")),
         }
     }
+    check_combination(&args)?;
+    Ok(args)
+}
+
+/// Refuses options that do not work together.
+fn check_combination(args: &Args) -> Result<(), String> {
     if args.minutes.is_some() && !args.search {
         return Err("--minutes needs --search".to_owned());
     }
@@ -117,7 +123,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     {
         return Err("--pressure combines only with --shards and --mutant".into());
     }
-    Ok(args)
+    Ok(())
 }
 
 /// Simulates each deliberately broken server variant (mutant). Returns `true` if all of them were
