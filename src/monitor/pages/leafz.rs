@@ -92,7 +92,14 @@ fn select(request: &Request<'_>) -> Result<Vec<LeafSnapshot>, PageError> {
     let mut leaves = shards.leaves(query)?;
     leaves.sort_unstable_by_key(|leaf| leaf.connection.cid);
     if query.subjects {
-        shards.complete_subjects(leaves.iter_mut().map(|it| &mut it.connection).collect())?;
+        // The list of all subscriptions leaves out those of other servers in the system account.
+        let system = request.config.accounts.system().map(|it| &**it.name());
+        let connections = leaves.iter_mut().map(|it| &mut it.connection);
+        shards.complete_subjects(
+            connections
+                .filter(|it| it.account.name() != system)
+                .collect(),
+        )?;
     }
     Ok(leaves)
 }

@@ -72,6 +72,25 @@ fn both_ends_show_the_connection_and_count_it_apart_from_clients() {
     });
 }
 
+#[test]
+fn refused_attempts_appear_only_as_their_remote() {
+    both_drivers(|driver| {
+        let port = reserve_port();
+        let start = |conf: String| Server::with(driver).conf(&conf).monitor().start();
+        let _hub = start(hub_conf(port) + "authorization { user: e, password: p }");
+        let edge = start(leaf_conf("e:wrong@", port, "A") + "accounts { A {} }");
+        wait_state(&edge, "the error of the hub", |page| {
+            page["down_remotes"]
+                .to_string()
+                .contains("Authorization Violation")
+        });
+        assert_eq!(
+            edge.http("/connz?state=all").json()["connections"],
+            json!([])
+        );
+    });
+}
+
 /// Checks a server with one client, after five bytes have gone from the edge to the hub.
 fn check_end(server: &Server, other: &str, account: &str) {
     let is_spoke = other == "hub";

@@ -7,7 +7,12 @@ use crate::interest::{AccountId, ConnKey};
 impl Connection {
     /// Returns whether this is a client or a leaf connection. `/connz` and the events show these.
     pub(crate) fn is_client_or_leaf(&self) -> bool {
-        self.is_client() || self.peer.is_leaf()
+        self.is_client() || self.peer.is_leaf() && !self.is_attempt_to_hub()
+    }
+
+    /// Returns whether this leads to a hub that has not admitted it. Monitoring shows its remote.
+    pub(crate) fn is_attempt_to_hub(&self) -> bool {
+        self.peer.is_leaf() && self.peer.is_dialled() && self.user.is_none()
     }
 
     /// Returns the account of a client that has logged in, or does not have to. It stays the same

@@ -292,6 +292,9 @@ impl ClosedConnections {
         interest: &Interest,
         (reason, pending_bytes): (CloseReason, usize),
     ) {
+        if connection.is_attempt_to_hub() {
+            return;
+        }
         let mut subjects = Vec::new();
         for id in interest.of_conn(&connection.subs) {
             let subject = interest.sub(id).subject();
