@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::api::{ConsumerConfig, DeliverPolicy};
 use crate::format::{Entry, Position, SEQUENCE_MAX};
-use crate::store::{Fault, Lookup, Store};
+use crate::store::{Fault, Gaps, Lookup, Store};
 use crate::subjects::Filter;
 
 /// Finds the next new message of a consumer, and keeps the exact number of those that remain.
@@ -17,6 +17,7 @@ pub(super) struct Cursor {
     /// Sequence from which on all matching messages are still to be delivered.
     next: u64,
     remaining: u64,
+    gaps: Gaps,
 }
 
 /// Returns the position of a new consumer. `has_history` tells whether a subject can have more
@@ -75,12 +76,14 @@ impl Cursor {
                 .collect();
         }
         let next = position.stream_sequence.max(position.only_last_until) + 1;
-        let remaining = initial.len() as u64 + store.count(next, &filter).await?;
+        let (count, gaps) = store.count_with_gaps(next, &filter).await?;
+        let remaining = initial.len() as u64 + count;
         Ok(Self {
             filter,
             initial,
             next,
             remaining,
+            gaps,
         })
     }
 
@@ -90,6 +93,11 @@ impl Cursor {
 
     pub(super) fn remaining(&self) -> u64 {
         self.remaining
+    }
+
+    /// Returns the sequence from which on all matching messages are still to be delivered.
+    pub(super) fn next(&self) -> u64 {
+        self.next
     }
 
     /// Returns whether a matching message is still to be delivered.
@@ -129,7 +137,9 @@ impl Cursor {
         } else if let Some(sequence) = self.initial.first() {
             return Ok(store.try_entry(*sequence));
         }
-        let lookup = store.try_next(self.next, &self.filter).await?;
+        let lookup = store
+            .try_next(self.next, &self.filter, &mut self.gaps)
+            .await?;
         if let Lookup::Found(Entry { sequence, .. }) | Lookup::Evicted(sequence) = lookup {
             // No search needs to look at the messages before it again.
             self.next = sequence;

@@ -204,7 +204,7 @@ impl Consumer {
         self.acks.position().floor
     }
 
-    fn filter(&self) -> &Filter {
+    pub(crate) fn filter(&self) -> &Filter {
         self.cursor.filter()
     }
 
@@ -364,6 +364,13 @@ impl Consumer {
     /// Returns whether a matching message is not yet delivered or not acknowledged.
     pub(crate) fn needs(&self, sequence: u64) -> bool {
         self.cursor.contains(sequence) || self.acks.is_unacknowledged(sequence)
+    }
+
+    /// Returns a sequence below which the consumer [needs](Self::needs) no message.
+    pub(crate) fn lowest_needed(&self) -> u64 {
+        let undelivered = self.acks.position().stream_sequence + 1;
+        let unacknowledged = self.acks.first_unacknowledged().unwrap_or(u64::MAX);
+        undelivered.min(self.cursor.next()).min(unacknowledged)
     }
 
     /// Handles a pull request.

@@ -10,7 +10,7 @@ use crate::format::Batch;
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, NEVER, Place, Runtime, Schedule};
 use crate::store::{Fault, Reader, Store};
-use crate::subjects::FilterIndex;
+use crate::subjects::{Filter, FilterIndex};
 
 /// Most disk jobs for the consumers of one stream at a time, so that commits find a free thread.
 const READS_MAX: usize = 2;
@@ -311,6 +311,13 @@ impl Consumers {
     pub(crate) fn is_needed(&mut self, sequence: u64, subject: &[u8]) -> bool {
         self.search(subject);
         self.matching.iter().any(|id| self.get(*id).needs(sequence))
+    }
+
+    /// Returns a sequence from which on all messages that match a filter are needed.
+    pub(crate) fn all_needed_from(&self, filter: &Filter) -> u64 {
+        let consumers = self.slots.values().map(|slot| &slot.consumer);
+        let covering = consumers.filter(|it| it.filter().is_everything() || it.filter() == filter);
+        covering.map(|it| it.cursor.next()).fold(u64::MAX, u64::min)
     }
 
     /// Returns whether a message that one consumer is done with may leave the stream.

@@ -176,19 +176,42 @@ impl Contents {
 
     /// Removes the messages that were kept only for consumers that are gone.
     pub(crate) async fn remove_unneeded(&mut self) -> Result<(), Fault> {
-        let mut from = 0;
-        while self.config.retention == Retention::Interest
-            && let Some(entry) = self.store.next(from, &Filter::default()).await?
-        {
-            let subject = self.store.subjects().name(entry.subject);
-            if !self.consumers.is_needed(entry.sequence, subject) {
-                self.remove(&entry, Cause::Finished).await;
+        self.remove_unneeded_from(0, &Filter::default()).await
+    }
+
+    /// Works like [`remove_unneeded`](Self::remove_unneeded) if those consumers have needed only
+    /// matching messages from a sequence on.
+    pub(crate) async fn remove_unneeded_from(
+        &mut self,
+        mut from: u64,
+        filter: &Filter,
+    ) -> Result<(), Fault> {
+        if self.config.retention == Retention::Interest {
+            self.runtime.charge(2 * self.consumers.count());
+            let to = self.last_below(self.consumers.all_needed_from(filter));
+            let mut gaps = self.store.gaps(from..=to, filter).await;
+            while let Some(entry) = self
+                .store
+                .next_between(from..=to, filter, &mut gaps)
+                .await?
+            {
+                let subject = self.store.subjects().name(entry.subject);
+                if !self.consumers.is_needed(entry.sequence, subject) {
+                    self.remove(&entry, Cause::Finished).await;
+                }
+                self.runtime
+                    .pace(filter.work() + self.consumers.search_work())
+                    .await;
+                from = entry.sequence + 1;
             }
-            self.runtime.pace(self.consumers.search_work()).await;
-            from = entry.sequence + 1;
         }
         self.done.extend(self.consumers.take_held_jobs());
         self.remove_done().await
+    }
+
+    /// Returns the highest used sequence below `end`.
+    fn last_below(&self, end: u64) -> u64 {
+        self.store.last().min(end.saturating_sub(1))
     }
 
     /// Removes the `most` oldest matching messages below the sequence `end`.
@@ -200,9 +223,15 @@ impl Contents {
         cause: Cause,
     ) -> Result<(), Fault> {
         let mut from = 0;
+        let to = self.last_below(end);
+        let mut gaps = self.store.gaps(from..=to, filter).await;
         for _ in 0..most {
-            let next = self.store.next(from, filter).await?;
-            let Some(entry) = next.filter(|entry| entry.sequence < end) else {
+            self.runtime.charge(filter.work());
+            let Some(entry) = self
+                .store
+                .next_between(from..=to, filter, &mut gaps)
+                .await?
+            else {
                 from = end.min(self.store.last() + 1);
                 break;
             };

@@ -1,30 +1,11 @@
 //! Tests of the contents, without a gate and without a link.
 
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
-
 use serde_json::json;
 
 use super::*;
 use crate::files::{self, Builder, JournalWrite, ROOT, StreamDefinition, Trust};
-use crate::services::test_support::account;
+use crate::services::test_support::{account, run};
 use crate::simulated::SimulatedDisk;
-
-/// Runs an operation with all its disk jobs.
-fn run<T>(runtime: &Runtime, disk: &SimulatedDisk, work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
-    loop {
-        runtime.enter(1);
-        if let Poll::Ready(value) = work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return value;
-        }
-        let mut jobs = Vec::new();
-        runtime.take_jobs(&mut jobs);
-        for job in jobs {
-            runtime.finish_job(job.run(disk));
-        }
-    }
-}
 
 async fn recovered(account: &Account, disk: &SimulatedDisk, directory: &Directory) -> Contents {
     let mut contents = Contents::new(account, StreamDefinition::default(), None);

@@ -7,6 +7,7 @@ mod long_jobs;
 mod panics;
 mod schedule;
 mod share;
+mod sort;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,10 +1,13 @@
-//! An account for the unit tests of this crate.
+//! An account and an executor for the unit tests of this crate.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use super::{Account, Services};
 use crate::interface::{AccountLimits, Durability, Options, ServerLimits, Setup};
+use crate::runtime::Runtime;
 use crate::simulated::SimulatedDisk;
 
 /// Returns the account `A` of a server whose time is 0, and whose page cache is empty.
@@ -27,4 +30,20 @@ pub(crate) fn account() -> Rc<Account> {
         limits: ServerLimits::default(),
     };
     Rc::new(Account::new("A", Rc::new(Services::new(setup, options))))
+}
+
+/// Runs an operation with all its disk jobs.
+pub(crate) fn run<T>(runtime: &Runtime, disk: &SimulatedDisk, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    loop {
+        runtime.enter(1);
+        if let Poll::Ready(value) = work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return value;
+        }
+        let mut jobs = Vec::new();
+        runtime.take_jobs(&mut jobs);
+        for job in jobs {
+            runtime.finish_job(job.run(disk));
+        }
+    }
 }

@@ -7,6 +7,7 @@ use super::Store;
 impl Store {
     /// Panics unless the counts, the bounds and the order of the store agree with its entries.
     pub(crate) fn check_invariants(&self) {
+        self.subjects.check_invariants();
         let mut end = self.floor;
         let mut messages = 0;
         let mut resident = BTreeMap::new();

@@ -7,7 +7,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `mod.rs` | adding and removing |
-//! | `search.rs` | finding and counting messages |
+//! | `search.rs`, `gaps.rs` | finding and counting messages |
 //! | `cache.rs` | loading and evicting entries |
 //! | `read.rs` | reading the bytes of a message |
 //! | `reader.rs` | searching and reading for consumers, which do not wait for the disk |
@@ -19,6 +19,7 @@
 
 mod cache;
 mod copies;
+mod gaps;
 #[cfg(any(test, feature = "simulated"))]
 mod invariants;
 mod losses;
@@ -29,6 +30,8 @@ mod search;
 mod segment;
 mod space;
 mod subjects;
+#[cfg(test)]
+mod tests;
 mod write;
 
 use std::collections::VecDeque;
@@ -36,6 +39,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::{fmt, io};
 
+pub(crate) use self::gaps::Gaps;
 use self::packing::PackingPlan;
 use self::read::Window;
 pub(crate) use self::reader::{Lookup, Reader};

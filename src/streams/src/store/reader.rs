@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::read::{WINDOW_BYTES_MAX, Window};
-use super::{Fault, Store};
+use super::{Fault, Gaps, Store};
 use crate::files::{self, SegmentName, Trust};
 use crate::format::{Entry, Record, SegmentIndex};
 use crate::interface::Disk;
@@ -77,27 +77,31 @@ impl Store {
         segment.is_some_and(|it| it.live_bytes > 0 && it.evicted.is_some())
     }
 
-    /// Works like [`next`](Self::next), but does not wait for the disk.
+    /// Works like [`next_between`](Self::next_between), but does not wait for the disk.
     pub(crate) async fn try_next(
         &mut self,
         mut from: u64,
         filter: &Filter,
+        gaps: &mut Gaps,
     ) -> Result<Lookup, Fault> {
         if let Some(entry) = self.resident_match(from, filter) {
             return Ok(Lookup::Found(entry));
         }
         from = from.max(self.lowest_match(filter));
-        for place in self.segment_of(from)..self.segments.len() {
-            if self.is_evicted(place) {
-                return Ok(Lookup::Evicted(from));
+        loop {
+            let (start, end) = gaps.next_span(from).into_inner();
+            let place = self.segment_of(start);
+            if place == self.segments.len() {
+                return Ok(Lookup::Absent);
+            } else if self.is_evicted(place) {
+                return Ok(Lookup::Evicted(start));
             }
-            let last = self.segments[place].last;
-            if let Some(entry) = self.next_within(from..=last, filter).await? {
+            let end = end.min(self.segments[place].last);
+            if let Some(entry) = self.next_within(start..=end, filter).await? {
                 return Ok(Lookup::Found(entry));
             }
-            from = from.max(last + 1);
+            from = end + 1;
         }
-        Ok(Lookup::Absent)
     }
 
     /// Works like [`read`](Self::read), but returns `None` if that would need the disk.

@@ -5,13 +5,16 @@ use std::ops::RangeInclusive;
 use gnatsd_core::subject::has_wildcard;
 
 use super::segment::REMOVED;
-use super::{Fault, Store, SubjectId, Subjects};
+use super::{Fault, Gaps, Store, SubjectId, Subjects};
 use crate::format::{Entry, Runs};
 use crate::interface::Nanos;
 use crate::subjects::Filter;
 
 /// Work of a scan between two checks of the budget of the task.
 const SCAN_STEP_WORK: usize = 1024;
+
+/// Number of sequences that a search scans before it first considers the table of subjects.
+const FIRST_SCAN_SEQUENCES: usize = 256;
 
 impl Store {
     /// Returns the entry of a message if it exists and is in memory.
@@ -132,8 +135,77 @@ impl Store {
     ) -> Result<Option<Entry>, Fault> {
         self.runtime.pace(0).await;
         match self.resident_match(from, filter) {
-            None => self.next_within(from..=self.last, filter).await,
+            None if filter.is_everything() || matches!(filter.literals(), Some([_])) => {
+                self.next_within(from..=self.last, filter).await
+            }
+            None => Box::pin(self.next_of_several(from.max(self.floor), filter)).await,
             found => Ok(found),
+        }
+    }
+
+    /// Scans for the next match until that has cost as much as a search of the subjects does.
+    async fn next_of_several(
+        &mut self,
+        mut from: u64,
+        filter: &Filter,
+    ) -> Result<Option<Entry>, Fault> {
+        let mut step = self.runtime.scaled(FIRST_SCAN_SEQUENCES) as u64;
+        loop {
+            let end = from.saturating_add(step);
+            let found = self.next_within(from..=end - 1, filter).await?;
+            if found.is_some() || end > self.last {
+                return Ok(found);
+            }
+            from = end;
+            if self.subjects.beats_scan(filter, step, &self.runtime).await {
+                let mut gaps = self.gaps(from..=self.last, filter).await;
+                return self.next_between(from..=self.last, filter, &mut gaps).await;
+            }
+            step = step.saturating_mul(2);
+        }
+    }
+
+    /// Returns the subjects that match a filter, unless a scan of `range` costs less.
+    async fn subjects_for(
+        &mut self,
+        range: RangeInclusive<u64>,
+        filter: &Filter,
+    ) -> Option<Vec<SubjectId>> {
+        let messages = (range.end() + 1).saturating_sub(self.floor.max(*range.start()));
+        match self
+            .subjects
+            .beats_scan(filter, messages, &self.runtime)
+            .await
+        {
+            true => Some(self.matching_subjects(filter).await),
+            false => None,
+        }
+    }
+
+    /// Returns what a walk through the matching messages in `range` can skip.
+    pub(crate) async fn gaps(&mut self, range: RangeInclusive<u64>, filter: &Filter) -> Gaps {
+        let whole = *range.start()..self.last + 1;
+        let ids = self.subjects_for(range, filter).await;
+        ids.map_or_else(Gaps::default, |ids| {
+            Gaps::around(&ids, &self.subjects, whole)
+        })
+    }
+
+    /// Returns the first message in `range` that matches a filter, and skips the filter's `gaps`.
+    pub(crate) async fn next_between(
+        &mut self,
+        range: RangeInclusive<u64>,
+        filter: &Filter,
+        gaps: &mut Gaps,
+    ) -> Result<Option<Entry>, Fault> {
+        let (mut from, to) = range.into_inner();
+        loop {
+            let (start, end) = gaps.next_span(from).into_inner();
+            let found = self.next_within(start..=end.min(to), filter).await?;
+            if found.is_some() || end >= to {
+                return Ok(found);
+            }
+            from = end + 1;
         }
     }
 
@@ -219,22 +291,8 @@ impl Store {
     }
 
     /// Returns the subjects that match a filter.
-    pub(crate) async fn matching_subjects(&self, filter: &Filter) -> Vec<SubjectId> {
-        if let Some(literals) = filter.literals() {
-            self.runtime.pace(5 * literals.len()).await;
-            return literals
-                .iter()
-                .filter_map(|literal| self.subjects.find(literal))
-                .collect();
-        }
-        let mut ids = Vec::new();
-        for id in 0..self.subjects.id_end() {
-            if self.subjects.get(id).count > 0 && filter.matches(self.subjects.name(id)) {
-                ids.push(id);
-            }
-            self.runtime.pace(filter.work()).await;
-        }
-        ids
+    pub(crate) async fn matching_subjects(&mut self, filter: &Filter) -> Vec<SubjectId> {
+        Box::pin(self.subjects.matching(filter, &self.runtime)).await
     }
 
     /// Returns the sequence of the newest message up to `until` of each matching subject, sorted.
@@ -243,13 +301,18 @@ impl Store {
         filter: &Filter,
         until: u64,
     ) -> Result<Vec<u64>, Fault> {
-        let mut ids = self.matching_subjects(filter).await;
+        let mut ids = Vec::new();
+        for id in self.matching_subjects(filter).await {
+            ids.push((self.subjects.get(id).last, id));
+            self.runtime.pace(2).await;
+        }
         // In this order, each index is loaded only once.
-        ids.sort_by_cached_key(|id| self.subjects.get(*id).last);
+        let all = 0..ids.len();
+        self.runtime.sort_part(&mut ids, all, |it| *it).await;
         let mut sequences = Vec::with_capacity(ids.len());
         let mut later = ahash::AHashMap::new();
         let mut from = u64::MAX;
-        for id in ids {
+        for (_, id) in ids {
             let subject = self.subjects.get(id);
             if subject.last <= until {
                 sequences.push(self.last_of(id).await?.sequence);
@@ -267,30 +330,45 @@ impl Store {
         })
         .await?;
         sequences.extend(later.into_values().flatten());
-        sequences.sort_unstable();
+        if !sequences.is_sorted() {
+            let all = 0..sequences.len();
+            self.runtime.sort_part(&mut sequences, all, |it| *it).await;
+        }
         Ok(sequences)
     }
 
     /// Returns the number of messages from a sequence on that match a filter.
     pub(crate) async fn count(&mut self, from: u64, filter: &Filter) -> Result<u64, Fault> {
+        Ok(self.count_with_gaps(from, filter).await?.0)
+    }
+
+    /// Returns the results of [`count`](Self::count) and [`gaps`](Self::gaps) from one search.
+    pub(crate) async fn count_with_gaps(
+        &mut self,
+        from: u64,
+        filter: &Filter,
+    ) -> Result<(u64, Gaps), Fault> {
+        let mut gaps = Gaps::default();
         if from > self.last {
-            return Ok(0);
+            return Ok((0, gaps));
         } else if filter.is_everything() {
-            return Ok(self.count_all(from).await);
+            return Ok((self.count_all(from).await, gaps));
         }
         // The table has the count of each subject that starts after `from`. Others need a scan.
-        let is_near_end =
-            filter.literals().is_none() && self.last - from < self.subjects.count() as u64;
+        let ids = self.subjects_for(from..=self.last, filter).await;
+        let is_near_end = ids.is_none();
         let mut count = 0;
         let mut scan_end = if is_near_end { self.last } else { 0 };
-        if !is_near_end {
-            for id in self.matching_subjects(filter).await {
+        if let Some(ids) = ids {
+            gaps = Gaps::around(&ids, &self.subjects, from..self.last + 1);
+            for id in ids {
                 let subject = self.subjects.get(id);
                 if subject.first.max(self.floor) >= from {
                     count += subject.count;
                 } else {
                     scan_end = scan_end.max(subject.last);
                 }
+                self.runtime.pace(2).await;
             }
         }
         self.scan(from..=scan_end, filter.work(), |entry, subjects| {
@@ -299,7 +377,7 @@ impl Store {
             false
         })
         .await?;
-        Ok(count)
+        Ok((count, gaps))
     }
 
     async fn count_all(&self, from: u64) -> u64 {

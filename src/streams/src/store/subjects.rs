@@ -1,6 +1,31 @@
 //! Table of the subjects that have messages in a stream.
+//!
+//! A hash table finds one subject, and a [`NameOrder`] those that match a wildcard. A subject enters
+//! the order only when a search has visited it in vain. Puts, the start and filters that match all
+//! subjects therefore do not pay for the order.
 
+use gnatsd_core::subject::matches;
 use hashbrown::HashTable;
+
+use crate::runtime::Runtime;
+use crate::subjects::{Filter, NameOrder};
+
+/// Number of searches that share the work of ordering all subjects, so that none takes very long.
+pub(super) const ORDERING_SEARCHES: usize = 4;
+
+/// Work of finding a place in the order, apart from that for the bytes of the name.
+const ORDER_WORK: usize = 50;
+
+/// Where a search with wildcards finds an id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Listed {
+    /// The id is free.
+    Nowhere,
+    /// The id is in [`Subjects::unordered`]. It may be free.
+    Unordered,
+    /// The id is in [`Subjects::order`].
+    Ordered,
+}
 
 /// Number of a subject in its table. It is used again after the subject's last message has gone.
 pub(crate) type SubjectId = u32;
@@ -41,6 +66,11 @@ pub(crate) struct Subjects {
     free: Vec<SubjectId>,
     names: Vec<u8>,
     unused_name_bytes: usize,
+    order: NameOrder,
+    /// Ids that each search with wildcards visits.
+    unordered: Vec<SubjectId>,
+    /// The state of each id that has existed at the last search with wildcards.
+    listed: Vec<Listed>,
 }
 
 /// Widens a stored hash. The table uses the lowest and the highest bits.
@@ -100,7 +130,119 @@ impl Subjects {
         self.subjects[id as usize].set_name(name, &mut self.names);
         self.table
             .insert_unique(widen(hash), (id, hash), |(_, hash)| widen(*hash));
+        if self.listed.get(id as usize) == Some(&Listed::Nowhere) {
+            self.list_unordered(id);
+        }
         id
+    }
+
+    fn list_unordered(&mut self, id: SubjectId) {
+        self.listed[id as usize] = Listed::Unordered;
+        self.unordered.push(id);
+    }
+
+    /// Returns whether [`matching`](Self::matching) is a better start than a scan of so many
+    /// messages.
+    pub(super) async fn beats_scan(
+        &self,
+        filter: &Filter,
+        messages: u64,
+        runtime: &Runtime,
+    ) -> bool {
+        if let Some(literals) = filter.literals() {
+            return literals.len() as u64 <= messages;
+        } else if filter.is_everything() {
+            return false;
+        }
+        // These count less, because their visit makes later searches faster.
+        let unordered = self.unordered.len() + self.subjects.len() - self.listed.len();
+        let mut visits = unordered / (2 * ORDERING_SEARCHES);
+        let patterns = filter.patterns().iter();
+        let mut groups = patterns.flat_map(|pattern| self.order.candidates(pattern));
+        while visits as u64 <= messages {
+            let Some(group) = groups.next() else {
+                return true;
+            };
+            visits += group.len();
+            runtime.pace(ORDER_WORK + filter.work()).await;
+        }
+        false
+    }
+
+    /// Returns the subjects that match a filter, each of them once.
+    pub(super) async fn matching(&mut self, filter: &Filter, runtime: &Runtime) -> Vec<SubjectId> {
+        if let Some(literals) = filter.literals() {
+            runtime.pace(5 * literals.len()).await;
+            return literals.iter().filter_map(|it| self.find(it)).collect();
+        }
+        let mut ids = Vec::new();
+        if filter.is_everything() {
+            for id in 0..self.id_end() {
+                ids.extend((self.get(id).count > 0).then_some(id));
+                runtime.pace(1).await;
+            }
+            return ids;
+        }
+        for (place, pattern) in filter.patterns().iter().enumerate() {
+            let earlier = &filter.patterns()[..place];
+            for id in self.order.candidates(pattern).flatten() {
+                let name = self.name(*id);
+                if matches(pattern, name) && !earlier.iter().any(|it| matches(it, name)) {
+                    ids.push(*id);
+                }
+                // Neighbours in the order are far apart in memory.
+                runtime.pace(10 + filter.work()).await;
+            }
+        }
+        self.search_unordered(filter, &mut ids, runtime).await;
+        ids
+    }
+
+    /// Adds the matching subjects outside of the order to `ids`, and moves others into the order.
+    async fn search_unordered(
+        &mut self,
+        filter: &Filter,
+        ids: &mut Vec<SubjectId>,
+        runtime: &Runtime,
+    ) {
+        self.unordered
+            .extend(self.listed.len() as SubjectId..self.id_end());
+        self.listed.resize(self.subjects.len(), Listed::Unordered);
+        let mut moves_left = self.count().div_ceil(ORDERING_SEARCHES);
+        let name = |id: SubjectId| self.subjects[id as usize].name(&self.names);
+        for id in std::mem::take(&mut self.unordered) {
+            if self.subjects[id as usize].count == 0 {
+                self.listed[id as usize] = Listed::Nowhere;
+            } else if filter.matches(name(id)) {
+                ids.push(id);
+                self.unordered.push(id);
+            } else if moves_left > 0 {
+                moves_left -= 1;
+                self.order.insert(id, name);
+                self.listed[id as usize] = Listed::Ordered;
+                runtime.charge(ORDER_WORK + name(id).len() / 4);
+            } else {
+                self.unordered.push(id);
+            }
+            runtime.pace(filter.work()).await;
+        }
+    }
+
+    /// Panics unless a search with wildcards can find each subject exactly once.
+    #[cfg(any(test, feature = "simulated"))]
+    pub(super) fn check_invariants(&self) {
+        let mut found = vec![Listed::Nowhere; self.listed.len()];
+        let ordered = self.order.candidates(b">").flatten();
+        let unordered = self.unordered.iter().map(|id| (*id, Listed::Unordered));
+        for (id, listed) in ordered.map(|id| (*id, Listed::Ordered)).chain(unordered) {
+            let before = std::mem::replace(&mut found[id as usize], listed);
+            assert_eq!(before, Listed::Nowhere, "a subject is listed twice");
+        }
+        assert_eq!(found, self.listed, "lists of the subjects");
+        for (listed, subject) in found.into_iter().zip(&self.subjects) {
+            let is_ordered = listed == Listed::Ordered;
+            assert!(listed == Listed::Unordered || is_ordered == (subject.count > 0));
+        }
     }
 
     /// Forgets a subject whose count has become 0.
@@ -112,6 +254,13 @@ impl Subjects {
             .find_entry(widen(self.hash(self.name(id))), |(other, _)| *other == id)
         {
             entry.remove();
+        }
+        if let Some(listed @ Listed::Ordered) = self.listed.get_mut(id as usize) {
+            *listed = Listed::Nowhere;
+            let name = self.subjects[id as usize].name(&self.names);
+            for other in self.order.remove(id, name) {
+                self.list_unordered(other);
+            }
         }
         self.unused_name_bytes += self.name(id).len();
         self.free.push(id);

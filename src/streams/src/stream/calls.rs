@@ -13,7 +13,7 @@ use crate::commit::Committer;
 use crate::consumer::ConsumerId;
 use crate::contents::Contents;
 use crate::services::{Account, Caller, Summary};
-use crate::store::{Fault, Store};
+use crate::store::Fault;
 use crate::subjects::Filter;
 
 /// Most sequences in the list of deleted messages.
@@ -109,7 +109,7 @@ pub(super) async fn info(
 }
 
 /// Adds to the state of a stream what only `STREAM.INFO` reports.
-async fn add_details(info: &mut StreamInfo, contents: &Contents, request: &InfoRequest) {
+async fn add_details(info: &mut StreamInfo, contents: &mut Contents, request: &InfoRequest) {
     let store = contents.store();
     info.page = Some(Page::default());
     info.cluster = Some(ClusterInfo {
@@ -121,29 +121,25 @@ async fn add_details(info: &mut StreamInfo, contents: &Contents, request: &InfoR
         state.deleted = gaps.iter().flatten().take(DELETED_MAX).collect();
     }
     if !request.subjects_filter.is_empty() {
-        add_subjects(info, store, request).await;
+        add_subjects(info, contents, request).await;
     }
 }
 
-async fn add_subjects(info: &mut StreamInfo, store: &Store, request: &InfoRequest) {
+async fn add_subjects(info: &mut StreamInfo, contents: &mut Contents, request: &InfoRequest) {
     let filter = Filter::new([&request.subjects_filter]);
-    let mut ids = store.matching_subjects(&filter).await;
-    let subjects = store.subjects();
+    let mut ids = contents.search().matching_subjects(&filter).await;
+    let subjects = contents.store().subjects();
+    let runtime = contents.runtime();
     let page = Page::new(ids.len(), request.offset, SUBJECTS_PAGE);
-    // Only the borders of the page must be at their sorted places.
-    for (end, border) in [
-        (ids.len(), page.range().end),
-        (page.range().end, page.offset),
-    ] {
-        if (1..end).contains(&border) {
-            ids[..end].select_nth_unstable_by_key(border, |id| subjects.name(*id));
-        }
-    }
-    let counts = ids[page.range()].iter().map(|id| {
+    Box::pin(runtime.sort_part(&mut ids, page.range(), |id| subjects.name(*id))).await;
+    let mut counts = Vec::new();
+    for id in &ids[page.range()] {
         let name = String::from_utf8_lossy(subjects.name(*id));
-        (name.into(), subjects.get(*id).count)
-    });
-    info.state.subjects = counts.collect();
+        runtime.pace(10 + name.len() / 16).await;
+        counts.push((name.into(), subjects.get(*id).count));
+    }
+    info.state.subjects = counts.into_iter().collect();
+    runtime.pace(5 * page.range().len()).await;
     info.page = Some(page);
 }
 

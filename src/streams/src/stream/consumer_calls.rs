@@ -330,7 +330,9 @@ impl ConsumerCalls<'_> {
         }
         let gate = self.committer.gate();
         gate.advise_of(&consumer.config().name, ConsumerEvent::Deleted);
-        self.contents.remove_unneeded().await
+        self.contents
+            .remove_unneeded_from(consumer.lowest_needed(), consumer.filter())
+            .await
     }
 
     /// Returns the state of a consumer, without the pulls of clients that have gone.
