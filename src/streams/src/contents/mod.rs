@@ -99,6 +99,8 @@ pub(crate) struct Contents {
     done: Vec<u64>,
     unjournaled: Unjournaled,
     failed_erasures: FailedErasures,
+    /// Whether a recovery has read the segments, or has tried to.
+    has_read_segments: bool,
 }
 
 impl Contents {
@@ -127,6 +129,7 @@ impl Contents {
             done: Vec::new(),
             unjournaled: Unjournaled::default(),
             failed_erasures: FailedErasures::default(),
+            has_read_segments: false,
         };
         contents.set_config(definition.config);
         contents

@@ -9,10 +9,11 @@ use super::write::Unjournaled;
 use super::{Cause, Contents, Ids, Lifetimes, Positions};
 use crate::api::{AckPolicy, PublishHeaders, Retention, dead_letter};
 use crate::files::{
-    self, ConsumerDefinition, Directory, Found, FoundSegment, SegmentName, Survey, Trust, Verdicts,
+    self, ConsumerDefinition, Described, Directory, Found, FoundSegment, SegmentName, Survey,
+    Trust, Verdicts,
 };
 use crate::format::{
-    Entry, Flags, Journal, Losses, Packing, Position, Record, Runs, Unacknowledged,
+    Entry, Flags, Journal, Losses, Packing, Position, Record, Runs, SegmentSummary, Unacknowledged,
 };
 use crate::interface::Mutant;
 use crate::store::{Fault, Store};
@@ -182,20 +183,45 @@ impl Contents {
         let mut survey = Survey::new(journal, &self.config, names);
         // Messages whose index entry is intact, but not their record.
         let mut damaged = Vec::new();
-        let list = |&name| {
+        // A further recovery follows a fault, which only the lists may explain. A history needs the
+        // entries anyway, to find the oldest value of a key.
+        let uses_summaries = !std::mem::replace(&mut self.has_read_segments, true)
+            && self.config.max_msgs_per_subject <= 1;
+        let describe = |place: usize, survey: &mut Survey| {
+            let name = *names.get(place)?;
+            let next = names.get(place + 1).filter(|_| uses_summaries);
+            let range = name.first..next.map_or(0, |next| next.first);
+            let expected = match runtime.mutant() {
+                Some(Mutant::SummaryHidesRemovals) => Runs::from(range),
+                _ => survey.expected_in(range),
+            };
             let directory = directory.clone();
-            (
-                name,
-                runtime.spawn(move |disk| files::list_segment(disk, &directory, name, trust)),
-            )
+            Some(runtime.spawn(move |disk| {
+                files::describe_segment(disk, &directory, name, trust, &expected)
+            }))
         };
         // The repeated limits and rollups must already apply to the known losses.
         self.store.resume_losses(journal.notes.losses.clone());
-        let mut jobs = names.iter().map(list).peekable();
-        while let Some((name, job)) = jobs.next() {
-            // The disk lists the next segment meanwhile.
-            jobs.peek();
-            let mut segment = job.wait().await.map_err(Fault::Disk)?;
+        let mut next_job = describe(0, &mut survey);
+        for (place, &name) in names.iter().enumerate() {
+            let job = next_job.expect("each segment has a job");
+            // The disk reads about the next segment meanwhile.
+            next_job = describe(place + 1, &mut survey);
+            let mut segment = match job.wait().await.map_err(Fault::Disk)? {
+                Described::List(segment) => segment,
+                Described::Summary(summary) => {
+                    if !self.needs_ids(&summary, journal.mark)
+                        && survey.keep_whole(&summary.sequences)
+                    {
+                        self.store.add_summarized_segment(name, summary).await;
+                        continue;
+                    }
+                    let directory = directory.clone();
+                    let job = runtime
+                        .spawn(move |disk| files::list_segment(disk, &directory, name, trust));
+                    job.wait().await.map_err(Fault::Disk)?
+                }
+            };
             if trust == Trust::AsTheyAre {
                 // After a failed sync, later records may be only in the page cache.
                 segment
@@ -231,6 +257,12 @@ impl Contents {
             self.repeat_removals(&journal.notes.losses).await?;
         }
         Ok(verdicts)
+    }
+
+    /// Returns whether a segment can have ids that the stream must still know.
+    fn needs_ids(&self, summary: &SegmentSummary, mark: u64) -> bool {
+        summary.has_ids
+            && (summary.sequences.end() > mark || self.is_in_duplicate_window(summary.last_time))
     }
 
     /// Sets the doubtful segments aside, and erases the copies that a mirror fetches again.

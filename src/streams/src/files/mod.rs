@@ -14,6 +14,7 @@ mod read;
 mod rename;
 mod reserve;
 mod rewrite;
+mod summaries;
 mod survey;
 
 pub(crate) use aside::{set_directory_aside, set_segment_aside, take_duplicates};
@@ -29,4 +30,5 @@ pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, op
 pub use rename::rename_account;
 pub(crate) use reserve::{RESERVE_BYTES, restore_reserve};
 pub(crate) use rewrite::{Goal, Rewrite, Rewritten, write_index};
+pub(crate) use summaries::{Described, describe_segment};
 pub(crate) use survey::{Survey, Verdicts};

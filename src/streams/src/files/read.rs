@@ -220,6 +220,20 @@ fn read_start(
     Ok(!is_packed || !listing.dictionaries.is_empty())
 }
 
+/// Returns whether the content of an index file can stand for a scan of the segment at `path`. Adds
+/// the dictionary to the listing.
+pub(super) fn fits_segment(
+    disk: &dyn Disk,
+    directory: &Directory,
+    path: &str,
+    listing: &mut SegmentIndex,
+    trust: Trust,
+) -> io::Result<bool> {
+    Ok(u64::from(listing.file_length) == disk.length(path)?
+        && read_start(disk, directory, path, listing)?
+        && (trust == Trust::AsTheyAre || has_last_copy(disk, directory, path, listing)?))
+}
+
 /// Lists a segment from its index file, or by a scan if that is missing, damaged or outdated.
 ///
 /// With [`Trust::AfterSync`], this also replaces a damaged copy of the dictionary.
@@ -239,9 +253,7 @@ pub(crate) fn list_segment(
         if let Some(mut listing) = index
             .ok()
             .and_then(|(file, _)| SegmentIndex::decode(&file, directory.salt()))
-            && u64::from(listing.file_length) == disk.length(&path)?
-            && read_start(disk, directory, &path, &mut listing)?
-            && (trust == Trust::AsTheyAre || has_last_copy(disk, directory, &path, &listing)?)
+            && fits_segment(disk, directory, &path, &mut listing, trust)?
         {
             return Ok(FoundSegment {
                 listing,

@@ -71,8 +71,8 @@ fn places(journal: &Journal) -> Vec<(u64, Place)> {
 }
 
 impl<'a> Survey<'a> {
-    /// Starts a walk. The caller must pass each of the `segments` to [`sift`](Self::sift), in
-    /// order.
+    /// Starts a walk. The caller must pass each of the `segments` to [`sift`](Self::sift) or
+    /// [`keep_whole`](Self::keep_whole), in order.
     pub(crate) fn new(
         journal: &'a Journal,
         config: &StreamConfig,
@@ -113,6 +113,34 @@ impl<'a> Survey<'a> {
     /// Returns the first sequence after the mark that has no verdict yet.
     fn next_after_mark(&self) -> u64 {
         self.verdicts.last.max(self.journal.mark) + 1
+    }
+
+    /// Returns the sequences in `range`, up to the mark, whose intact records are simply kept.
+    pub(crate) fn expected_in(&mut self, mut range: Range<u64>) -> Runs {
+        let mut expected = Runs::default();
+        range.end = range.end.min(self.journal.mark + 1);
+        while !range.is_empty() {
+            let place = self.place(range.start);
+            let end = range.end.min(self.current.0.end);
+            if judge(Finding::Intact, place, self.kind) == Verdict::Keep {
+                expected.push(range.start..end);
+            }
+            range.start = end;
+        }
+        expected
+    }
+
+    /// Keeps all messages of the next segment. They must be [expected](Self::expected_in), and
+    /// precede the following segment. Returns `false`, without any effect, if an earlier segment
+    /// covers one of them.
+    pub(crate) fn keep_whole(&mut self, sequences: &Runs) -> bool {
+        if sequences.overlaps(0..self.verdicts.last + 1) {
+            return false;
+        }
+        self.remaining = &self.remaining[1..];
+        sequences.iter().for_each(|run| self.kept.push(run));
+        self.verdicts.last = sequences.end() - 1;
+        true
     }
 
     /// Returns the entries of the next segment that the stream has.

@@ -13,6 +13,7 @@ use super::record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, MESSAGE_BYTES_MAX, Record, Records, SEQUENCE_MAX,
     Salt, Version, checked_head, stored_length,
 };
+use super::summary::{IndexHead, SegmentSummary};
 use crate::interface::Nanos;
 
 /// Smallest unit that a disk writes completely or not at all.
@@ -56,6 +57,13 @@ pub(crate) enum Packing {
     /// The segment stays plain, because it would gain too little.
     Useless = 1,
     Packed = 2,
+}
+
+impl Packing {
+    pub(super) fn from_number(number: u64) -> Option<Self> {
+        let all = [Self::Untried, Self::Useless, Self::Packed];
+        all.into_iter().find(|packing| *packing as u64 == number)
+    }
 }
 
 /// The messages of a segment in their order.
@@ -206,14 +214,31 @@ impl SegmentIndex {
         Ok(listing)
     }
 
+    /// Appends the lengths of the segment, and its subjects.
+    pub(super) fn encode_outline(&self, body: &mut Vec<u8>) {
+        put(body, self.file_length.into());
+        put(body, self.end.into());
+        put(body, self.subject_count() as u64);
+        (0..self.subject_count()).for_each(|number| put_bytes(body, self.subject(number as u32)));
+    }
+
+    /// Reads the output of [`encode_outline`](Self::encode_outline).
+    pub(super) fn decode_outline(reader: &mut Reader) -> Option<Self> {
+        let mut listing = Self {
+            file_length: reader.small()?,
+            end: reader.small()?,
+            ..Self::default()
+        };
+        for _ in 0..reader.number()? {
+            listing.add_subject(reader.bytes()?);
+        }
+        (listing.end <= listing.file_length).then_some(listing)
+    }
+
     /// Returns the content of the index file.
     pub(crate) fn encode(&self, salt: Salt) -> Vec<u8> {
         let mut body = Vec::with_capacity(self.names.len() + 12 * self.entries.len());
-        put(&mut body, self.file_length.into());
-        put(&mut body, self.end.into());
-        put(&mut body, self.subject_count() as u64);
-        (0..self.subject_count())
-            .for_each(|number| put_bytes(&mut body, self.subject(number as u32)));
+        self.encode_outline(&mut body);
         put(&mut body, self.entries.len() as u64);
         let mut before = &Entry::default();
         for entry in &self.entries {
@@ -240,6 +265,9 @@ impl SegmentIndex {
             ..Record::default()
         }
         .encode(salt, &mut file);
+        let head = IndexHead::decode(&file, salt);
+        let summary = head.and_then(|head| SegmentSummary::encode(self, &head, salt));
+        file.extend(summary.unwrap_or_default());
         file
     }
 
@@ -252,17 +280,9 @@ impl SegmentIndex {
             Inflater::default().run(&[], body, MESSAGE_BYTES_MAX, &mut inflated)?;
             body = &inflated;
         }
-        let small = |reader: &mut Reader| u32::try_from(reader.number()?).ok();
         let reader = &mut Reader(body);
-        let mut listing = Self {
-            file_length: small(reader)?,
-            end: small(reader)?,
-            ..Self::default()
-        };
-        for _ in 0..reader.number()? {
-            listing.add_subject(reader.bytes()?);
-        }
-        let count = small(reader)? as usize;
+        let mut listing = Self::decode_outline(reader)?;
+        let count = reader.small()? as usize;
         let mut entry = Entry::default();
         listing.entries.reserve_exact(count.min(reader.0.len()));
         for _ in 0..count {
@@ -272,21 +292,19 @@ impl SegmentIndex {
             entry.time = entry.time.wrapping_add_unsigned(reader.number()?);
             entry.offset = entry
                 .offset
-                .checked_add(small(reader)?)
+                .checked_add(reader.small()?)
                 .filter(|offset| *offset < listing.end)?;
-            entry.length = small(reader).filter(|length| *length as usize >= HEAD_BYTES)?;
-            entry.subject =
-                small(reader).filter(|number| (*number as usize) < listing.subject_count())?;
+            entry.length = reader
+                .small()
+                .filter(|length| *length as usize >= HEAD_BYTES)?;
+            entry.subject = reader
+                .small()
+                .filter(|number| (*number as usize) < listing.subject_count())?;
             entry.flags = Flags(u8::try_from(reader.number()?).ok()?);
             listing.entries.push(entry);
         }
-        listing.packing = match reader.number() {
-            None => Packing::Untried,
-            Some(1) => Packing::Useless,
-            Some(2) => Packing::Packed,
-            Some(_) => return None,
-        };
-        (listing.end <= listing.file_length).then_some(listing)
+        listing.packing = Packing::from_number(reader.number().unwrap_or(0))?;
+        Some(listing)
     }
 }
 

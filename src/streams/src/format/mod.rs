@@ -9,6 +9,7 @@ mod notes;
 mod numbers;
 mod packed;
 mod record;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -22,3 +23,4 @@ pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, PAGE_BYTES, Record, Records, SEGMENT_BYTES,
     SEQUENCE_MAX, Salt, Version, stored_length,
 };
+pub(crate) use summary::{IndexHead, SegmentSummary};

@@ -34,6 +34,12 @@ impl<'a> Reader<'a> {
         None
     }
 
+    /// Reads a number that must fit into 32 bits.
+    #[inline]
+    pub(super) fn small(&mut self) -> Option<u32> {
+        u32::try_from(self.number()?).ok()
+    }
+
     pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
         self.0.split_off(..length)
@@ -118,6 +124,11 @@ impl Runs {
     pub(crate) fn overlaps(&self, range: Range<u64>) -> bool {
         let next = self.iter().find(|run| run.end > range.start);
         next.is_some_and(|run| run.start.max(range.start) < range.end)
+    }
+
+    /// Returns the sequence behind the highest one, or 0 if the set is empty.
+    pub(crate) fn end(&self) -> u64 {
+        self.last.end
     }
 
     pub(crate) fn is_empty(&self) -> bool {

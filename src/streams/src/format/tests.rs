@@ -167,3 +167,53 @@ fn floor_behind_a_missing_batch_is_trusted() {
         (3, vec![2])
     );
 }
+
+fn summary(index: &[u8]) -> Option<SegmentSummary> {
+    let head = IndexHead::decode(index, SALT)?;
+    SegmentSummary::decode(index.get(head.end..)?, &head, SALT)
+}
+
+#[test]
+fn summary_is_right_or_missing_after_any_changed_byte() {
+    for packing in [Packing::Untried, Packing::Packed] {
+        let mut listing = SegmentIndex::scan(&segment(), SALT).unwrap();
+        listing.packing = packing;
+        let index = listing.encode(SALT);
+        let list_end = IndexHead::decode(&index, SALT).unwrap().end;
+        let intact = summary(&index).unwrap();
+        let total = intact.subjects[0];
+        assert_eq!([total.count, total.first, total.last], [4, 1, 4]);
+        assert_eq!((intact.bytes, intact.outline.packing), (388, packing));
+        for offset in 0..index.len() {
+            let mut file = index.clone();
+            file[offset] ^= 0x10;
+            assert!(summary(&file).is_none_or(|it| it == intact), "{offset}");
+            assert_eq!(
+                SegmentIndex::decode(&file, SALT).is_some(),
+                offset >= list_end
+            );
+        }
+    }
+}
+
+#[test]
+fn summary_of_another_list_is_not_valid() {
+    let mut listing = SegmentIndex::scan(&segment(), SALT).unwrap();
+    let old = listing.encode(SALT);
+    let end = IndexHead::decode(&old, SALT).unwrap().end;
+    listing.entries[0].length += 1;
+    assert_eq!(
+        summary(&[&listing.encode(SALT)[..end], &old[end..]].concat()),
+        None
+    );
+}
+
+#[test]
+fn lifetime_or_step_of_the_clock_prevents_a_summary() {
+    for (flags, time) in [(Flags::TIMED, 5), (Flags::default(), 4)] {
+        let mut listing = SegmentIndex::scan(&segment(), SALT).unwrap();
+        listing.entries[2].flags = flags;
+        listing.entries[2].time = time;
+        assert_eq!(summary(&listing.encode(SALT)), None);
+    }
+}

@@ -35,6 +35,8 @@ pub enum Mutant {
     ConsumerAhead,
     /// The journal records a lost message as removed.
     LossIsRemoval,
+    /// A start uses the summary of a segment although some of its messages are removed.
+    SummaryHidesRemovals,
     /// A segment with an unreadable page takes its stream offline.
     BadPageIsFatal,
     /// The two copies of a batch are neighbours.

@@ -4,8 +4,8 @@ use std::io;
 
 use super::segment::Segment;
 use super::{Fault, Store};
-use crate::files::{self, Trust};
-use crate::format::{Entry, SegmentIndex};
+use crate::files::{self, FoundSegment, Trust};
+use crate::format::Entry;
 
 /// Number of entries in the cache of all stores, which is 64 MiB.
 const CACHED_ENTRIES_MAX: usize = (64 << 20) / size_of::<Entry>();
@@ -33,15 +33,12 @@ impl Store {
             .runtime
             .spawn(move |disk| files::list_segment(disk, &directory, name, Trust::AsTheyAre));
         let found = job.wait().await.map_err(Fault::Disk)?;
-        self.set_entries(place, found.listing)
+        self.set_entries(place, found)
     }
 
     /// Gives a segment the entries that it had evicted.
-    pub(super) fn set_entries(
-        &mut self,
-        place: usize,
-        mut listing: SegmentIndex,
-    ) -> Result<(), Fault> {
+    pub(super) fn set_entries(&mut self, place: usize, found: FoundSegment) -> Result<(), Fault> {
+        let mut listing = found.listing;
         let segment = &mut self.segments[place];
         let live = segment.live_runs();
         let mut entries = std::mem::take(&mut listing.entries);
@@ -65,6 +62,11 @@ impl Store {
         segment.evicted = None;
         segment.dictionary = listing.dictionaries.pop();
         segment.used_at = self.runtime.now();
+        if found.is_sealed && !found.is_indexed && !segment.is_busy {
+            // The index is damaged. A start that reads only its summary would not replace it.
+            segment.is_indexed = false;
+            self.space.request();
+        }
         self.evict(Some(place));
         Ok(())
     }

@@ -49,7 +49,8 @@ pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::api::ApiError;
 use crate::files::{Directory, FoundSegment, SegmentName};
 use crate::format::{
-    Ending, Entry, FileKind, Flags, Losses, Packing, Record, SEGMENT_BYTES, Salt, Unpacker, Version,
+    Ending, Entry, FileKind, Flags, Losses, Packing, Record, SEGMENT_BYTES, Salt, SegmentIndex,
+    SegmentSummary, Unpacker, Version,
 };
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::runtime::{Runtime, Share};
@@ -367,29 +368,67 @@ impl Store {
         segment.entries.push(entry);
     }
 
+    /// Returns the segment for a file that recovery has found, still without messages.
+    fn recovered_segment(&mut self, name: SegmentName, listing: &SegmentIndex) -> Segment {
+        self.seal();
+        self.last_segment_number = self.last_segment_number.max(name.number);
+        if listing.packing == Packing::Packed {
+            self.require(Version::Two);
+        }
+        Segment {
+            end: listing.end as usize,
+            file_length: listing.file_length as usize,
+            packing: listing.packing,
+            ..self.new_segment(name)
+        }
+    }
+
     /// Adds a segment that recovery has found. Its messages follow by
     /// [`add_recovered`](Self::add_recovered).
     pub(crate) fn add_recovered_segment(&mut self, name: SegmentName, found: &FoundSegment) {
-        self.seal();
-        self.last_segment_number = self.last_segment_number.max(name.number);
-        if found.listing.packing == Packing::Packed {
-            self.require(Version::Two);
-        }
-        self.segments.push_back(Segment {
-            entries: Vec::with_capacity(found.listing.entries.len()),
-            end: found.listing.end as usize,
-            file_length: found.listing.file_length as usize,
-            total_bytes: found
-                .listing
-                .entries
-                .iter()
-                .map(|entry| entry.length as usize)
-                .sum(),
+        let entries = &found.listing.entries;
+        let segment = Segment {
+            entries: Vec::with_capacity(entries.len()),
+            total_bytes: entries.iter().map(|entry| entry.length as usize).sum(),
             is_indexed: found.is_indexed,
-            packing: found.listing.packing,
             dictionary: found.listing.dictionaries.first().cloned(),
-            ..self.new_segment(name)
-        });
+            ..self.recovered_segment(name, &found.listing)
+        };
+        self.segments.push_back(segment);
+    }
+
+    /// Adds a segment with all messages of its summary. Their entries count as evicted.
+    pub(crate) async fn add_summarized_segment(
+        &mut self,
+        name: SegmentName,
+        summary: SegmentSummary,
+    ) {
+        for (number, total) in (0..).zip(&summary.subjects) {
+            let id = self.subjects.intern(summary.outline.subject(number));
+            let subject = self.subjects.get_mut(id);
+            if subject.count == 0 {
+                subject.first = total.first;
+            }
+            subject.count += total.count;
+            subject.last = total.last;
+            self.messages += total.count;
+        }
+        self.bytes += u64::from(summary.bytes);
+        self.last = summary.sequences.end() - 1;
+        self.note_time(summary.first_time);
+        self.note_time(summary.last_time);
+        self.latest_time = self.latest_time.max(summary.last_time);
+        let segment = Segment {
+            evicted: Some(summary.sequences),
+            total_bytes: summary.bytes as usize,
+            live_bytes: summary.bytes as usize,
+            is_sealed: true,
+            is_indexed: true,
+            ..self.recovered_segment(name, &summary.outline)
+        };
+        self.segments.push_back(segment);
+        self.space.request();
+        self.runtime.pace(10 * summary.subjects.len()).await;
     }
 
     /// Adds a message that recovery has found. `id` spares the lookup if the subject is known.

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::read::{WINDOW_BYTES_MAX, Window};
 use super::{Fault, Gaps, Store};
-use crate::files::{self, SegmentName, Trust};
-use crate::format::{Entry, Record, SegmentIndex};
+use crate::files::{self, FoundSegment, SegmentName, Trust};
+use crate::format::{Entry, Record};
 use crate::interface::Disk;
 use crate::runtime::{Job, Share};
 use crate::subjects::Filter;
@@ -31,7 +31,7 @@ pub(crate) enum Lookup {
 struct Fetched {
     segment: SegmentName,
     /// The index of the segment if its entries were evicted, and the bytes.
-    result: io::Result<(Option<SegmentIndex>, Window)>,
+    result: io::Result<(Option<FoundSegment>, Window)>,
     /// The job counts against the limit of its stream until its result is used or dropped.
     _permit: Arc<()>,
 }
@@ -142,7 +142,13 @@ impl Store {
             let mut first = known;
             if known.is_none() {
                 let entries = &index
-                    .insert(files::list_segment(disk, &directory, name, Trust::AsTheyAre)?.listing)
+                    .insert(files::list_segment(
+                        disk,
+                        &directory,
+                        name,
+                        Trust::AsTheyAre,
+                    )?)
+                    .listing
                     .entries;
                 first = entries.iter().find(|it| it.sequence >= sequence).copied();
             }

@@ -20,13 +20,14 @@ use self::world::World;
 pub(crate) use self::{faults::is_packed, trials::sequences_in};
 
 /// All faults that can be planted in the streams.
-pub const MUTANTS: [Mutant; 18] = [
+pub const MUTANTS: [Mutant; 19] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
     Mutant::RepeatedSync,
     Mutant::ConsumerAhead,
     Mutant::LossIsRemoval,
+    Mutant::SummaryHidesRemovals,
     Mutant::BadPageIsFatal,
     Mutant::CopiesTogether,
     Mutant::JournalOnlyGrows,

@@ -31,6 +31,7 @@ mod remote_copies;
 mod remote_origins;
 mod resets;
 mod schedules;
+mod summaries;
 
 use serde_json::{Value, json};
 
