@@ -239,8 +239,7 @@ impl Contents {
                     Printable(path.as_bytes())
                 );
             }
-            let kept = survey.sift(&segment.listing);
-            self.load_segment(name, &segment, &kept, journal.mark, &mut damaged)
+            self.load_segment(name, segment, &mut survey, journal.mark, &mut damaged)
                 .await?;
         }
         let verdicts = survey.finish();
@@ -362,37 +361,40 @@ impl Contents {
     async fn load_segment(
         &mut self,
         name: SegmentName,
-        segment: &FoundSegment,
-        kept: &[Entry],
+        mut segment: FoundSegment,
+        survey: &mut Survey<'_>,
         mark: u64,
         damaged: &mut Vec<u64>,
     ) -> Result<(), Fault> {
-        let listing = &segment.listing;
-        let (known, later) = kept.split_at(kept.partition_point(|entry| entry.sequence <= mark));
-        let mut ids = vec![None; listing.subject_count()];
-        self.store.add_recovered_segment(name, segment);
-        for found in known {
-            let id = &mut ids[found.subject as usize];
-            let entry = self
-                .store
-                .add_recovered(*found, listing.subject(found.subject), *id);
-            *id = Some(entry.subject);
-            let has_id = entry.flags.has(Flags::ID)
-                && (entry.sequence == mark || self.is_in_duplicate_window(entry.time));
-            if has_id || entry.flags.has(Flags::TIMED) {
+        self.runtime.charge(5 * segment.listing.entries.len());
+        let total_bytes = segment.listing.bytes();
+        let mut known = survey.sift(&mut segment.listing);
+        let later = known.split_off(known.partition_point(|entry| entry.sequence <= mark));
+        let known = self
+            .store
+            .add_recovered_segment(name, &segment, known, total_bytes)
+            .await;
+        let flagged = known
+            .iter()
+            .filter(|it| it.flags.has(Flags::ID | Flags::TIMED));
+        for entry in Vec::from_iter(flagged.copied()) {
+            if entry.flags.has(Flags::TIMED)
+                || entry.sequence == mark
+                || self.is_in_duplicate_window(entry.time)
+            {
                 self.replay(&entry, &[], false, damaged).await?;
             }
         }
-        self.runtime.pace(5 * listing.entries.len()).await;
+        self.runtime.pace(0).await;
         for found in later {
             // The journal has the gaps up to the mark. Later ones must be added to it.
             self.store.raise_last(mark, 0);
             self.store.skip_to(found.sequence - 1, 0);
-            let subject = listing.subject(found.subject);
-            let entry = self.store.add_recovered(*found, subject, None);
+            let subject = segment.listing.subject(found.subject);
+            let entry = self.store.add_recovered(found, subject);
             self.replay(&entry, subject, true, damaged).await?;
         }
-        self.store.end_recovered_segment(segment);
+        self.store.end_recovered_segment(&segment);
         Ok(())
     }
 

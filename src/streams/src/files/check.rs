@@ -79,8 +79,9 @@ impl Check {
         let mut messages = 0;
         for name in &found.segments {
             let path = directory.segment(*name);
-            let (listing, is_sound) = scan_segment(disk, directory, *name).map_err(about(&path))?;
-            messages += survey.sift(&listing).len() as u64;
+            let (mut listing, is_sound) =
+                scan_segment(disk, directory, *name).map_err(about(&path))?;
+            messages += survey.sift(&mut listing).len() as u64;
             if !is_sound {
                 let text = format!("{path} is damaged. A start uses its intact messages");
                 self.findings.push(line(directory, &text));

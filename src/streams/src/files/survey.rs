@@ -143,8 +143,8 @@ impl<'a> Survey<'a> {
         true
     }
 
-    /// Returns the entries of the next segment that the stream has.
-    pub(crate) fn sift(&mut self, listing: &SegmentIndex) -> Vec<Entry> {
+    /// Takes the entries of the next segment, and returns those that the stream has.
+    pub(crate) fn sift(&mut self, listing: &mut SegmentIndex) -> Vec<Entry> {
         let name = *self
             .remaining
             .split_off_first()
@@ -161,17 +161,20 @@ impl<'a> Survey<'a> {
             .map(|it| it.first)
             .next()
             .unwrap_or(u64::MAX);
-        let mut kept = Vec::with_capacity(listing.entries.len());
+        let total_bytes = listing.bytes();
+        let mut kept_bytes = 0;
+        let mut entries = std::mem::take(&mut listing.entries);
+        let first = entries.first().map(|first| first.sequence);
         let mut covered = Runs::default();
         let mut is_doubtful = false;
-        for (index, entry) in listing.entries.iter().enumerate() {
+        entries.retain(|entry| {
             let sequence = entry.sequence;
             let place = self.place(sequence);
             let is_covered = sequence <= self.verdicts.last;
             let finding = if is_covered || sequence >= reused_from {
                 Finding::Displaced
             } else if place == Place::AfterMark {
-                self.judge_gap_before(entry, index == 0, listing)
+                self.judge_gap_before(entry, first == Some(sequence), listing)
             } else {
                 Finding::Intact
             };
@@ -182,7 +185,8 @@ impl<'a> Survey<'a> {
                     }
                     self.kept.push(sequence..sequence + 1);
                     self.verdicts.last = sequence;
-                    kept.push(*entry);
+                    kept_bytes += entry.length as usize;
+                    return true;
                 }
                 Verdict::SetAside if is_covered => covered.push(sequence..sequence + 1),
                 Verdict::SetAside => is_doubtful = true,
@@ -198,17 +202,17 @@ impl<'a> Survey<'a> {
                 }
                 _ => {}
             }
-        }
+            false
+        });
         self.judge_ending(listing, end);
-        let bytes = |entries: &[Entry]| entries.iter().map(|it| u64::from(it.length)).sum::<u64>();
         if is_doubtful {
             self.verdicts.doubtful.push(name);
         } else if !covered.is_empty() {
             self.covered.push((name, covered));
-        } else if 2 * bytes(&kept) < bytes(&listing.entries) {
+        } else if 2 * kept_bytes < total_bytes {
             self.sparse.push(name);
         }
-        kept
+        entries
     }
 
     /// Judges the sequences between the previous record and one after the mark. Returns the finding

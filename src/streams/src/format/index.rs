@@ -101,6 +101,11 @@ impl SegmentIndex {
         self.name_ends.len()
     }
 
+    /// Returns the sum of the lengths of all entries.
+    pub(crate) fn bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.length as usize).sum()
+    }
+
     /// Removes the entries behind a sequence from the list.
     pub(crate) fn hide_after(&mut self, sequence: u64) {
         self.entries.retain(|entry| entry.sequence <= sequence);

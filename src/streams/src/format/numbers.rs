@@ -61,6 +61,7 @@ pub(crate) struct Runs {
 
 impl Runs {
     /// Adds sequences. They must not start before those of the previous call.
+    #[inline]
     pub(crate) fn push(&mut self, run: Range<u64>) {
         if run.is_empty() {
             return;

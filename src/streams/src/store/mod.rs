@@ -13,6 +13,7 @@
 //! | `reader.rs` | searching and reading for consumers, which do not wait for the disk |
 //! | `copies.rs` | keeping segments in memory for gets |
 //! | `write.rs` | the store's part of a commit |
+//! | `recover.rs` | the store's part of a recovery |
 //! | `losses.rs` | messages that are lost, but may return |
 //! | `space.rs` | freeing the space of removed messages |
 //! | `packing.rs` | choosing segments for compression |
@@ -26,6 +27,7 @@ mod losses;
 mod packing;
 mod read;
 mod reader;
+mod recover;
 mod search;
 mod segment;
 mod space;
@@ -47,10 +49,9 @@ use self::segment::{REMOVED, Segment};
 use self::space::Space;
 pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::api::ApiError;
-use crate::files::{Directory, FoundSegment, SegmentName};
+use crate::files::{Directory, SegmentName};
 use crate::format::{
-    Ending, Entry, FileKind, Flags, Losses, Packing, Record, SEGMENT_BYTES, Salt, SegmentIndex,
-    SegmentSummary, Unpacker, Version,
+    Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt, Unpacker, Version,
 };
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::runtime::{Runtime, Share};
@@ -341,9 +342,18 @@ impl Store {
         }
     }
 
-    /// Counts a message of the last segment.
+    /// Adds a message to the last segment.
     #[inline]
     fn add(&mut self, entry: Entry) {
+        self.count_message(&entry);
+        let segment = self.segments.back_mut().expect("a segment is open");
+        segment.last = entry.sequence;
+        segment.entries.push(entry);
+    }
+
+    /// Counts a message of the last segment.
+    #[inline(always)]
+    fn count_message(&mut self, entry: &Entry) {
         let subject = self.subjects.get_mut(entry.subject);
         let previous = std::mem::replace(&mut subject.last, entry.sequence);
         subject.count += 1;
@@ -356,113 +366,14 @@ impl Store {
             before.skip = [a, b, c];
         }
         self.messages += 1;
-        self.bytes += self.size_of(&entry);
+        self.bytes += self.size_of(entry);
         self.last = entry.sequence;
         self.note_time(entry.time);
         self.latest_time = self.latest_time.max(entry.time);
         let segment = self.segments.back_mut().expect("a segment is open");
-        segment.last = self.last;
         // The search by time needs rising values, also across a correction of the clock.
         segment.last_time = self.latest_time;
         segment.live_bytes += entry.length as usize;
-        segment.entries.push(entry);
-    }
-
-    /// Returns the segment for a file that recovery has found, still without messages.
-    fn recovered_segment(&mut self, name: SegmentName, listing: &SegmentIndex) -> Segment {
-        self.seal();
-        self.last_segment_number = self.last_segment_number.max(name.number);
-        if listing.packing == Packing::Packed {
-            self.require(Version::Two);
-        }
-        Segment {
-            end: listing.end as usize,
-            file_length: listing.file_length as usize,
-            packing: listing.packing,
-            ..self.new_segment(name)
-        }
-    }
-
-    /// Adds a segment that recovery has found. Its messages follow by
-    /// [`add_recovered`](Self::add_recovered).
-    pub(crate) fn add_recovered_segment(&mut self, name: SegmentName, found: &FoundSegment) {
-        let entries = &found.listing.entries;
-        let segment = Segment {
-            entries: Vec::with_capacity(entries.len()),
-            total_bytes: entries.iter().map(|entry| entry.length as usize).sum(),
-            is_indexed: found.is_indexed,
-            dictionary: found.listing.dictionaries.first().cloned(),
-            ..self.recovered_segment(name, &found.listing)
-        };
-        self.segments.push_back(segment);
-    }
-
-    /// Adds a segment with all messages of its summary. Their entries count as evicted.
-    pub(crate) async fn add_summarized_segment(
-        &mut self,
-        name: SegmentName,
-        summary: SegmentSummary,
-    ) {
-        for (number, total) in (0..).zip(&summary.subjects) {
-            let id = self.subjects.intern(summary.outline.subject(number));
-            let subject = self.subjects.get_mut(id);
-            if subject.count == 0 {
-                subject.first = total.first;
-            }
-            subject.count += total.count;
-            subject.last = total.last;
-            self.messages += total.count;
-        }
-        self.bytes += u64::from(summary.bytes);
-        self.last = summary.sequences.end() - 1;
-        self.note_time(summary.first_time);
-        self.note_time(summary.last_time);
-        self.latest_time = self.latest_time.max(summary.last_time);
-        let segment = Segment {
-            evicted: Some(summary.sequences),
-            total_bytes: summary.bytes as usize,
-            live_bytes: summary.bytes as usize,
-            is_sealed: true,
-            is_indexed: true,
-            ..self.recovered_segment(name, &summary.outline)
-        };
-        self.segments.push_back(segment);
-        self.space.request();
-        self.runtime.pace(10 * summary.subjects.len()).await;
-    }
-
-    /// Adds a message that recovery has found. `id` spares the lookup if the subject is known.
-    #[inline]
-    pub(crate) fn add_recovered(
-        &mut self,
-        mut entry: Entry,
-        subject: &[u8],
-        id: Option<SubjectId>,
-    ) -> Entry {
-        entry.subject = id.unwrap_or_else(|| self.subjects.intern(subject));
-        self.add(entry);
-        entry
-    }
-
-    /// Raises the last sequence to one that the journal already has.
-    pub(crate) fn raise_last(&mut self, last: u64, time: Nanos) {
-        if last >= self.last && time != 0 {
-            self.note_time(time);
-        }
-        self.last = self.last.max(last);
-    }
-
-    /// Seals the segment that recovery has added last, unless records can safely follow its end.
-    pub(crate) fn end_recovered_segment(&mut self, found: &FoundSegment) {
-        let is_unused = self
-            .segments
-            .back()
-            .is_some_and(|segment| segment.live_bytes == 0);
-        // A crash can take the index of a full segment, which is packed only if it is sealed.
-        let is_full = found.listing.end as usize >= self.segment_bytes;
-        if is_unused || is_full || found.is_sealed || found.listing.ending != Ending::Clean {
-            self.seal();
-        }
     }
 
     /// Adds sequences to the removals of the next batch of the journal.

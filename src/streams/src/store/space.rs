@@ -362,10 +362,6 @@ impl Store {
         }
         new.end = listing.end as usize;
         new.file_length = listing.file_length as usize;
-        new.total_bytes = listing
-            .entries
-            .iter()
-            .map(|entry| entry.length as usize)
-            .sum();
+        new.total_bytes = listing.bytes();
     }
 }

@@ -105,6 +105,7 @@ impl Subjects {
         self.hasher.hash_one(name) as u32
     }
 
+    #[inline(always)]
     fn find_hashed(&self, name: &[u8], hash: u32) -> Option<SubjectId> {
         self.table
             .find(widen(hash), |(id, other)| {
@@ -119,7 +120,40 @@ impl Subjects {
 
     /// Returns the id of a subject, which is added if necessary. The caller must count a message.
     pub(super) fn intern(&mut self, name: &[u8]) -> SubjectId {
-        let hash = self.hash(name);
+        self.intern_hashed(name, self.hash(name))
+    }
+
+    /// Works like [`intern`](Self::intern) for many subjects, and returns their ids in order.
+    pub(super) async fn intern_all<'a>(
+        &mut self,
+        mut names: impl ExactSizeIterator<Item = &'a [u8]>,
+        runtime: &Runtime,
+    ) -> Vec<SubjectId> {
+        /// Number of subjects whose places in the table stay in the CPU's cache between two loops.
+        const STEP: usize = 128;
+        let mut ids = Vec::with_capacity(names.len());
+        let mut step = Vec::new();
+        while names.len() > 0 {
+            step.extend(
+                names
+                    .by_ref()
+                    .take(STEP)
+                    .map(|name| (name, self.hash(name), None)),
+            );
+            // In a short loop, the CPU waits for several cache misses at once.
+            for (name, hash, id) in &mut step {
+                *id = self.find_hashed(name, *hash);
+            }
+            for (name, hash, id) in step.drain(..) {
+                ids.push(id.unwrap_or_else(|| self.intern_hashed(name, hash)));
+            }
+            runtime.pace(10 * STEP).await;
+        }
+        ids
+    }
+
+    #[inline(always)]
+    fn intern_hashed(&mut self, name: &[u8], hash: u32) -> SubjectId {
         if let Some(id) = self.find_hashed(name, hash) {
             return id;
         }

@@ -26,7 +26,7 @@ fn message(number: u64) -> Message {
         &format!("s.{}.{}", number / 500, number % 3),
         format!("{number:040}"),
     )
-    .with("Nats-Msg-Id", &number.to_string())
+    .with("Nats-Msg-Id", number.to_string())
 }
 
 fn indexes(server: &Server) -> Vec<(String, Vec<u8>)> {
