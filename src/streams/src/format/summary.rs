@@ -69,7 +69,7 @@ pub(crate) struct SegmentSummary {
 
 impl SegmentSummary {
     /// Returns the record that follows a list in its index file. Returns `None` if it would save
-    /// little, or if a start needs single messages: for their lifetimes, or for a step of the clock.
+    /// little, or if a start needs single messages: for their lifetimes, or a step of the clock.
     pub(crate) fn encode(listing: &SegmentIndex, head: &IndexHead, salt: Salt) -> Option<Vec<u8>> {
         let entries = &listing.entries;
         let first = entries.first()?;

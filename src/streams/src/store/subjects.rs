@@ -1,8 +1,8 @@
 //! Table of the subjects that have messages in a stream.
 //!
-//! A hash table finds one subject, and a [`NameOrder`] those that match a wildcard. A subject enters
-//! the order only when a search has visited it in vain. Puts, the start and filters that match all
-//! subjects therefore do not pay for the order.
+//! A hash table finds one subject, and a [`NameOrder`] those that match a wildcard. A subject
+//! enters the order only when a search has visited it in vain. Puts, the start and filters that
+//! match all subjects therefore do not pay for the order.
 
 use gnatsd_core::subject::matches;
 use hashbrown::HashTable;
