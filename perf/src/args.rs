@@ -110,6 +110,8 @@ pub(crate) enum Command {
     Floor {
         /// TCP port of the relay on 127.0.0.1.
         port: u16,
+        /// Configuration with `store_dir` and `sync_interval`, to store messages like a stream.
+        config: Option<PathBuf>,
     },
 }
 

@@ -5,13 +5,19 @@
 //! needs it, and identifies itself in INFO. It does not convert `PUB` to `MSG`, so the generator
 //! sends the bytes that the subscribers expect. A server can cost less than the relay if it makes
 //! fewer or cheaper system calls.
+//!
+//! With a configuration, the same loop stands for a stream instead: see [`store`].
+
+mod store;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::path::Path;
 
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
+use self::store::Store;
 use crate::Result;
 
 /// Size of the relay's read buffer, in bytes.
@@ -35,16 +41,18 @@ struct Connection {
     /// Keys of the connections that this client's messages are forwarded to. Set once, on the first
     /// message, so later subscribers are ignored.
     receivers: Option<Vec<u64>>,
-    /// Last few bytes received, kept to detect a PING that is split across two reads.
+    /// Last few bytes received, kept for an operation that is split across two reads.
     tail: Vec<u8>,
 }
 
 /// Runs a relay on 127.0.0.1 that forwards messages without parsing them, until the process is
-/// killed.
+/// killed. With a `config`, it stores the messages instead.
 ///
 /// # Errors
-/// Returns an error if the port is in use or epoll fails.
-pub(crate) fn serve(port: u16) -> Result<()> {
+/// Returns an error if the port is in use, or if epoll or the store fails.
+pub(crate) fn serve(port: u16, config: Option<&Path>) -> Result<()> {
+    let config = config.map(std::fs::read_to_string).transpose()?;
+    let mut store = config.as_deref().map(Store::open).transpose()?;
     let listener =
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|e| format!("port {port}: {e}"))?;
     let poller = epoll::create(CreateFlags::CLOEXEC)?;
@@ -85,6 +93,10 @@ pub(crate) fn serve(port: u16) -> Result<()> {
                 let _ = connection.stream.write_all(INFO);
                 connections.insert(next_key, connection);
                 next_key += 1;
+            } else if let Some((store, source)) = store.as_mut().zip(connections.get_mut(&key)) {
+                if !source.store(store, &mut buffer)? {
+                    connections.remove(&key);
+                }
             } else if !relay(key, &mut connections, &mut buffer) {
                 // Closing the descriptor also removes it from epoll.
                 connections.remove(&key);
@@ -147,6 +159,16 @@ fn second_word(bytes: &[u8], first: &[u8]) -> Option<String> {
 }
 
 impl Connection {
+    /// Reads once, stores the messages and answers. Returns `false` if the connection is closed.
+    fn store(&mut self, store: &mut Store, buffer: &mut [u8]) -> Result<bool> {
+        match self.stream.read(buffer) {
+            Ok(0) => return Ok(false),
+            Ok(count) => self.tail.extend_from_slice(&buffer[..count]),
+            Err(e) => return Ok(e.kind() == ErrorKind::Interrupted),
+        }
+        Ok(self.stream.write_all(store.handle(&mut self.tail)?).is_ok())
+    }
+
     /// Checks the input for a leading SUB and a trailing PING. Returns `true` if a PONG must be
     /// sent.
     ///
@@ -177,7 +199,7 @@ mod tests {
             .local_addr()
             .unwrap()
             .port();
-        thread::spawn(move || serve(port).map_err(|e| e.to_string()));
+        thread::spawn(move || serve(port, None).map_err(|e| e.to_string()));
         let load = Load {
             server: format!("127.0.0.1:{port}").into(),
             stop: Stop::Messages(20_000),

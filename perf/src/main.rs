@@ -83,7 +83,7 @@ fn run() -> Result<()> {
         Command::Crossing { program, plan } => compare::crossing::run(&program, *plan)?,
         Command::Moves { program, plan } => compare::crossing::run_moves(&program, *plan)?,
         Command::Scale(scale) => compare::scale::run(&scale)?,
-        Command::Floor { port } => floor::serve(port)?,
+        Command::Floor { port, config } => floor::serve(port, config.as_deref())?,
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ const SETS: [Set; 5] = [
             "js-start-2m:64",
             "js-recover-2m:64",
         ],
-        peers: &["uring", "newest"],
+        peers: &["uring", "newest", "js-floor"],
         references: &["newest"],
         rounds: 3,
         measured_time: Duration::from_millis(1000),

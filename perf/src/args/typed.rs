@@ -67,6 +67,9 @@ enum CliCommand {
         /// TCP port of the relay on 127.0.0.1.
         #[arg(long)]
         port: u16,
+        /// Configuration with `store_dir` and `sync_interval`, to store messages like a stream.
+        #[arg(long)]
+        config: Option<PathBuf>,
     },
     #[command(external_subcommand)]
     Shape(Vec<String>),
@@ -263,7 +266,7 @@ impl CliCommand {
                 program: server,
                 plan: Box::new(plan.plan(&sets::CROSSING)),
             },
-            CliCommand::Floor { port } => Command::Floor { port },
+            CliCommand::Floor { port, config } => Command::Floor { port, config },
             CliCommand::Shape(words) => {
                 if words.iter().any(|word| word == "--help" || word == "-h") {
                     return Ok(Command::Help(help()));

@@ -12,9 +12,21 @@ fn repository_server_list_is_valid() {
     let names: Vec<&str> = peers.iter().map(|peer| peer.name.as_str()).collect();
     assert_eq!(
         names,
-        ["uring", "epoll", "debian", "newest", "gnatsd-1x", "floor"]
+        [
+            "uring",
+            "epoll",
+            "debian",
+            "newest",
+            "gnatsd-1x",
+            "floor",
+            "js-floor"
+        ]
     );
-    for peer in &peers {
+    let (stream_floor, peers) = peers.split_last().unwrap();
+    for (load, is_supported) in [("js-sync1-2m", true), ("js-get-2m", false), ("pub", false)] {
+        assert_eq!(stream_floor.supports(&load.parse().unwrap()), is_supported);
+    }
+    for peer in peers {
         let has_port = peer.command.iter().any(|word| word == PORT);
         assert!(has_port, "{}", peer.name);
         let is_floor = peer.name == "floor";
