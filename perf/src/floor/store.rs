@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::Result;
 
 /// Bytes of zeros in a new file. A sync within them need not change the file's length.
-const PREPARED_BYTES: u64 = 32 << 20;
+const PREPARED_BYTES: u64 = 16 << 20;
 
 /// One page of zeros. Larger writes create larger pages in the cache, which slow small syncs down.
 const ZEROS: [u8; 4096] = [0; 4096];
@@ -59,7 +59,9 @@ impl Store {
             answers: Vec::new(),
         };
         let stored = fs::read(&path)?;
-        while let Some((_, length)) = next_operation(&stored[store.end as usize..]) {
+        while stored.get(store.end as usize) != Some(&0)
+            && let Some((_, length)) = next_operation(&stored[store.end as usize..])
+        {
             store.end += length as u64;
             store.messages += 1;
         }
