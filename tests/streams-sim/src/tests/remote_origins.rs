@@ -102,6 +102,16 @@ fn origin_without_sourcing_gets_acknowledgements() {
 }
 
 #[test]
+fn consumer_without_sourcing_is_deleted_after_an_outage() {
+    let mut site = Site::new();
+    site.answer(&json!({"name": "old", "config": {}}));
+    assert!(site.asks_within(60));
+    let deletions = site.server.subscribe("far.CONSUMER.DELETE.S.old");
+    assert!(site.asks_within(30));
+    assert_eq!(site.server.received(deletions).len(), 1);
+}
+
+#[test]
 fn source_waits_as_long_as_that_of_nats_server() {
     let mut site = Site::new();
     assert!(!site.asks_within(29));

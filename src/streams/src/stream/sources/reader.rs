@@ -77,6 +77,8 @@ pub(super) struct SourceReader {
     confirmed: u64,
     /// Name of the consumer, or an empty string before the first attempt.
     consumer: String,
+    /// Name of the last consumer whose creation the origin has answered.
+    answered: String,
     attempt: Option<Attempt>,
     /// When a new consumer is created.
     due: Nanos,
@@ -297,6 +299,10 @@ impl SourceReader {
         .publish(gate.events());
         if self.confirmation == Confirmation::Acknowledgements {
             self.delete(&previous, account, gate);
+            // The attempts during an outage have deleted nothing.
+            if self.answered != previous {
+                self.delete(&self.answered, account, gate);
+            }
         }
         self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
     }
@@ -394,6 +400,7 @@ impl SourceReader {
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
         }
+        self.answered.clone_from(&self.consumer);
         match (self.confirmation, &self.attempt) {
             (Confirmation::Acknowledgements, _) => {}
             _ if self.is_external() && info["config"]["sourcing"] != true => {
