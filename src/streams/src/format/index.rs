@@ -13,7 +13,6 @@ use super::record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, MESSAGE_BYTES_MAX, Record, Records, SEQUENCE_MAX,
     Salt, Version, checked_head, stored_length,
 };
-use super::summary::{IndexHead, SegmentSummary};
 use crate::interface::Nanos;
 
 /// Smallest unit that a disk writes completely or not at all.
@@ -240,8 +239,8 @@ impl SegmentIndex {
         (listing.end <= listing.file_length).then_some(listing)
     }
 
-    /// Returns the content of the index file.
-    pub(crate) fn encode(&self, salt: Salt) -> Vec<u8> {
+    /// Returns the start of the index file, up to its summary.
+    pub(super) fn encode_list(&self, salt: Salt) -> Vec<u8> {
         let mut body = Vec::with_capacity(self.names.len() + 12 * self.entries.len());
         self.encode_outline(&mut body);
         put(&mut body, self.entries.len() as u64);
@@ -270,9 +269,6 @@ impl SegmentIndex {
             ..Record::default()
         }
         .encode(salt, &mut file);
-        let head = IndexHead::decode(&file, salt);
-        let summary = head.and_then(|head| SegmentSummary::encode(self, &head, salt));
-        file.extend(summary.unwrap_or_default());
         file
     }
 

@@ -67,6 +67,17 @@ pub(crate) struct SegmentSummary {
     pub(crate) has_ids: bool,
 }
 
+impl SegmentIndex {
+    /// Returns the content of the index file: the list, and perhaps its summary.
+    pub(crate) fn encode(&self, salt: Salt) -> Vec<u8> {
+        let mut file = self.encode_list(salt);
+        let head = IndexHead::decode(&file, salt);
+        let summary = head.and_then(|head| SegmentSummary::encode(self, &head, salt));
+        file.extend(summary.unwrap_or_default());
+        file
+    }
+}
+
 impl SegmentSummary {
     /// Returns the record that follows a list in its index file. Returns `None` if it would save
     /// little, or if a start needs single messages: for their lifetimes, or a step of the clock.
