@@ -11,7 +11,9 @@ use std::{io, mem, thread};
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
-use gnatsd_streams::interface::{CLOCK_STEP_MIN, Input, Nanos, Options, Output, Phase, Setup};
+use gnatsd_streams::interface::{
+    CLOCK_STEP_MIN, Input, LinkCommand, Nanos, Options, Output, Phase, Setup,
+};
 
 use super::disk::RealDisk;
 use super::gauges::FreeSpace;
@@ -19,6 +21,9 @@ use super::handle::{ReportQuery, StreamsHandle};
 use super::pool::DiskPool;
 use crate::shard::control::Control;
 use crate::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
+
+/// Longest time for which the streams do not learn of a commit whose output a deputy has sent.
+const DEPUTY_TIME: Nanos = 10_000_000;
 
 /// Starts the stream thread. The channel gets each new phase, and disconnects when the thread ends.
 pub(super) fn spawn(
@@ -39,14 +44,15 @@ pub(super) fn spawn(
         size_divisor: 1,
         mutant: None,
     };
+    let shard = shards[0].clone();
     let worker = Worker {
         inputs,
         queries,
         connections,
         phases: to_main,
-        shard: shards[0].clone(),
+        shard: shard.clone(),
         waiting: WaitingBytes::default(),
-        pool: DiskPool::new(disk.clone()),
+        pool: DiskPool::new(disk.clone(), move |commands| send(&shard, commands)),
     };
     let jobs = Arc::clone(worker.pool.times());
     let space = FreeSpace::start(disk.clone())?;
@@ -121,7 +127,7 @@ impl Worker {
             }
             streams.step(now, &mut input, &mut output);
             if self.waiting.release(bytes) | !output.links.is_empty() {
-                self.send(LinkControl::Commands(mem::take(&mut output.links)));
+                send(&self.shard, mem::take(&mut output.links));
             }
             self.pool.run(&mut output.jobs);
             if phase == Phase::Loading {
@@ -149,27 +155,43 @@ impl Worker {
         wake_at: Option<Nanos>,
         input: &mut Vec<Input>,
     ) -> Option<ReportQuery> {
-        loop {
-            let query = self.queries.try_recv().ok();
-            self.pool.take_results(input);
-            input.extend(self.inputs.try_iter());
-            input.extend(self.connections.try_recv().map(|()| Input::Connected));
-            if query.is_some() || !input.is_empty() {
-                return query;
-            }
-            match wake_at.map(|at| at.saturating_sub(clock.now())) {
-                Some(..=0) => return None,
-                _ if clock.has_stepped => return None,
+        let recall_at = self.pool.has_deputy().then(|| clock.last + DEPUTY_TIME);
+        self.sleep(clock, wake_at.into_iter().chain(recall_at).min());
+        self.pool.recall_deputy(input);
+        if !input.is_empty() {
+            // Other input may come from a client that knows of this commit.
+            return None;
+        }
+        let query = self.queries.try_recv().ok();
+        self.pool.take_results(input);
+        input.extend(self.inputs.try_iter());
+        input.extend(self.connections.try_recv().map(|()| Input::Connected));
+        query
+    }
+
+    /// Parks until there is input, or until the time `end`.
+    fn sleep(&self, clock: &mut WallClock, end: Option<Nanos>) {
+        while self.inputs.is_empty()
+            && self.queries.is_empty()
+            && self.connections.is_empty()
+            && !self.pool.has_results()
+        {
+            match end.map(|at| at.saturating_sub(clock.now())) {
+                Some(..=0) => return,
+                _ if clock.has_stepped => return,
                 Some(nanos) => thread::park_timeout(Duration::from_nanos(nanos.unsigned_abs())),
                 None => thread::park(),
             }
         }
     }
+}
 
-    fn send(&self, message: LinkControl) {
-        // Sending fails if the shard has stopped, and then the links are gone.
-        let _ = self.shard.send(Control::Links(LinkOwner::Streams, message));
-    }
+fn send(shard: &Handle<Control>, commands: Vec<LinkCommand>) {
+    // Sending fails if the shard has stopped, and then the links are gone.
+    let _ = shard.send(Control::Links(
+        LinkOwner::Streams,
+        LinkControl::Commands(commands),
+    ));
 }
 
 /// Clock that never goes back, so that timeouts still expire when the system's clock is set back.

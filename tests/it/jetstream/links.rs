@@ -84,3 +84,24 @@ fn request_sees_the_messages_before_it() {
         }
     });
 }
+
+/// Disk threads send most of this output, before the stream thread knows of their success.
+#[test]
+fn acknowledged_message_is_listed_and_delivered_once() {
+    on_shards(&[1, 4], |driver, cores| {
+        let store = Store::new();
+        let server = store.server(driver).cores(cores).start();
+        let [mut client, mut reader] = [(); 2].map(|()| login(&server, ""));
+        fill(&mut client, &[]);
+        reader.subscribe("out", 2);
+        let body = r#"{"stream_name":"S","config":{"deliver_subject":"out","ack_policy":"none"}}"#;
+        assert!(request(&mut reader, "$JS.API.CONSUMER.CREATE.S", body)["name"].is_string());
+        for sequence in 1..=50 {
+            let payload = sequence.to_string();
+            assert_eq!(request(&mut client, "S", &payload)["seq"], sequence);
+            let list = request(&mut client, "$JS.API.STREAM.LIST", "");
+            assert_eq!(list["streams"][0]["state"]["last_seq"], sequence);
+            assert_eq!(reader.message().payload, payload.as_bytes());
+        }
+    });
+}

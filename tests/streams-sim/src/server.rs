@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{
-    AccountLimits, DiskJob, DiskResult, Durability, Input, LinkCommand, Mutant, Nanos, Options,
-    Output, Phase, Report, ReportRequest, ServerLimits, Setup,
+    AccountLimits, Disk, DiskJob, DiskResult, Durability, Input, LinkCommand, Mutant, Nanos,
+    Options, Output, Phase, Report, ReportRequest, ServerLimits, Setup,
 };
 use gnatsd_streams::simulated::{Fault, Random, SimulatedDisk};
 
@@ -82,7 +82,26 @@ struct Process {
     /// Jobs that a test holds back.
     held_jobs: Vec<DiskJob>,
     results: Vec<DiskResult>,
+    /// Whether the last step has started the last of the `jobs`.
+    is_last_job_new: bool,
+    /// Result whose output has been sent. It is the whole input of the next step.
+    answered: Option<DiskResult>,
     wake_at: Option<Nanos>,
+}
+
+impl Process {
+    /// Runs the job at `index`, and sends its output if the rules allow that.
+    fn run_job(&mut self, index: usize, disk: &dyn Disk) {
+        let is_new = std::mem::take(&mut self.is_last_job_new) && index + 1 == self.jobs.len();
+        let mut result = self.jobs.swap_remove(index).run(disk);
+        match is_new.then(|| result.take_output()).flatten() {
+            Some(commands) => {
+                self.commands.extend(commands);
+                self.answered = Some(result);
+            }
+            None => self.results.push(result),
+        }
+    }
 }
 
 /// Work of one of the server's threads.
@@ -219,6 +238,8 @@ impl Server {
             jobs: Vec::new(),
             held_jobs: Vec::new(),
             results: Vec::new(),
+            is_last_job_new: false,
+            answered: None,
             wake_at: Some(self.now),
         });
         self.await_phase(Phase::Running);
@@ -327,6 +348,7 @@ impl Server {
         let process = self.process.as_mut().expect("a running server");
         let count = process.held_jobs.len();
         process.jobs.append(&mut process.held_jobs);
+        process.is_last_job_new = false;
         count
     }
 
@@ -355,7 +377,10 @@ impl Server {
         let is_due = process.wake_at.is_some_and(|time| time <= self.now);
         let has_links = process.streams.phase() < Phase::Stopping;
         let turns = [
-            (Turn::Step, is_due || !process.input.is_empty()),
+            (
+                Turn::Step,
+                is_due || process.answered.is_some() || !process.input.is_empty(),
+            ),
             (Turn::Commands, has_links && !process.commands.is_empty()),
             (Turn::ServeLink, self.broker.ready_links().next().is_some()),
             (Turn::HandOver, has_links && self.broker.is_hand_over_due()),
@@ -387,13 +412,16 @@ impl Server {
             Turn::Step => {
                 self.now += STEP_TIME;
                 let mut output = Output::default();
-                process
-                    .streams
-                    .step(self.now, &mut process.input, &mut output);
+                let input = match process.answered.take() {
+                    Some(result) => &mut vec![Input::Disk(result)],
+                    None => &mut process.input,
+                };
+                process.streams.step(self.now, input, &mut output);
                 if self.settings.checks_invariants {
                     process.streams.check_invariants();
                 }
                 process.commands.extend(output.links);
+                process.is_last_job_new = !output.jobs.is_empty();
                 process.jobs.extend(output.jobs);
                 process.wake_at = output.wake_at;
             }
@@ -415,8 +443,7 @@ impl Server {
                 process.input.push(self.broker.hand_over(bytes_max, random));
             }
             Turn::RunJob => {
-                let job = process.jobs.swap_remove(random.index(process.jobs.len()));
-                process.results.push(job.run(&*self.disk));
+                process.run_job(random.index(process.jobs.len()), &*self.disk);
                 if self.disk.is_killed() {
                     self.kill();
                 }

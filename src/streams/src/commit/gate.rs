@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
-use crate::interface::{LinkId, Mutant};
+use crate::interface::{LinkCommand, LinkId, Mutant};
 use crate::links::{Links, Ping};
 use crate::services::{Account, Answer, Caller, Parcel};
 
@@ -240,7 +240,7 @@ impl Gate {
         self.links().send(link, bytes);
     }
 
-    /// Sends output that has waited. No answer and no acknowledgement leaves in any other way.
+    /// Sends output that has waited. Only a [copy](Self::copy_in_flight) leaves in another way.
     fn release(&self, held: Held) {
         self.links().send(self.account.control(), held.events);
         self.links()
@@ -274,6 +274,40 @@ impl Gate {
     /// Lets all output so far wait for a commit that ends with the sequence `last`.
     pub(super) fn begin_commit(&mut self, last: u64) {
         self.in_flight = Some((last, std::mem::take(&mut self.next)));
+    }
+
+    /// Returns what the end of the running commit would send, if that has no other effect, and at
+    /// most `bytes_max` bytes.
+    pub(super) fn copy_in_flight(&self, bytes_max: usize) -> Option<Vec<LinkCommand>> {
+        let (_, held) = self.in_flight.as_ref()?;
+        if !held.answers.is_empty() || !held.parcels.is_empty() {
+            return None;
+        }
+        let own =
+            [&held.events, &held.acknowledgements].map(|it| (self.account.control(), Some(it)));
+        let deliveries = held
+            .deliveries
+            .iter()
+            .map(|(link, bytes)| (*link, bytes.as_ref()));
+        let mut room = bytes_max;
+        let mut commands = Vec::new();
+        for (link, bytes) in own.into_iter().chain(deliveries) {
+            let bytes = bytes?;
+            room = room.checked_sub(bytes.len())?;
+            if !bytes.is_empty() && self.links().is_open(link) {
+                commands.push(LinkCommand::Send(link, bytes.clone()));
+            }
+        }
+        Some(commands).filter(|it| !it.is_empty())
+    }
+
+    /// Drops the output of the running commit, because its copy has been sent.
+    pub(crate) fn note_copy_sent(&mut self) {
+        if let Some((_, held)) = &mut self.in_flight {
+            // Deliveries count for their links already.
+            let bytes = std::mem::take(held).bytes();
+            self.links().charge(self.account.control(), bytes);
+        }
     }
 
     /// Releases the output that has waited for the running commit, because that has succeeded.

@@ -26,7 +26,7 @@ pub(crate) use self::health::Health;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite};
 use crate::format::{Batch, Journal, PAGE_BYTES, Version};
-use crate::interface::{Durability, Mutant, Nanos};
+use crate::interface::{Durability, LinkCommand, Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, StreamName, Summary};
 
@@ -41,6 +41,10 @@ const JOURNAL_BYTES_MIN: usize = 1 << 20;
 
 /// Factor for the length of a journal whose batches are not synced. A snapshot forces a sync.
 const UNSYNCED_JOURNAL_FACTOR: u64 = 4;
+
+/// Most bytes of records and output with which a commit takes a copy of its output along. A larger
+/// one gains little from that, and publishers may be paused until the stream knows of its end.
+const SMALL_COMMIT_BYTES: usize = 32 << 10;
 
 /// The changes of a stream that no commit has taken yet.
 #[derive(Clone, Copy, Default)]
@@ -223,6 +227,12 @@ impl Committer {
     /// Returns the bytes of the records in the running commit.
     pub(crate) fn bytes_in_flight(&self) -> usize {
         self.flight.as_ref().map_or(0, |flight| flight.record_bytes)
+    }
+
+    /// Returns a copy of the output of the running commit, if that is small and only to be sent.
+    pub(crate) fn copy_output(&self) -> Option<Vec<LinkCommand>> {
+        self.gate
+            .copy_in_flight(SMALL_COMMIT_BYTES.checked_sub(self.bytes_in_flight())?)
     }
 
     /// Returns whether changes are written to files.

@@ -4,6 +4,8 @@ use std::any::Any;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use gnatsd_core::link::LinkCommand;
+
 /// Files below the store directory.
 ///
 /// A path is relative to that directory, with `/` between its parts. The empty path is the
@@ -71,13 +73,26 @@ type Work = Box<dyn FnOnce(&dyn Disk) -> Box<dyn Any + Send> + Send>;
 /// The value that a job has returned, or its panic.
 pub(crate) type JobValue = Result<Box<dyn Any + Send>, Box<dyn Any + Send>>;
 
+/// Copy of the output that waits for nothing but the success of one job.
+pub(crate) struct JobOutput {
+    pub(crate) commands: Vec<LinkCommand>,
+    /// Returns whether the value of the job is a success, and notes in it that the copy is sent.
+    pub(crate) claim: fn(&mut dyn Any) -> bool,
+}
+
 /// Sequence of blocking file operations.
 pub struct DiskJob {
     pub(crate) id: u64,
     pub(crate) work: Work,
+    pub(crate) output: Option<JobOutput>,
 }
 
 impl DiskJob {
+    /// Returns whether [`DiskResult::take_output`] has commands after a success.
+    pub fn has_output(&self) -> bool {
+        self.output.is_some()
+    }
+
     /// Runs the job. The result must go back to the streams as [`Input::Disk`](super::Input::Disk).
     ///
     /// A panic of the job is a part of the result.
@@ -85,6 +100,7 @@ impl DiskJob {
         DiskResult {
             id: self.id,
             value: catch_unwind(AssertUnwindSafe(|| (self.work)(disk))),
+            output: self.output,
         }
     }
 }
@@ -93,4 +109,17 @@ impl DiskJob {
 pub struct DiskResult {
     pub(crate) id: u64,
     pub(crate) value: JobValue,
+    output: Option<JobOutput>,
+}
+
+impl DiskResult {
+    /// Returns the commands that this result would cause, so that clients need not wait for a step.
+    ///
+    /// Calling this is optional, and only allowed if the last step has started the job. The caller
+    /// must then send the commands between those of that step and the next one. The next step must
+    /// get this result, and no input from clients. It may be some milliseconds late.
+    pub fn take_output(&mut self) -> Option<Vec<LinkCommand>> {
+        let output = self.output.take()?;
+        (output.claim)(self.value.as_deref_mut().ok()?).then_some(output.commands)
+    }
 }

@@ -4,8 +4,8 @@ mod disk;
 mod options;
 mod report;
 
-pub(crate) use disk::JobValue;
 pub use disk::{Disk, DiskJob, DiskResult};
+pub(crate) use disk::{JobOutput, JobValue};
 pub use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };

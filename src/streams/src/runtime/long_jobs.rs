@@ -68,6 +68,7 @@ mod tests {
             let job = DiskJob {
                 id,
                 work: Box::new(|_| Box::new(())),
+                output: None,
             };
             queue.push(job, Interruption::default());
         }

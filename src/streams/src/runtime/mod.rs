@@ -22,7 +22,7 @@ use self::long_jobs::LongJobs;
 pub(crate) use self::panics::{Guarded, Panic, catch_panic};
 pub(crate) use self::schedule::{Place, Schedule};
 pub(crate) use self::share::Share;
-use crate::interface::{Disk, DiskJob, DiskResult, JobValue, Mutant, Nanos, Setup};
+use crate::interface::{Disk, DiskJob, DiskResult, JobOutput, JobValue, Mutant, Nanos, Setup};
 
 /// Time of an event that is not planned.
 pub(crate) const NEVER: Nanos = Nanos::MAX;
@@ -83,6 +83,7 @@ pub(crate) struct Runtime {
 
 /// Disk job that has been started. Its end wakes the task that has started it.
 pub(crate) struct Job<T> {
+    id: u64,
     outcome: Outcome,
     result: PhantomData<T>,
 }
@@ -245,9 +246,11 @@ impl Runtime {
             jobs.new.push(DiskJob {
                 id,
                 work: Box::new(|disk| Box::new(work(disk))),
+                output: None,
             });
         });
         Job {
+            id,
             outcome,
             result: PhantomData,
         }
@@ -265,6 +268,19 @@ impl Runtime {
             jobs.long.push(new, interruption);
         });
         job
+    }
+
+    /// Gives `job` its output, if it is the last one that this step has started.
+    pub(crate) fn attach_output<T>(
+        &self,
+        job: &Job<T>,
+        output: impl FnOnce() -> Option<JobOutput>,
+    ) {
+        self.jobs.change(|jobs| {
+            if let Some(new) = jobs.new.last_mut().filter(|new| new.id == job.id) {
+                new.output = output();
+            }
+        });
     }
 
     /// Moves the jobs that have been started to `jobs`.

@@ -302,6 +302,7 @@ impl Stream {
         let finished = catch_panic(pin!(self.finish())).await;
         finished.unwrap_or_else(|panic| drop(self.contain(panic)));
         self.flush();
+        self.writer.offer_output(&self.committer);
         let uncommitted =
             self.contents.store().unwritten_bytes() + self.committer.bytes_in_flight();
         self.mailbox

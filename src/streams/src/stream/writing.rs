@@ -1,12 +1,13 @@
 //! The disk job of a commit, between the contents and the committer. Only the turn calls this file.
 
+use std::any::Any;
 use std::rc::Rc;
 
 use crate::api::{ApiError, SourceInfo, StreamState};
 use crate::commit::{Committer, JournalPart};
 use crate::contents::Contents;
 use crate::files::{self, Commit, CommitError, RESERVE_BYTES};
-use crate::interface::{Disk, Mutant};
+use crate::interface::{Disk, JobOutput, Mutant};
 use crate::runtime::{Job, until};
 use crate::services::Account;
 use crate::store::Fault;
@@ -32,6 +33,19 @@ impl Writer {
     ) {
         if let Some(work) = prepare(contents, committer, &self.account, state, origins) {
             self.job = Some(self.account.runtime().spawn(move |disk| work.run(disk)));
+        }
+    }
+
+    /// Lets a new commit take its output along. Only the end of a turn may call this: clients can
+    /// then learn of the commit's end, so the stream must note it before it does anything else.
+    pub(super) fn offer_output(&self, committer: &Committer) {
+        if let Some(job) = &self.job {
+            self.account.runtime().attach_output(job, || {
+                Some(JobOutput {
+                    commands: committer.copy_output()?,
+                    claim: Outcome::claim_output,
+                })
+            });
         }
     }
 
@@ -105,6 +119,7 @@ struct Outcome {
     result: Result<(), CommitError>,
     /// Whether the disk is full, if the commit has found that out.
     is_disk_full: Option<bool>,
+    is_output_sent: bool,
 }
 
 /// Shows the current `state` and `origins` to others. Returns the next commit if that is due.
@@ -158,11 +173,19 @@ impl Work {
             commit: self.commit,
             result,
             is_disk_full,
+            is_output_sent: false,
         }
     }
 }
 
 impl Outcome {
+    /// Works as [`JobOutput::claim`].
+    fn claim_output(value: &mut dyn Any) -> bool {
+        let outcome: &mut Self = value.downcast_mut().expect("the value of a commit");
+        outcome.is_output_sent = outcome.result.is_ok();
+        outcome.is_output_sent
+    }
+
     /// Tells the committer and the contents of the result. An error is that of [`Committer::end`].
     fn apply(
         self,
@@ -173,6 +196,9 @@ impl Outcome {
         if let Some(is_full) = self.is_disk_full {
             let stream = &contents.config().name;
             account.services().set_disk_full(is_full, stream);
+        }
+        if self.is_output_sent {
+            committer.gate().note_copy_sent();
         }
         let ended = committer.end(&self.commit, &self.result);
         match self.result {
