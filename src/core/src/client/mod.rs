@@ -9,7 +9,7 @@ pub use crate::close_reason::CloseReason;
 pub use outbox::{ChunkPool, Outbox};
 pub use ping::{PingAction, PingTimer};
 
-use crate::auth::Credentials;
+use crate::auth::{Credentials, is_token};
 use crate::proto::ProtocolError;
 use crate::proto::connect::Connect;
 
@@ -79,7 +79,7 @@ impl Client {
     /// Merges in the options from a CONNECT message. Omitted options keep their current values.
     ///
     /// Call [`Self::accept`] afterwards to validate the result.
-    pub fn merge(&mut self, connect: Connect) {
+    pub fn merge(&mut self, mut connect: Connect) {
         let merge = |field: &mut bool, value: Option<bool>| *field = value.unwrap_or(*field);
         merge(&mut self.verbose, connect.verbose);
         merge(&mut self.pedantic, connect.pedantic);
@@ -98,6 +98,9 @@ impl Client {
             if let Some(user) = &connect.user {
                 credentials.user = Some(user.as_str().into());
             }
+            connect
+                .user
+                .take_if(|it| is_token(it, connect.token.as_ref()));
             credentials.password = connect.password.or(credentials.password.take());
             credentials.token = connect.token.or(credentials.token.take());
             credentials.nkey = connect.nkey.map(Into::into).or(credentials.nkey.take());
@@ -220,6 +223,21 @@ mod tests {
             (credentials.user.as_deref(), credentials.password),
             (Some("u"), Some(Secret::new("p")))
         );
+    }
+
+    #[test]
+    fn token_is_not_shown_as_a_user() {
+        let mut client = Client::default();
+        let login = Connect {
+            user: Some("s3cret".into()),
+            token: Some(Secret::new("s3cret")),
+            ..Connect::default()
+        };
+        assert_eq!(login.redacted(), "{}");
+        client.merge(login);
+        assert_eq!(client.user(), "");
+        let logged = crate::auth::LoginName(&client.credentials.unwrap()).to_string();
+        assert_eq!(logged, "User \"[REDACTED]\"");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use serde::Deserializer as _;
 use serde::de::{Deserialize, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::auth::Secret;
+use crate::auth::{Secret, is_token};
 
 /// Fields of a CONNECT message. A field is `None` if its key is missing or `null`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,8 +70,12 @@ impl Connect {
             ("headers", self.headers),
             ("no_responders", self.no_responders),
         ];
+        let user = self
+            .user
+            .clone()
+            .filter(|it| !is_token(it, self.token.as_ref()));
         let texts = [
-            ("user", &self.user),
+            ("user", &user),
             ("name", &self.name),
             ("lang", &self.lang),
             ("version", &self.version),
