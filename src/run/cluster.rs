@@ -233,7 +233,6 @@ pub(super) fn cluster_config(
         },
         credentials: has_login.then(|| (cluster.user.clone(), cluster.password.clone())),
         mesh: mesh_config(cluster, (address.host, route_port), bound),
-        error_reports: options.error_reports,
         import: permissions.map(|rules| subscriptions(&rules.publish)),
         export: permissions.map(|rules| subscriptions(&rules.subscribe)),
     })

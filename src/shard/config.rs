@@ -58,6 +58,7 @@ impl ShardConfig {
                 auth: client.auth,
                 other_ports: ports,
                 cluster: None,
+                error_reports: options.error_reports,
                 leaves: options.leaves.as_ref().map(|block| LeafConfig {
                     remotes: block
                         .remotes

@@ -148,6 +148,25 @@ pub fn is_jetstream_command(subject: &[u8]) -> bool {
     matches!(kind, Some(b"ACK" | b"FC" | b"SNAPSHOT" | b"EVENT")) || is_jetstream_api(subject)
 }
 
+/// Start of the subjects with which servers find a loop of leaf connections.
+pub(crate) const LOOP_PREFIX: &str = "$LDS.";
+
+/// Returns whether a subscription is one with which a server finds a loop of leaf connections. It
+/// is passed on in all directions, and gets no messages.
+pub(crate) fn is_loop_subject(subject: &[u8]) -> bool {
+    subject.starts_with(LOOP_PREFIX.as_bytes()) && !has_wildcard(subject)
+}
+
+/// Returns the subject inside a reply subject that a gateway of nats-server has wrapped as
+/// `_GR_.<cluster>.<server>.<subject>`, or `None` if it is not wrapped.
+#[inline]
+pub(crate) fn unwrap_gateway_reply(reply: &[u8]) -> Option<&[u8]> {
+    let mut parts = reply
+        .strip_prefix(b"_GR_.")?
+        .splitn(3, |&byte| byte == TOKEN_SEPARATOR);
+    parts.nth(2).filter(|subject| !subject.is_empty())
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -253,23 +272,4 @@ pub(crate) mod tests {
         ("_SYS.x", ">", true),
         ("foo.é", "foo.*", true),
     ];
-}
-
-/// Start of the subjects with which servers find a loop of leaf connections.
-pub(crate) const LOOP_PREFIX: &str = "$LDS.";
-
-/// Returns whether a subscription is one with which a server finds a loop of leaf connections. It
-/// is passed on in all directions, and gets no messages.
-pub(crate) fn is_loop_subject(subject: &[u8]) -> bool {
-    subject.starts_with(LOOP_PREFIX.as_bytes()) && !has_wildcard(subject)
-}
-
-/// Returns the subject inside a reply subject that a gateway of nats-server has wrapped as
-/// `_GR_.<cluster>.<server>.<subject>`, or `None` if it is not wrapped.
-#[inline]
-pub(crate) fn unwrap_gateway_reply(reply: &[u8]) -> Option<&[u8]> {
-    let mut parts = reply
-        .strip_prefix(b"_GR_.")?
-        .splitn(3, |&byte| byte == TOKEN_SEPARATOR);
-    parts.nth(2).filter(|subject| !subject.is_empty())
 }

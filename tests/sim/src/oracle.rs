@@ -38,7 +38,7 @@ struct Judge<'a> {
     /// Time from which the members of queue groups on other servers may have been unreachable.
     routes_fail_from: Tick,
     /// Whether a message may reach a subscription twice or late through a tree of leaves.
-    has_two_ways: &'a dyn Fn(&Sub, &Msg) -> bool,
+    has_two_ways: &'a dyn Fn(&Msg) -> bool,
     findings: Vec<Finding>,
 }
 
@@ -80,7 +80,7 @@ pub fn judge(history: &History) -> Vec<Finding> {
 pub(crate) fn judge_received(
     history: &History,
     routes_fail_from: Tick,
-    has_two_ways: &dyn Fn(&Sub, &Msg) -> bool,
+    has_two_ways: &dyn Fn(&Msg) -> bool,
 ) -> Vec<Finding> {
     let mut judge = Judge::new(history);
     // A publisher's server does not confirm that the other servers have handled a message.
@@ -117,7 +117,7 @@ impl<'a> Judge<'a> {
             messages: Vec::new(),
             received: Vec::new(),
             routes_fail_from: NEVER,
-            has_two_ways: &|_, _| false,
+            has_two_ways: &|_| false,
             findings: Vec::new(),
         };
         let mut by_subject = vec![Vec::new(); names];
@@ -258,7 +258,7 @@ impl<'a> Judge<'a> {
             if self.messages[id].binary_search(&msg).is_err() {
                 self.find(Fault::Unexpected, what(self));
             }
-            if self.received(id, msg) != tick && !(self.has_two_ways)(sub, m) {
+            if self.received(id, msg) != tick && !(self.has_two_ways)(m) {
                 self.find(Fault::Duplicate, what(self));
             }
             let is_over = |pos: u32| {
@@ -481,7 +481,7 @@ impl<'a> Judge<'a> {
             if let Some((before, before_pos)) = last[from]
                 && before_pos > pos
             {
-                if (self.has_two_ways)(&self.history.subs[sub], &self.history.msgs[msg]) {
+                if (self.has_two_ways)(&self.history.msgs[msg]) {
                     continue;
                 }
                 let text = format!(

@@ -28,7 +28,6 @@
 //! | `stop` | stages of a shard that stops |
 //! | `halt` | stages in which connections move between shards |
 //! | `control` | calls of the caller between two turns |
-//! | `leaf_control` | such calls about hubs |
 //! | `turn` | the order of a turn |
 
 mod connections;
@@ -40,7 +39,6 @@ mod halt;
 mod imports;
 mod input;
 mod interface;
-mod leaf_control;
 mod leaves;
 mod output;
 mod parts;

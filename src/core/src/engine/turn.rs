@@ -219,6 +219,9 @@ impl Engine {
     }
 
     /// Returns when the routes or the leaf connections need a turn, or `None` if they do now.
+    ///
+    /// # Cost
+    /// Linear in the number of remotes, and of connections that lack older interest.
     #[inline(never)]
     fn next_for_servers(&mut self) -> Option<Time> {
         let routes = self.routes.as_ref();

@@ -142,6 +142,9 @@ impl Subject {
     }
 
     /// Returns the audience and the weight of each line that changes the weights `old` into `new`.
+    ///
+    /// # Cost
+    /// At most four lines.
     fn lines(&self, old: Weights, new: Weights) -> impl Iterator<Item = (Audience, u32)> + use<> {
         let is_mixed = old[1..] != [0; 2] || new[1..] != [0; 2];
         let line = |audience, kinds: Range<usize>| {

@@ -67,6 +67,10 @@ impl Tally {
         self.by_origin.binary_search_by_key(&origin, |part| part.0)
     }
 
+    /// Returns the interest of all origins but that of `learner`.
+    ///
+    /// # Cost
+    /// Logarithmic in the number of origins.
     fn count_for(&self, learner: Holder) -> i32 {
         let side = usize::from(learner.is_below);
         let own = learner.origin.and_then(|origin| self.position(origin).ok());

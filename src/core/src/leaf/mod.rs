@@ -1,8 +1,8 @@
 //! The hubs that this server dials, and the subjects that may cross a leaf connection.
 //!
 //! A *leaf connection* joins one account of this server to one account of another. The *leaf*
-//! dials, and the *hub* accepts. A [`Remote`] describes one such connection at the leaf. This module
-//! does not depend on sockets or a clock.
+//! dials, and the *hub* accepts. A [`Remote`] describes one such connection at the leaf. This
+//! module does not depend on sockets or a clock.
 
 mod dialler;
 mod lists;

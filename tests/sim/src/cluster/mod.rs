@@ -178,7 +178,7 @@ impl<'a> Cluster<'a> {
         findings.extend(oracle::judge_received(
             &self.history,
             self.routes_fail_from,
-            &|sub, msg| self.has_two_ways(sub, msg),
+            &|msg| self.has_two_ways(msg),
         ));
         let (promised, broken) = promises::judge(&self);
         findings.extend(broken);

@@ -35,7 +35,7 @@ pub(crate) struct Wire {
     pub(crate) dialect: Dialect,
     /// Whether the lines name no account.
     pub(crate) is_pinned: bool,
-    /// Whether a route understands `VIA`.
+    /// Whether the server understands `VIA`.
     pub(crate) has_via: bool,
     /// Whether a route understands the mark of an imported message.
     pub(crate) has_imports: bool,

@@ -136,19 +136,12 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         true if message.origin.shard == cx.shard || connection.is_traced() => None,
         true => server_line(message, wires, sub, &mut buffer),
     };
-    let Some(Line {
-        start,
-        sid,
-        bytes_max,
-    }) = line
-    else {
-        return false;
-    };
-    let each = start.len() + message.subject.len() + sid.len() + DELIVERY_WORK;
+    let Some(line) = line else { return false };
+    let each = line.start.len() + message.subject.len() + line.sid.len() + DELIVERY_WORK;
     let pending = connection.outbox.pending_bytes();
     let mut work_max = early_flush_bytes(&cx.config.limits)
         .saturating_sub(pending)
-        .min(bytes_max);
+        .min(line.bytes_max);
     let (mut copies, mut payload_bytes, mut work) = (0, 0, 0);
     let is_done = loop {
         let next = work + each + message.tail.len();
@@ -158,7 +151,7 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         let (subject, tail) = (message.subject, message.tail);
         connection
             .outbox
-            .push_message(output.pool(), start, subject, sid, tail);
+            .push_message(output.pool(), line.start, subject, line.sid, tail);
         (copies, payload_bytes, work) = (copies + 1, payload_bytes + message.body_len as u64, next);
         feed.consume(message);
         if !has_series || !feed.next(message) {

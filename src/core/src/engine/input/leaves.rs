@@ -1,4 +1,4 @@
-//! Divides the input of a leaf connection into operations, and admits its messages.
+//! Admits the messages of a leaf connection.
 //!
 //! Unlike those of a client, its permissions apply before a mapping, because the other server
 //! filters with the same lists. It may use reserved reply subjects, and gets no status 503.
@@ -6,29 +6,28 @@
 use super::Handled;
 use super::translated::{conclude, run_steps};
 use crate::client::CloseReason;
-use crate::engine::connections::{CatchUp, Farewell};
+use crate::engine::Edge;
+use crate::engine::connections::Farewell;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed};
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
 use crate::engine::parts::Parts;
 use crate::engine::refs::Source;
-use crate::engine::routes::{has_line_break, ignore_message, route_limits, trace};
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
-use crate::engine::{Edge, Engine};
 use crate::interest::ConnKey;
 use crate::leaf::stays_local;
-use crate::proto::leaf::{parse_leaf, parse_leaf_message};
-use crate::proto::route::{ParsedRoute, Recipients, RouteLimits, RouteOp, RoutedMessage};
+use crate::proto::leaf::parse_leaf_message;
+use crate::proto::route::{Recipients, RouteLimits, RoutedMessage};
 use crate::proto::{Headers, Publish};
 use crate::subject::{is_reserved_subject, is_service_reply, unwrap_gateway_reply};
 
 /// Parser limits for a leaf that has not logged in. Its CONNECT can have a JWT and a deny list.
-const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
+pub(super) const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
     line_bytes_max: 32 * 1024,
     message_bytes_max: 0,
 };
 
 /// What the messages of one leaf connection work with.
-struct Arrival<'a> {
+pub(super) struct Arrival<'a> {
     imports: &'a mut Imports,
     deliveries: &'a mut Deliveries,
     relay: &'a mut Relay,
@@ -39,92 +38,25 @@ struct Arrival<'a> {
     body_bytes_max: usize,
 }
 
-impl Engine {
-    /// Handles the operation of a leaf connection at the start of `input`, or several messages.
-    #[inline(never)]
-    pub(super) fn handle_leaf_operation(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        input: &[u8],
-    ) -> Handled {
-        let limits = match self.parts.connections[key].has_login() {
-            true => route_limits(&self.parts.cx.config.limits),
-            false => LIMITS_BEFORE_LOGIN,
-        };
-        if !input.starts_with(b"LS") {
-            self.announce_changes();
-        }
-        if !self.parts.cx.config.trace
-            && let Some((mut arrival, parts)) = self.arrival(key)
-            && let Some(handled) = arrival.handle_canonical(parts, edge, input, &limits)
-        {
-            return handled;
-        }
-        let (op, len) = match parse_leaf(input, &limits) {
-            Ok(ParsedRoute::Op(op, len)) => (op, len),
-            Ok(ParsedRoute::More) => return Handled::Incomplete(0),
-            Ok(ParsedRoute::Body(needed)) => return Handled::Incomplete(needed),
-            Err(error) => {
-                self.parts
-                    .connections
-                    .refuse_input(&mut self.parts.cx, key, &error);
-                return Handled::Done(0);
-            }
-        };
-        let handled = self.handle_parsed(edge, key, &op, &input[..len]);
-        if self.parts.cx.config.trace && matches!(handled, Handled::Plain(1..) | Handled::Done(1..))
-        {
-            trace(&mut self.parts, key, &op, &input[..len]);
-        }
-        handled
-    }
-
-    /// Handles the operation `op`, which was parsed from `bytes`.
-    fn handle_parsed(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        op: &RouteOp<'_>,
-        bytes: &[u8],
-    ) -> Handled {
-        if let (RouteOp::Message(routed), Some((mut arrival, parts))) = (op, self.arrival(key)) {
-            if has_line_break(routed) {
-                ignore_message(parts, key, routed);
-                return Handled::Done(bytes.len());
-            }
-            return arrival.handle_any(parts, edge, *routed, bytes);
-        }
-        if let RouteOp::Ping = op {
-            // The PONG confirms that earlier messages and subscriptions of clients have been sent.
-            if !self.catch_up(edge, key, CatchUp::Done) {
-                return Handled::Blocked(Blocked::Waiting);
-            }
-            self.announce_changes();
-        }
-        self.parts
-            .cx
-            .quota
-            .charge(bytes.len() * OPERATION_BYTE_WORK);
-        let leaves = self.leaves.as_mut().expect("the owner of leaf connections");
-        match leaves.handle(&mut self.parts, edge, key, op) {
-            Ok(()) => Handled::Done(bytes.len()),
-            Err(lane) => Handled::Blocked(lane.into()),
-        }
-    }
-
+impl<'a> Arrival<'a> {
     /// Prepares for the messages of `key`. Returns `None` if the connection is not established.
     #[inline]
-    fn arrival(&mut self, key: ConnKey) -> Option<(Arrival<'_>, &mut Parts)> {
-        self.parts.connections.wires().get(key)?;
-        let config = &self.parts.cx.config;
-        let connection = &self.parts.connections[key];
+    pub(super) fn new(
+        imports: &'a mut Imports,
+        deliveries: &'a mut Deliveries,
+        relay: &'a mut Relay,
+        parts: &Parts,
+        key: ConnKey,
+    ) -> Option<Self> {
+        parts.connections.wires().get(key)?;
+        let config = &parts.cx.config;
+        let connection = &parts.connections[key];
         // A hub does not know the limit of its leaf.
         let limit = usize::try_from(connection.payload_bytes_max(&config.limits)).ok();
-        let arrival = Arrival {
-            imports: &mut self.imports,
-            deliveries: &mut self.deliveries,
-            relay: self.leaves.as_mut()?.relay(),
+        Some(Arrival {
+            imports,
+            deliveries,
+            relay,
             key,
             is_system: config
                 .accounts
@@ -133,16 +65,13 @@ impl Engine {
             body_bytes_max: limit
                 .filter(|_| !connection.peer.is_dialled())
                 .unwrap_or(usize::MAX),
-        };
-        Some((arrival, &mut self.parts))
+        })
     }
-}
 
-impl Arrival<'_> {
     /// Handles the canonical messages at the start of `input`, until one has a consequence or the
     /// share ends. Returns `None` if there is none.
     #[inline(always)]
-    fn handle_canonical(
+    pub(super) fn handle_canonical(
         &mut self,
         parts: &mut Parts,
         edge: &mut impl Edge,
@@ -180,7 +109,7 @@ impl Arrival<'_> {
 
     /// Handles a message that may be refused, changed, mapped or imported.
     #[inline(never)]
-    fn handle_any(
+    pub(super) fn handle_any(
         &mut self,
         parts: &mut Parts,
         edge: &mut impl Edge,
@@ -217,6 +146,15 @@ impl Arrival<'_> {
         if let Some(reply) = routed.reply.and_then(unwrap_gateway_reply) {
             routed.reply = Some(reply);
             routed.tail = None;
+        }
+        if let Some(via) = &mut routed.via {
+            via.request = 0;
+            via.forwards = via.forwards.max(1);
+            // Mappings and imports have got another copy.
+            return match is_reserved_subject(routed.subject, self.is_system) {
+                true => Handled::Done(len),
+                false => as_handled(self.deliver(parts, edge, &routed, op, false), len),
+            };
         }
         let publish = as_publish(&routed);
         let may_need_plan = parts.connections[key].is_translated()

@@ -1,6 +1,7 @@
 //! Reads from a connection, and divides its input into operations. This is the first step on the
 //! path of a PUB.
 
+use super::leaves::{Arrival, LIMITS_BEFORE_LOGIN};
 use super::publish::{Operation, handle_publish};
 use super::translated::handle_translated;
 use super::{Handled, links, operations, publish};
@@ -12,10 +13,12 @@ use crate::engine::deliver::Blocked;
 use crate::engine::imports;
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
+use crate::engine::routes::{has_line_break, ignore_message, route_limits, trace};
 use crate::engine::schedule::prices::{OPERATION_BYTE_WORK, READ_WORK, RECEIVED_BYTES_PER_WORK};
 use crate::engine::schedule::{Class, Job};
 use crate::engine::{Edge, Engine, Mutant, Received};
 use crate::interest::ConnKey;
+use crate::proto::leaf::parse_leaf;
 use crate::proto::route::{ParsedRoute, RouteOp};
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, encode};
 
@@ -482,5 +485,92 @@ impl Engine {
             Some(Err(blocked)) => Handled::Blocked(blocked),
             _ => Handled::Done(len),
         }
+    }
+
+    /// Handles the operation of a leaf connection at the start of `input`, or several messages.
+    #[inline(never)]
+    fn handle_leaf_operation(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        input: &[u8],
+    ) -> Handled {
+        let limits = match self.parts.connections[key].has_login() {
+            true => route_limits(&self.parts.cx.config.limits),
+            false => LIMITS_BEFORE_LOGIN,
+        };
+        if !input.starts_with(b"LS") {
+            self.announce_changes();
+        }
+        if !self.parts.cx.config.trace
+            && let Some((mut arrival, parts)) = self.arrival(key)
+            && let Some(handled) = arrival.handle_canonical(parts, edge, input, &limits)
+        {
+            return handled;
+        }
+        let (op, len) = match parse_leaf(input, &limits) {
+            Ok(ParsedRoute::Op(op, len)) => (op, len),
+            Ok(ParsedRoute::More) => return Handled::Incomplete(0),
+            Ok(ParsedRoute::Body(needed)) => return Handled::Incomplete(needed),
+            Err(error) => {
+                self.parts
+                    .connections
+                    .refuse_input(&mut self.parts.cx, key, &error);
+                return Handled::Done(0);
+            }
+        };
+        let handled = self.handle_parsed_of_leaf(edge, key, &op, &input[..len]);
+        if self.parts.cx.config.trace && matches!(handled, Handled::Plain(1..) | Handled::Done(1..))
+        {
+            trace(&mut self.parts, key, &op, &input[..len]);
+        }
+        handled
+    }
+
+    /// Handles the operation `op`, which was parsed from `bytes`.
+    fn handle_parsed_of_leaf(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        op: &RouteOp<'_>,
+        bytes: &[u8],
+    ) -> Handled {
+        if let (RouteOp::Message(routed), Some((mut arrival, parts))) = (op, self.arrival(key)) {
+            if has_line_break(routed) {
+                ignore_message(parts, key, routed);
+                return Handled::Done(bytes.len());
+            }
+            return arrival.handle_any(parts, edge, *routed, bytes);
+        }
+        if let RouteOp::Ping = op {
+            // The PONG confirms that earlier messages and subscriptions of clients have been sent.
+            if !self.catch_up(edge, key, CatchUp::Done) {
+                return Handled::Blocked(Blocked::Waiting);
+            }
+            self.announce_changes();
+        }
+        self.parts
+            .cx
+            .quota
+            .charge(bytes.len() * OPERATION_BYTE_WORK);
+        let leaves = self.leaves.as_mut().expect("the owner of leaf connections");
+        match leaves.handle(&mut self.parts, edge, key, op) {
+            Ok(()) => Handled::Done(bytes.len()),
+            Err(lane) => Handled::Blocked(lane.into()),
+        }
+    }
+
+    /// Prepares for the messages of the leaf connection `key`, if that is established.
+    #[inline]
+    fn arrival(&mut self, key: ConnKey) -> Option<(Arrival<'_>, &mut Parts)> {
+        let relay = self.leaves.as_mut()?.relay();
+        let arrival = Arrival::new(
+            &mut self.imports,
+            &mut self.deliveries,
+            relay,
+            &self.parts,
+            key,
+        )?;
+        Some((arrival, &mut self.parts))
     }
 }

@@ -33,6 +33,8 @@ pub struct EngineConfig {
     pub cluster: Option<ClusterConfig>,
     /// Options for leaf connections. `None` without a block `leafnodes`.
     pub leaves: Option<LeafConfig>,
+    /// Which failed attempts to reach a server are logged as errors.
+    pub error_reports: ErrorReports,
     /// Whether [`Level::Debug`](super::log::Level::Debug) logging is enabled.
     pub debug: bool,
     /// Whether protocol lines are logged at [`Level::Trace`](super::log::Level::Trace).
@@ -121,8 +123,6 @@ pub struct ClusterConfig {
     pub credentials: Option<(String, Secret)>,
     /// Servers to connect to.
     pub mesh: MeshConfig,
-    /// Which failed attempts to reach a server are logged as errors.
-    pub error_reports: ErrorReports,
     /// Subscribe permissions that select which client subscriptions are announced to other servers.
     /// `None` allows all.
     pub import: Option<Arc<Permissions>>,

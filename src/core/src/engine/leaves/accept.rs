@@ -71,7 +71,7 @@ impl Leaves {
         match &mut session.stage {
             Stage::Checking(connect) => {
                 let connect = mem::take(&mut **connect);
-                send_info(parts, key, true);
+                send_info(parts, key, Some(&connect));
                 self.establish(parts, key, &connect);
             }
             // A leaf learns its permissions only once, and has held back interest because of them.
@@ -85,13 +85,16 @@ impl Leaves {
                     Farewell::Linger,
                 );
             }
-            Stage::Established if misses_info => send_info(parts, key, false),
+            Stage::Established if misses_info => send_info(parts, key, None),
             _ => {}
         }
     }
 }
 
 /// Returns the error for a CONNECT that no login can make acceptable.
+///
+/// # Cost
+/// Linear in the length of the CONNECT, which is charged.
 fn refusal(connect: &LeafConnect) -> Option<&'static str> {
     let origin = connect.cluster.as_bytes();
     let faults = [
@@ -126,8 +129,9 @@ fn refusal(connect: &LeafConnect) -> Option<&'static str> {
         .find_map(|(applies, text)| applies.then_some(text))
 }
 
-/// Sends an INFO to a leaf that has logged in. The one that `confirms` that has its permissions.
-fn send_info(parts: &mut Parts, key: ConnKey, confirms: bool) {
+/// Sends an INFO to a leaf that has logged in. The answer to its `connect` has its permissions.
+fn send_info(parts: &mut Parts, key: ConnKey, connect: Option<&LeafConnect>) {
+    let confirms = connect.is_some();
     let config = &parts.cx.config;
     let connection = &parts.connections[key];
     let rules = connection
@@ -148,6 +152,7 @@ fn send_info(parts: &mut Parts, key: ConnKey, confirms: bool) {
             account,
             ..config.info_for(PortKind::Leaf).clone()
         },
+        via: connect.is_some_and(|it| it.via),
         import: rules.and_then(|it| told_lists(&it.subscribe)),
         export: rules.and_then(|it| told_lists(&it.publish)),
     };

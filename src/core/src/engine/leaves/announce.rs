@@ -108,6 +108,9 @@ impl Announcer {
 
     /// Returns the subjects that the server takes in an account: for mappings, for service imports
     /// and their replies, and for finding loops.
+    ///
+    /// # Cost
+    /// Linear in the number of these subjects, which are charged when they are counted.
     fn own_interest(&self, accounts: &Accounts, id: AccountId) -> Vec<Vec<u8>> {
         let Some(account) = accounts.get(id) else {
             return Vec::new();

@@ -72,13 +72,7 @@ impl Leaves {
         let Some((url, failure)) = url.zip(self.dialler.end(id, error, pause, cx.now)) else {
             return;
         };
-        let is_error = cx
-            .config
-            .cluster
-            .as_ref()
-            .map(|it| it.error_reports)
-            .unwrap_or_default()
-            .selects(failure);
+        let is_error = cx.config.error_reports.selects(failure);
         if is_error || cx.config.debug {
             let level = if is_error { Level::Error } else { Level::Debug };
             let attempt = failure.attempt;
@@ -124,6 +118,7 @@ impl Leaves {
             name: own.server_name.clone(),
             cluster: self.origin.clone(),
             headers: own.headers,
+            via: true,
             jetstream: own.jetstream,
             domain: own.domain.clone(),
             deny_pub: dial.remote.deny_imports.clone(),
@@ -206,6 +201,7 @@ impl Leaves {
             name: info.server_name.clone(),
             cluster: info.cluster.clone(),
             headers: info.headers,
+            via: info.via,
             jetstream: info.jetstream,
             domain: info.domain.clone(),
             remote_account: info.remote_account.clone(),

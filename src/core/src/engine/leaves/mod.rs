@@ -182,6 +182,9 @@ impl Leaves {
     }
 
     /// Returns the state of the configured remotes.
+    ///
+    /// # Cost
+    /// Linear in the number of configured URLs.
     pub(crate) fn remotes(&self, now: Time) -> Vec<RemoteSnapshot> {
         let snapshots = self.dialler.targets().iter().map(|target| RemoteSnapshot {
             account: Arc::clone(&target.remote().account),

@@ -99,6 +99,7 @@ impl Leaves {
         lists.deny.extend(other.deny_pub.iter().filter_map(entry));
         let side = if is_hub { Side::Hub } else { Side::Leaf };
         let wire = Wire {
+            has_via: other.via,
             origin: other.cluster.as_bytes().into(),
             outbound: Some(match lists == AccessLists::default() && !is_system {
                 true => Arc::clone(&self.default_outbound),

@@ -4,7 +4,6 @@ mod closed;
 mod events;
 #[cfg(feature = "mutants")]
 pub mod held;
-mod leaves;
 mod ledger;
 mod pages;
 mod uncounted;

@@ -7,8 +7,8 @@ use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;
 use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, OwnerTotals, Page, RouteSnapshot, ShardStats,
-    SubSnapshot, SubjectCount, Traffic,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals, Page,
+    RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot, SubjectCount, Traffic,
 };
 use crate::engine::{Engine, SystemEvent};
 use crate::interest::ConnKey;
@@ -21,7 +21,7 @@ use crate::time::Time;
 const FIRST_PING_WAIT: Duration = Duration::from_secs(2);
 /// Memory limit for the subjects in a connection snapshot, in bytes. It also applies,
 /// approximately, to a whole page of snapshots. Copying this much takes up to 0.3 ms.
-pub(super) const SUBJECT_BYTES_MAX: usize = 64 * 1024;
+const SUBJECT_BYTES_MAX: usize = 64 * 1024;
 /// Amount of pending data from which a connection with a full socket is called slow, in bytes.
 const SLOW_BYTES: usize = 1024 * 1024;
 /// Time without progress from which a connection with a full socket is called slow.
@@ -362,5 +362,50 @@ impl Engine {
     pub fn membership(&self, now: Time) -> Membership {
         let routes = self.routes.as_ref();
         routes.map_or_else(Membership::default, |r| r.membership(&self.parts, now))
+    }
+
+    /// Returns a page of the established leaf connections. `query.closed` is ignored.
+    ///
+    /// # Cost
+    /// Limited by the page size and by `SUBJECT_BYTES_MAX`.
+    pub fn leaves_page(&self, query: &ConnQuery) -> Page<LeafSnapshot> {
+        let mut page = Page {
+            items: Vec::new(),
+            next: None,
+        };
+        let Some(leaves) = &self.leaves else {
+            return page;
+        };
+        let mut bytes = 0;
+        for (count, connection) in (0..).zip(self.parts.connections.iter_from(query.from)) {
+            let key = connection.id().key();
+            if count == query.limit || bytes >= SUBJECT_BYTES_MAX {
+                page.next = Some(key.0);
+                break;
+            }
+            if connection.peer.is_leaf()
+                && query.cid.is_none_or(|cid| cid == connection.peer.cid)
+                && query.account.is_none_or(|id| id == connection.account())
+            {
+                let bytes_max = if query.subjects { SUBJECT_BYTES_MAX } else { 0 };
+                let mut state = snapshot(connection, &self.parts.interest, bytes_max);
+                bytes += state
+                    .subjects
+                    .iter()
+                    .map(|it| it.len() + size_of_val(it))
+                    .sum::<usize>();
+                // Each member of a queue group is a subscription.
+                state.subjects.dedup();
+                page.items.extend(leaves.snapshot(key, state));
+            }
+        }
+        page
+    }
+
+    /// Returns the state of the configured remotes.
+    pub fn remotes(&self, now: Time) -> Vec<RemoteSnapshot> {
+        self.leaves
+            .as_ref()
+            .map_or_else(Vec::new, |leaves| leaves.remotes(now))
     }
 }

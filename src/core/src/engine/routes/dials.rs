@@ -152,12 +152,7 @@ impl Routes {
 
 /// Logs a failed attempt. `failure` is `None` if its URL has a route through another address.
 fn log_failure(cx: &mut Context, failure: Option<Failure>, error: &str) {
-    let reports = cx
-        .config
-        .cluster
-        .as_ref()
-        .map(|cluster| cluster.error_reports);
-    let is_error = failure.is_some_and(|failure| reports.unwrap_or_default().selects(failure));
+    let is_error = failure.is_some_and(|failure| cx.config.error_reports.selects(failure));
     if is_error || cx.config.debug {
         let level = if is_error { Level::Error } else { Level::Debug };
         let attempt = failure.map(|failure| format!(" (attempt {})", failure.attempt));

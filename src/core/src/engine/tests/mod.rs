@@ -18,6 +18,7 @@ mod inbound;
 mod input;
 mod lanes;
 mod late_turns;
+mod leaves;
 mod login;
 mod many_groups;
 mod memory;

@@ -38,6 +38,8 @@ pub struct HubInfo {
     pub leafnode_urls: Option<Vec<String>>,
     /// Addresses of their WebSocket ports.
     pub ws_connect_urls: Vec<String>,
+    /// Whether the hub understands `VIA`.
+    pub via: bool,
     /// Account that the leaf has joined at the hub.
     pub remote_account: String,
     /// Subjects that the leaf may receive.
@@ -62,6 +64,9 @@ pub struct LoginInfo {
     /// The fields of the first INFO, and the account.
     #[serde(flatten)]
     pub server: ServerInfo,
+    /// Whether the hub understands `VIA`. Only a leaf that does so, too, is told.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub via: bool,
     /// Subjects that the leaf may receive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import: Option<SubjectLists>,
@@ -102,6 +107,8 @@ pub struct LeafConnect {
     pub deny_pub: Vec<String>,
     /// Account at the leaf. nats-server 2.9 does not send it.
     pub remote_account: String,
+    /// Whether the leaf understands `VIA`. Only this implementation sends the field.
+    pub via: bool,
     /// Whether the two servers should swap their roles.
     #[serde(skip_serializing)]
     pub is_hub: bool,

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Apart from the verbs, these are the lines of a [route](super::route) that is pinned to an
-//! account, so both have one parser.
+//! account, so both have one parser. Between two servers of this implementation, a
+//! [`Via`](route::Via) marks a message that is only for its queue groups.
 
 mod info;
 
@@ -19,7 +20,7 @@ use super::route::{self, ParsedRoute, RouteLimits, RoutedMessage, Verb, write};
 /// the connection after a longer one.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
-const VERBS: [(Verb, &[u8]); 10] = [
+const VERBS: [(Verb, &[u8]); 11] = [
     (Verb::RouteMsg, b"LMSG"),
     (Verb::HeaderMsg, b"HMSG"),
     (Verb::RouteSub, b"LS+"),
@@ -30,6 +31,7 @@ const VERBS: [(Verb, &[u8]); 10] = [
     (Verb::Connect, b"CONNECT"),
     (Verb::Okay, b"+OK"),
     (Verb::Error, b"-ERR"),
+    (Verb::Via, b"VIA"),
 ];
 
 /// Parses the operation of a leaf or a hub at the start of `buf`. It names no account and no

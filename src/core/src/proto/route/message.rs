@@ -43,7 +43,7 @@ impl<'a> RoutedMessage<'a> {
 }
 
 /// Start of the operation `VIA <request> <forwards> [I] RMSG …` or `… HMSG …`, which only a server
-/// with `via` in its INFO receives.
+/// with `via` in its INFO or CONNECT receives. A leaf connection has `LMSG` in place of `RMSG`.
 ///
 /// A server uses `VIA` to pass a message on if its members of a queue group have left. With `RMSG`
 /// alone, the next server would deliver it a second time to subscriptions outside of the group.
@@ -311,6 +311,7 @@ impl<'a> Header<'a> {
             });
             form = match if is_imported { words.next()? } else { word } {
                 b"RMSG" => Form::Plain,
+                b"LMSG" if is_pinned => Form::Plain,
                 b"HMSG" => Form::Headers,
                 _ => return None,
             };

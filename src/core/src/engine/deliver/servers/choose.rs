@@ -98,8 +98,6 @@ impl<'a> Fanout<'a> {
         };
         let sender = self.connections.find(message.origin.conn);
         match sender.and_then(|_| self.connections.wires().get(key)) {
-            // A message that a route passes back has its first publisher again.
-            _ if is_relayed && is_forwarded => (of_route, None),
             Some(wire) if wire.side != Side::Route => {
                 let ways = Ways {
                     to_routes: wire.side == Side::Leaf,
@@ -109,6 +107,8 @@ impl<'a> Fanout<'a> {
                 };
                 (ways, Some(Rc::clone(&wire.origin)))
             }
+            // A message that a route passes back has its first publisher again.
+            _ if is_relayed && is_forwarded => (of_route, None),
             Some(_) if is_relayed || is_forwarded => (of_route, None),
             // The reply of a route has passed an import, and is new in its account.
             _ => (Ways::ALL, None),
@@ -194,13 +194,13 @@ impl<'a> Fanout<'a> {
 
     #[inline(always)]
     fn add_receiver(&mut self, target: &Target, group: Option<u64>) {
-        let sub = &mut self.subs[target.sub];
-        sub.delivered += 1;
+        let parent = self.subs[target.sub].parent();
+        self.subs[parent.unwrap_or(target.sub)].delivered += 1;
         self.scratch.servers.receivers.push(Receiver {
             target: *target,
             conn: self.connections[target.conn].id(),
             group,
-            is_shadow: sub.parent().is_some(),
+            is_shadow: parent.is_some(),
         });
     }
 

@@ -39,7 +39,10 @@ impl Fanout<'_> {
         let set = self.set;
         let first = &receivers[0];
         let key = first.target.conn;
-        self.subs[first.target.sub].delivered += run.count() as u64 - 1;
+        let counted = self.subs[first.target.sub]
+            .parent()
+            .unwrap_or(first.target.sub);
+        self.subs[counted].delivered += run.count() as u64 - 1;
         let wires = self.connections.wires();
         let mut buffer = None;
         if !first.is_shadow

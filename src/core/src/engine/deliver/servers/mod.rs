@@ -31,6 +31,9 @@ struct Receiver {
 
 impl Receiver {
     /// Returns the subject that the other server sees, unless that is the published one.
+    ///
+    /// # Cost
+    /// Linear in the length of the subject, whose copy is charged.
     #[inline]
     fn imported_subject<'a>(&self, set: &'a MatchSet) -> Option<&'a [u8]> {
         let prefix = self.is_shadow.then(|| set.prefix(&self.target))?;
@@ -92,6 +95,9 @@ impl Fanout<'_> {
 
     /// Copies `message` to the chosen servers that have not got it yet. A held delivery passes the
     /// `guard` of its match result. Returns `false` if the step has stopped before the last one.
+    ///
+    /// # Cost
+    /// Each copy is charged.
     #[inline]
     pub(super) fn continue_to_servers(
         &mut self,
@@ -120,6 +126,9 @@ impl Fanout<'_> {
 
     /// Sends a held message to those of the `receivers` that are still there. One subscription
     /// outside of queue groups stands for all of its connection, so its end does not matter.
+    ///
+    /// # Cost
+    /// Linear in the number of receivers, whose choice was charged.
     #[cold]
     fn send_late(
         &mut self,
@@ -169,6 +178,9 @@ impl Fanout<'_> {
     }
 
     /// Lets the publisher pause for an accepted leaf only if nobody else waits for its message.
+    ///
+    /// # Cost
+    /// Looks at two receivers.
     #[inline]
     fn spare_other_receivers(&mut self, chosen: &Chosen) {
         self.progress.lagging.take_if(|lagging| {

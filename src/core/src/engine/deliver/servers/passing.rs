@@ -8,12 +8,12 @@
 //! | this implementation | [`Via`] | The message has been passed on fewer than ten times. |
 //! | gnatsd 1.x | `MSG` for one member | This server has told it that no member is left. |
 //! | nats-server 2.x | `RMSG` | The same, and it has no other subscriptions for the subject. |
-//! | a leaf or a hub | `LMSG` | It has no other subscriptions for the subject. |
+//! | nats-server as a leaf or a hub | `LMSG` | It has no other subscriptions for the subject. |
 //!
 //! A Go server does not count how often a message is passed on, so it must not have a reason to
 //! return it. And nats-server delivers each `RMSG` to its subscriptions outside of queue groups.
 
-use crate::engine::connections::Wire;
+use crate::engine::connections::{Side, Wire};
 use crate::engine::peers::{Envelope, FORWARDS_MAX, Forwarded, Permit, Recent, RequestId};
 use crate::engine::refs::Origin;
 use crate::proto::route::Via;
@@ -88,10 +88,12 @@ impl Passing {
 #[inline]
 pub(super) fn via_of(message: &Envelope<'_>, wire: &Wire) -> Option<Via> {
     let forwards = message.forwarded.map(|way| way.forwards);
-    let has_history = message.request.is_some() || forwards.is_some();
+    // The id of a request has a meaning only in its cluster.
+    let request = message.request.filter(|_| wire.side == Side::Route);
+    let has_history = request.is_some() || forwards.is_some();
     let is_imported = message.is_imported && wire.has_imports;
     (wire.has_via && (has_history || is_imported)).then(|| Via {
-        request: RequestId::encode(message.request),
+        request: RequestId::encode(request),
         forwards: forwards.map_or(0, |forwards| forwards.saturating_add(ROUTE_FORWARDS)),
         is_imported,
     })

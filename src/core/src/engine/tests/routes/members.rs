@@ -133,7 +133,7 @@ fn failed_attempts_are_logged_as_configured() {
         logged_attempts(cluster)
     };
     assert_eq!(fail(&mut cluster, 9), [1]);
-    cluster.reconfigure(0, |config| {
+    cluster.cluster_shard(0).reconfigure(|config| {
         config.error_reports.connect = NonZeroU32::new(5).expect("not 0");
         config.error_reports.reconnect = NonZeroU32::new(3).expect("not 0");
     });
