@@ -91,11 +91,12 @@ impl PortSettings {
     }
 
     /// Returns the settings for leaf nodes on this WebSocket port, or `None` if it admits none.
-    /// They must neither avoid the certificates of their own port, nor the only login of this one.
+    /// They must neither avoid the certificates of their own port, nor the login of this one.
     fn for_leaves(&self, options: &Options, warnings: &mut Vec<String>) -> Option<Self> {
         let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
         let websocket = options.websocket.as_ref()?;
-        if let Some(tls) = block.tls.as_ref().filter(|tls| tls.verify)
+        if let Some(tls) = &block.tls
+            && (tls.verify || !tls.pinned_certs.is_empty())
             && !websocket.tls.iter().any(|own| verifies_alike(own, tls))
         {
             let text = "Leaf nodes cannot use WebSocket, because that port does not demand the \
@@ -103,13 +104,10 @@ impl PortSettings {
             warnings.push(tls.located(text));
             return None;
         }
-        let clients = match options.authorization.is_open() {
-            true => &websocket.logins(&options.authorization),
-            false => &options.authorization,
-        };
+        let clients = websocket.logins_of_leaves(&options.authorization);
         // The other ports report an error in these logins.
         let authenticator =
-            leaf_authenticator(block, clients, ConnectionType::WebSocketLeaf).ok()?;
+            leaf_authenticator(options, block, &clients, ConnectionType::WebSocketLeaf).ok()?;
         Some(PortSettings {
             authenticator: Arc::new(authenticator),
             ..self.clone()
@@ -187,7 +185,7 @@ fn tls_and_logins(
             let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
             (
                 block.tls.clone(),
-                leaf_authenticator(block, &options.authorization, ConnectionType::Leaf),
+                leaf_authenticator(options, block, &options.authorization, ConnectionType::Leaf),
             )
         }
         PortKind::Route => {
@@ -237,12 +235,20 @@ fn verifies_alike(a: &TlsOptions, b: &TlsOptions) -> bool {
 
 /// Builds the authenticator for leaf nodes, given the logins of `clients`.
 fn leaf_authenticator(
+    options: &Options,
     block: &LeafOptions,
     clients: &Authorization,
     kind: ConnectionType,
 ) -> Result<Authenticator, String> {
     let maps = block.maps_certificates();
-    let mut authenticator = Authenticator::new(&block.logins(clients).for_port(kind, maps), maps)?;
+    let maps_clients = options.tls.iter().any(|it| it.verify_and_map)
+        || options.websocket.iter().any(|it| it.maps_certificates());
+    let mut logins = block.logins(clients).for_port(kind, maps);
+    if maps_clients && !maps && logins.can_map_certificates() {
+        // The name of a single user whom a certificate identifies is no secret.
+        logins.users.get_or_insert_default();
+    }
+    let mut authenticator = Authenticator::new(&logins, maps)?;
     if let Some(account) = &block.account {
         authenticator.admit_all_into(account);
     }

@@ -144,9 +144,10 @@ fn port_rules(
     match kind {
         PortKind::Monitor => return None,
         PortKind::Client => {}
-        // Leaves on the WebSocket port have their own authenticator, so the engine must ask.
+        // Leaves on the WebSocket port have their own authenticator, so the engine must ask. That
+        // also closes them when a reload removes their port.
         PortKind::Leaf => {
-            auth.is_required |= options.websocket.is_some();
+            auth.is_required = true;
             auth.anonymous = None;
         }
         PortKind::WebSocket => {

@@ -144,7 +144,9 @@ impl UpgradeRules {
             ..Refusal::new(403, format!("origin not allowed: {why}"))
         })?;
         let accept = accept_value(key);
-        let extension = self.compression.then(|| accept_deflate(&request)).flatten();
+        // nats-server ends a leaf connection at a compressed message above its `max_payload`.
+        let may_compress = self.compression && !is_leaf;
+        let extension = may_compress.then(|| accept_deflate(&request)).flatten();
         let masks = !request.has_token(NO_MASKING, "true");
         let mut fields = vec![
             ("Upgrade", "websocket"),

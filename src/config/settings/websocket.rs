@@ -63,4 +63,18 @@ impl WebSocketOptions {
             ..(if has_own { own } else { server }).clone()
         }
     }
+
+    /// Returns the logins of leaf nodes on this port, given those of the server. Without
+    /// credentials, a leaf gets no further than a client of this port.
+    pub fn logins_of_leaves(&self, server: &Authorization) -> Authorization {
+        let mut logins = match server.is_open() || self.authorization.no_auth_user.is_some() {
+            true => self.logins(server),
+            false => server.clone(),
+        };
+        if self.maps_certificates() {
+            logins.no_auth_user = None;
+            logins.admits_anonymous = false;
+        }
+        logins
+    }
 }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use gnatsd_core::engine::NewConnection;
 use gnatsd_core::engine::snapshot::Encryption;
 use gnatsd_core::port::PortKind;
+use gnatsd_core::proto::info::ServerInfo;
 
 use self::exchange::{Exchange, Request};
 use self::hello::{Hello, HelloState};
@@ -363,12 +364,16 @@ impl Handshake {
         // Before the PROXY header, the address is that of the balancer, which clients must not see.
         let ip = (!matches!(self.phase, Phase::Proxy(_))).then_some(it.ip);
         (it.is_greeted, it.misses_info) = (true, ip.is_none());
-        let kind = if it.is_websocket_leaf {
-            PortKind::Leaf
-        } else {
-            it.kind
+        let of_port = self.config.engine.info_for(it.kind);
+        let info = match it.is_websocket_leaf {
+            // nats-server remembers `tls_required`, and would begin its next connection with TLS.
+            true => &ServerInfo {
+                tls_required: of_port.tls_required,
+                tls_verify: of_port.tls_verify,
+                ..self.config.engine.info_for(PortKind::Leaf).clone()
+            },
+            false => of_port,
         };
-        let info = self.config.engine.info_for(kind);
         info.line(it.cid, ip, it.nonce.as_ref())
     }
 
