@@ -15,7 +15,7 @@ use super::ports::PortSettings;
 use super::settings::Options;
 use crate::system_memory;
 use crate::text::{SyslogAddress, log_error_line};
-use crate::tls::{CertificateWatch, connect_to_hub};
+use crate::tls::{CertificateWatch, check_for_hub};
 
 /// Server options that are ready for use, with certificates loaded and authenticators built.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl Prepared {
         warnings.extend(callout_warning(&options, &accounts));
         warnings.extend(leaf_account_warning(&options));
         let mut errors = conflicts(&options);
-        check_remotes(&options, &mut errors);
+        check_remotes(&options, &mut errors, &mut warnings);
         let ports =
             Ports::from_fn(|kind| PortSettings::new(kind, &options, (&mut errors, &mut warnings)));
         let remote_syslog = remote_syslog(&options, &mut errors);
@@ -118,11 +118,14 @@ fn leaf_account_warning(options: &Options) -> Option<String> {
 }
 
 /// Reads the files that each connection to a hub will read.
-fn check_remotes(options: &Options, errors: &mut Vec<String>) {
+fn check_remotes(options: &Options, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     for remote in options.remotes() {
         errors.extend(remote.signer().err());
         if let Some(tls) = &remote.tls {
-            errors.extend(connect_to_hub(tls, "").err().map(|it| tls.located(&it)));
+            match check_for_hub(tls) {
+                Ok(texts) => warnings.extend(texts.iter().map(|it| tls.located(it))),
+                Err(text) => errors.push(tls.located(&text)),
+            }
         }
     }
 }

@@ -43,7 +43,7 @@ mod watch;
 pub use identity::{CertificateInfo, PeerCertificate, PeerNames};
 pub use names::{CIPHER_NAMES, CURVE_NAMES, check_names, describe_suite};
 pub use options::{HANDSHAKE_FIRST_AUTO, HandshakeFirst, KeyFiles, TlsOptions, TlsVersion};
-pub use route::{RouteTls, connect_to_hub};
+pub use route::{RouteTls, check_for_hub, connect_to_hub};
 pub use scratch::{SEND_BYTES_MAX, Scratch};
 pub use server::TlsServer;
 pub use session::{Session, Step};

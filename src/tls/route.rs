@@ -8,15 +8,15 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use rustls::client::{Resumption, UnbufferedClientConnection};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
 
 use super::certificates::Certificates;
 use super::endpoint::Endpoint;
-use super::files;
 use super::server::{self, CertificatePolicy, TlsServer};
 use super::session::Session;
 use super::verifier::{HostVerifier, Verifier};
+use super::{expiry, files};
 use crate::published::Published;
 use crate::tls::{KeyFiles, TlsOptions};
 
@@ -72,6 +72,18 @@ impl RouteTls {
 /// Returns an error message if a file cannot be used, or rustls cannot start a handshake.
 pub fn connect_to_hub(options: &TlsOptions, host: &str) -> Result<Session, String> {
     Client::new(options)?.connect(host)
+}
+
+/// Loads the files like [`connect_to_hub`], and returns the warnings about expiring certificates.
+///
+/// # Errors
+/// Returns an error message if a file cannot be used.
+pub fn check_for_hub(options: &TlsOptions) -> Result<Vec<String>, String> {
+    let client = Client::new(options)?;
+    let now = UnixTime::now().as_secs();
+    let ends = client.certificates.iter().flat_map(|it| it.ends());
+    let warnings = ends.filter_map(|(file, end)| expiry::warning(file, end, now));
+    Ok(warnings.collect())
 }
 
 impl Client {

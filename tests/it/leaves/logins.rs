@@ -3,7 +3,7 @@
 use super::pair::{
     ACCOUNTS, VIOLATION, expect_joined, expect_path, expect_refused, hub, leaf, url,
 };
-use crate::support::{Nkey, both_drivers};
+use crate::support::{Driver, Nkey, Server, both_drivers};
 
 #[test]
 fn users_of_the_block_select_accounts_and_replace_those_of_clients() {
@@ -59,4 +59,19 @@ fn account_alone_admits_leaves_only_without_logins() {
         let closed = hub(driver, keys, ACCOUNTS).start();
         expect_refused(leaf(driver, &url("nats://", &closed), ""), VIOLATION);
     });
+}
+
+#[test]
+fn login_of_one_url_serves_the_others_unless_it_would_lose_tls() {
+    let hub = hub(Driver::Epoll, "", ACCOUNTS).start();
+    let beside = |scheme: &str| {
+        let urls = [
+            format!("{scheme}://a:p@127.0.0.1:{}", hub.port()),
+            url("nats://", &hub),
+        ];
+        let conf = format!("leaf {{ reconnect: '20ms', remotes: [{{urls: {urls:?}}}] }}");
+        Server::with(Driver::Epoll).cores(1).conf(&conf)
+    };
+    expect_joined(beside("nats"), &hub, "a");
+    expect_refused(beside("tls"), VIOLATION);
 }

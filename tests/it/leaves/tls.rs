@@ -107,3 +107,31 @@ fn hub_without_tls_or_without_info_gets_no_byte() {
         assert!(!leaf.log().contains("hush"));
     }
 }
+
+#[test]
+fn name_in_the_certificate_of_clients_is_no_login() {
+    let authority = Authority::new();
+    let rest = tls("verify_and_map: true") + ", authorization { user: x }";
+    let hub = with_files(
+        hub(Driver::Epoll, "", &rest),
+        &authority.server(),
+        &authority,
+    )
+    .start();
+    expect_refused(leaf(Driver::Epoll, &url("nats://x@", &hub), ""), VIOLATION);
+}
+
+#[test]
+fn check_warns_of_an_expired_certificate_of_a_remote() {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let pem = params.self_signed(&key).unwrap().pem();
+    let end = leaf(Driver::Epoll, "tls://127.0.0.1", &tls(""))
+        .file("ca.pem", &pem)
+        .file("own-cert.pem", &pem)
+        .file("own-key.pem", key.serialize_pem())
+        .args(&["-t"])
+        .run_to_exit(TIMEOUT);
+    assert!(end.log.contains("has expired at 2001"), "{}", end.log);
+}

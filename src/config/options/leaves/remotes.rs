@@ -398,11 +398,24 @@ impl RemoteDraft {
         for url in &mut remote.urls {
             url.requires_tls |= self.tls.is_some();
         }
+        share_login(&mut remote.urls);
         Ok(RemoteOptions {
             remote: Arc::new(remote),
             tls: self.tls,
             answer_timeout: self.answer_timeout.unwrap_or(ANSWER_TIMEOUT_DEFAULT),
         })
+    }
+}
+
+/// Gives the first login to the URLs without one, as nats-server does, unless it would lose TLS.
+fn share_login(urls: &mut [HubUrl]) {
+    let Some(first) = urls.iter().find(|it| it.credentials.is_some()).cloned() else {
+        return;
+    };
+    for url in urls {
+        if url.credentials.is_none() && (url.requires_tls || !first.requires_tls) {
+            url.credentials.clone_from(&first.credentials);
+        }
     }
 }
 
