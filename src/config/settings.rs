@@ -230,6 +230,14 @@ impl Options {
         self.leaves.as_ref().map_or(&[], |it| &it.remotes)
     }
 
+    /// Returns whether a remote joins the system account to a hub.
+    pub fn has_system_remote(&self) -> bool {
+        let system = self.accounts.system.as_ref();
+        self.remotes()
+            .iter()
+            .any(|it| Some(&it.remote.account) == system)
+    }
+
     /// Returns whether the server has the ports for connections of this `kind`.
     pub(super) fn accepts(&self, kind: ConnectionType) -> bool {
         self.address(kind.port()).is_some()

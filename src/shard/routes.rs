@@ -40,8 +40,12 @@ impl RouteServices {
             .iter()
             .find(|it| it.remote == dial.remote)
             .cloned();
+        let account = &dial.remote.account;
+        let options = match config.engine.accounts.named(account.as_bytes()) {
+            Some(_) => options.ok_or_else(|| "the remote was removed".to_owned()),
+            None => Err(format!("the local account {account} is not loaded")),
+        };
         let connect = move || {
-            let options = options.ok_or_else(|| "the remote was removed".to_owned());
             let opened = options.and_then(|it| hub_dial::open(&dial, &it, &ids));
             Control::DialledHub(id, opened.map(Box::new))
         };

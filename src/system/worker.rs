@@ -225,6 +225,9 @@ impl Worker {
                 }
                 SystemEvent::LeafJoined => {
                     retry_origins(&self.shared.pages);
+                    if self.shared.pages.config().options.has_system_remote() {
+                        self.resolver.iter().for_each(Resolver::note_new_member);
+                    }
                     // The other server learns of this one from the heartbeat.
                     if let Some((due, _)) = &mut self.heartbeat {
                         *due = (*due).min(Instant::now() + HEARTBEAT_PAUSE_MIN);

@@ -2,6 +2,7 @@
 
 mod config;
 mod logins;
+mod operator;
 mod pair;
 mod tls;
 mod websocket;

@@ -20,7 +20,7 @@ const EXPIRED: &str = "-ERR 'Account Authentication Expired'\r\n";
 #[derive(Clone, Copy)]
 pub(crate) struct Tenant(u8);
 
-const SYSTEM: Tenant = Tenant(1);
+pub(crate) const SYSTEM: Tenant = Tenant(1);
 pub(crate) const A: Tenant = Tenant(2);
 const B: Tenant = Tenant(3);
 
@@ -47,7 +47,7 @@ fn issue(kind: &str, subject: &str, mut claims: Value, issuer: &KeyPair) -> Stri
 
 /// Sets the missing limits of an object to -1.
 fn lift_limits(object: &mut Value) {
-    for name in ["subs", "payload", "conn", "imports", "exports"] {
+    for name in ["subs", "payload", "conn", "leaf", "imports", "exports"] {
         object[name] = object[name].as_i64().unwrap_or(-1).into();
     }
 }
@@ -57,7 +57,7 @@ impl Tenant {
         KeyPair::from_seed(KeyKind::Account, &[self.0; 32])
     }
 
-    fn id(self) -> String {
+    pub(crate) fn id(self) -> String {
         self.key().public().to_owned()
     }
 
@@ -67,21 +67,21 @@ impl Tenant {
     }
 
     /// Returns a JWT with this `iat` that revokes all users.
-    fn revoking(self, iat: i64) -> String {
+    pub(crate) fn revoking(self, iat: i64) -> String {
         self.jwt(json!({"iat": iat, "nats": {"revocations": {"*": 1}}}))
     }
 
-    fn user(self, mut claims: Value) -> String {
+    pub(crate) fn user(self, mut claims: Value) -> String {
         lift_limits(&mut claims["nats"]);
         issue("user", user_key().public(), claims, &self.key())
     }
 
-    fn knock(self, server: &Server) -> RawClient {
+    pub(crate) fn knock(self, server: &Server) -> RawClient {
         knock(server, &self.user(json!({})))
     }
 
     /// Returns a client that can make a [`request`].
-    fn client(self, server: &Server) -> RawClient {
+    pub(crate) fn client(self, server: &Server) -> RawClient {
         let mut client = self.knock(server);
         client.expect("PONG\r\n");
         client.subscribe("r", 1);

@@ -162,7 +162,7 @@ pub(in crate::config) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["interval"],
-        about: "Time between comparisons with other members, or else a minute.",
+        about: "Time between comparisons with members and hubs, or else a minute.",
         is_duration: true,
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {

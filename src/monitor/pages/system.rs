@@ -75,6 +75,14 @@ impl Pages {
         Some(routes.into_iter().map(|route| route.remote_id).collect())
     }
 
+    /// Returns whether `account` has a connection to a hub.
+    pub fn reaches_hub(&self, account: &str) -> bool {
+        let remotes = self.shards.routes().unwrap_or_default().remotes;
+        remotes
+            .iter()
+            .any(|it| *it.account == *account && it.down_for.is_none())
+    }
+
     /// Returns the clock that converts the times of the shards.
     pub fn clock(&self) -> &Clock {
         &self.clock

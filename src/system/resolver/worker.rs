@@ -36,6 +36,9 @@ const OUTPUT_BYTES_MAX: usize = 32 * 1024 * 1024;
 const CLOCK_PERIOD: Duration = Duration::from_secs(10);
 /// Longest wait for the subscriptions of the streams of one account.
 const SUBSCRIPTION_TIME: Duration = Duration::from_secs(1);
+/// Stands for the number of servers behind leaf connections. A lookup there ends with a JWT, or at
+/// its deadline.
+const UNKNOWN_SERVERS: usize = 65_536;
 /// Last token of the reply subject for a sync. That for a lookup is the account.
 const SYNC_TOKEN: &str = "SYNC";
 
@@ -52,7 +55,7 @@ pub struct NewAccounts {
 pub(super) enum Command {
     Find(Arc<str>, Waiter),
     Want(Arc<str>),
-    /// A new member can be asked for JWTs.
+    /// A new member or hub can be asked for JWTs.
     NewMember,
     Reload {
         settings: Arc<Accounts>,
@@ -91,6 +94,22 @@ pub(super) struct Worker {
 
 fn unix_now() -> i64 {
     Timestamp::now().as_second()
+}
+
+/// Returns the number of servers that may answer a lookup. Leaves alone are not asked, but they
+/// also get the requests for members.
+fn answering_servers(pages: &Pages) -> usize {
+    let config = pages.config();
+    let members = pages.member_ids().map_or(0, |it| it.len());
+    let crosses_leaf_connection = config.accounts.system().is_some_and(|system| {
+        let leaves = system.leaf_seats();
+        members > 0 && leaves.here() + leaves.elsewhere() > 0
+            || config.options.has_system_remote() && pages.reaches_hub(system.name())
+    });
+    match crosses_leaf_connection {
+        true => UNKNOWN_SERVERS,
+        false => members,
+    }
 }
 
 impl Worker {
@@ -337,20 +356,22 @@ impl Worker {
         self.log.error(line, "JWTs of accounts", Instant::now());
     }
 
-    /// Returns the number of members that can be asked for JWTs.
+    /// Returns the number of servers that can be asked for JWTs.
     fn member_count(&mut self) -> usize {
         if self.next_sync().is_none() || self.output.len() >= OUTPUT_BYTES_MAX {
             return 0;
         }
         *self
             .members
-            .get_or_insert_with(|| self.pages.member_ids().map_or(0, |it| it.len()))
+            .get_or_insert_with(|| answering_servers(&self.pages))
     }
 
     /// Returns the time of the next sync, or `None` if this server shares no JWTs.
     fn next_sync(&self) -> Option<Instant> {
         let options = self.store.options();
-        let shares = options.directory.is_some() && self.pages.config().route_port().is_some();
+        let config = self.pages.config();
+        let has_others = config.route_port().is_some() || config.options.has_system_remote();
+        let shares = options.directory.is_some() && has_others;
         shares.then(|| self.synced_at + options.interval)
     }
 
