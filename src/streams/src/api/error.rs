@@ -209,6 +209,7 @@ constructors! {
     mirror_setup_failed(reason) = 500 10029 "{}";
     sequence_not_found(seq) = 400 10043 "sequence {} not found";
     source_setup_failed(reason) = 500 10045 "{}";
+    identity_mismatch(identity) = 400 10225 "consumer's stream identity does not match: {}";
     stream_create(reason) = 500 10049 "{}";
     stream_delete(reason) = 500 10050 "{}";
     stream_general(reason) = 500 10051 "{}";

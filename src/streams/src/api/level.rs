@@ -17,10 +17,16 @@ pub fn is_level_supported(value: &[u8]) -> bool {
     is_at_most(value, API_LEVEL)
 }
 
-/// Works like [`is_level_supported`] for the configuration of a stream, or of the consumer of a
-/// mirror or source. The checks know each field up to level 4, and refuse what the server lacks.
-pub fn is_config_level_supported(value: &[u8]) -> bool {
+/// Works like [`is_level_supported`] for the creation or update of a stream. The checks of the
+/// configuration know each field up to level 4, and refuse those that the server lacks.
+pub fn is_stream_level_supported(value: &[u8]) -> bool {
     is_at_most(value, 4)
+}
+
+/// Works like [`is_level_supported`] for the consumer of a mirror or source. Level 4 makes it
+/// durable, and level 5 adds the header `Nats-Stream-Identity`.
+pub fn is_sourcing_level_supported(value: &[u8]) -> bool {
+    is_at_most(value, 5)
 }
 
 fn is_at_most(value: &[u8], highest: i64) -> bool {

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sha2::{Digest, Sha256};
-
-use crate::api::{Source, StreamConfig};
+use crate::api::{Source, StreamConfig, short_hash};
 use crate::format::{Batch, SEQUENCE_MAX};
 use crate::interface::Nanos;
 
@@ -15,15 +13,10 @@ const FORMER_MAX: usize = 64;
 ///
 /// The key equals that of nats-server, so an imported stream goes on where it was.
 pub(crate) fn source_key(source: &Source) -> String {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut key = source.name.clone();
     if let Some(external) = &source.external {
         key.push(':');
-        key.extend(
-            Sha256::digest(&external.api)[..8]
-                .iter()
-                .map(|byte| char::from(DIGITS[usize::from(byte % 62)])),
-        );
+        key.push_str(&short_hash(&external.api));
     }
     format!(
         "{key} {}",

@@ -15,7 +15,7 @@ use crate::api::{
 };
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{OWN_TIER, Phase, Quota, Usage};
-use crate::links::protocol::Message;
+use crate::links::protocol::{Message, nats_field};
 use crate::runtime::TaskId;
 use crate::services::{Account, Caller, Listed};
 use crate::stream::{Command, Stream};
@@ -62,12 +62,14 @@ impl Streams {
             return;
         }
         let caller = Caller {
-            kind: "",
             reply: message.reply.into(),
             subject: message.subject.into(),
             client: fields.request_info.into(),
             body: message.payload.into(),
-            purge: None,
+            known_identity: nats_field(message.headers, "Stream-Identity")
+                .unwrap_or_default()
+                .into(),
+            ..Caller::default()
         };
         let request = (caller, fields.required_level.into());
         if !self.deferred.must_wait(account.name()) {
@@ -106,10 +108,10 @@ impl Streams {
             .charge(account.name(), work.saturating_add(parsing));
         let is_level_supported = match &request {
             Ok(Request::StreamCreate(_) | Request::StreamUpdate(_)) => {
-                api::is_config_level_supported(&level)
+                api::is_stream_level_supported(&level)
             }
             Ok(Request::Stream(_, StreamCall::ConsumerCreate(it))) if it.config.sourcing => {
-                api::is_config_level_supported(&level)
+                api::is_sourcing_level_supported(&level)
             }
             _ => api::is_level_supported(&level),
         };

@@ -19,6 +19,10 @@ pub(crate) struct Caller {
     /// The value of the header `Nats-Request-Info`.
     pub(crate) client: Vec<u8>,
     pub(crate) body: Vec<u8>,
+    /// The value of the header `Nats-Stream-Identity`, by which a source names its origin.
+    pub(crate) known_identity: Box<[u8]>,
+    /// The value of that header in the answer.
+    pub(crate) identity: String,
     /// For the deletion of a stream, the request to purge its account, and the asking account.
     pub(crate) purge: Option<Rc<(Rc<Account>, Caller)>>,
 }
@@ -26,7 +30,8 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns about how many bytes the request takes while it waits.
     pub(crate) fn weight(&self) -> usize {
-        1024 + self.reply.len() + self.subject.len() + self.client.len() + 2 * self.body.len()
+        let headers = self.client.len() + self.known_identity.len();
+        1024 + self.reply.len() + self.subject.len() + headers + 2 * self.body.len()
     }
 
     /// Returns the successful answer with a body.
@@ -53,7 +58,19 @@ impl Caller {
         let services = account.services();
         let response = answer.unwrap_or_else(|error| api::error_response(self.kind, &error));
         let mut out = Vec::new();
-        protocol::publish(&mut out, &self.reply, &response);
+        if self.identity.is_empty() || self.reply.is_empty() {
+            protocol::publish(&mut out, &self.reply, &response);
+        } else {
+            protocol::Message {
+                subject: &self.reply,
+                reply: b"",
+                headers: protocol::Headers::copy(&mut Vec::new(), b"", &[])
+                    .text("Stream-Identity", &self.identity)
+                    .end(),
+                payload: &response,
+            }
+            .publish(&mut out);
+        }
         services.links().send_after(pings, services.api_link(), out);
         if is_audited && let Some(links) = account.links() {
             let audit = Advisory::Api {

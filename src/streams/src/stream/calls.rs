@@ -20,17 +20,20 @@ use crate::subjects::Filter;
 const DELETED_MAX: usize = 1_000_000;
 
 /// The successful answer to a request of the API.
+#[derive(Default)]
 pub(super) struct Reply {
     pub(super) body: Vec<u8>,
     /// The stored push consumer that the request has created.
     pub(super) new_push_consumer: Option<ConsumerId>,
+    /// See [`Caller::identity`].
+    pub(super) identity: String,
 }
 
 impl Reply {
     pub(super) fn new(caller: &Caller, body: &impl serde::Serialize) -> Self {
         Self {
             body: api::response(caller.kind, body),
-            new_push_consumer: None,
+            ..Self::default()
         }
     }
 }
@@ -67,16 +70,21 @@ pub(super) async fn answer(
             return Ok(Reply::new(caller, &info));
         }
         StreamCall::ConsumerCreate(request) => {
+            let identity = match request.config.feeds_external_copy() {
+                true => consumers.check_identity(&caller.known_identity)?,
+                false => String::new(),
+            };
             let created = consumers.create(*request).await?;
             return Ok(Reply {
                 new_push_consumer: created.new_push_consumer,
+                identity,
                 ..Reply::new(caller, &created.info)
             });
         }
         StreamCall::Consumer(name, call) => {
             return Ok(Reply {
                 body: consumers.call(caller.kind, &name, call).await?,
-                new_push_consumer: None,
+                ..Reply::default()
             });
         }
         StreamCall::ConsumerNames(offset) => consumers.names(offset),

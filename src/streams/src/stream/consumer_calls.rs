@@ -203,6 +203,22 @@ impl ConsumerCalls<'_> {
         Ok(refuse_if(known.is_some(), ApiError::ORIGIN_REPLACED)?)
     }
 
+    /// Works like [`check_continuity`](Self::check_continuity) for the source of a nats-server,
+    /// which starts from the beginning after the error. Returns the identity for the answer.
+    pub(super) fn check_identity(&self, known: &[u8]) -> Result<String, ApiError> {
+        // An imported stream must keep the identity that nats-server has given it.
+        let identity = api::short_hash(&api::Time(self.contents.created()).to_string());
+        let has_copied_messages = self.contents.config().retention == Retention::Limits;
+        if known.is_empty() || known == identity.as_bytes() {
+            Ok(identity)
+        } else if self.contents.is_restored() && has_copied_messages {
+            // Without an identity, the source keeps its position.
+            Ok(String::new())
+        } else {
+            Err(ApiError::identity_mismatch(identity))
+        }
+    }
+
     /// Checks that the limits and the retention policy allow a further consumer.
     fn check_room_for(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
         let stream = self.contents.config();

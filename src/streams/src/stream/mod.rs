@@ -600,7 +600,7 @@ impl Stream {
 
     // Requests of the API
 
-    async fn call(&mut self, caller: Caller, request: Request) -> Result<(), Fault> {
+    async fn call(&mut self, mut caller: Caller, request: Request) -> Result<(), Fault> {
         // The request sees the deliveries that earlier input has caused.
         self.serve().await;
         if self.is_serving() && self.consumers().must_postpone(&request) {
@@ -616,6 +616,7 @@ impl Stream {
         let answer = match answered {
             Ok(Ok(reply)) => {
                 new_push_consumer = reply.new_push_consumer;
+                caller.identity = reply.identity;
                 Ok(reply.body)
             }
             Ok(Err(Failure::Fault(fault @ Fault::Commit(_)))) => {

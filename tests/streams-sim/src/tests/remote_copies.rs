@@ -36,11 +36,12 @@ impl Server {
 }
 
 #[test]
-fn only_the_consumer_of_a_source_may_require_level_4() {
+fn only_the_consumer_of_a_source_may_require_level_5() {
     let mut server = with_stream(json!({}));
     let ordinary = consumer_request("S", "C", json!({}));
     for (request, level, code) in [
-        (request("to", 1), 5, 10185),
+        (request("to", 1), 6, 10185),
+        (request("to", 1), 5, 0),
         (request("to", 1), 4, 0),
         (ordinary, 4, 10185),
     ] {
@@ -101,4 +102,18 @@ fn copies_with_one_name_share_a_stream_with_limits() {
     let inboxes = ["first", "second"].map(|to| server.start_source(to, 1));
     server.fill([1]);
     assert_eq!(inboxes.map(|inbox| server.texts(inbox)), [["1"], ["1"]]);
+}
+
+#[test]
+fn source_learns_that_its_origin_was_created_anew() {
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    let answer = server.request(request("to", 1));
+    let identity = answer.header("Nats-Stream-Identity").unwrap();
+    let again = request("to", 7).with("Nats-Stream-Identity", identity);
+    server.restart();
+    assert_eq!(server.code(again.clone()), 0);
+    server.api("STREAM.DELETE.S", Value::Null);
+    server.advance(SECOND);
+    server.add_stream("S", json!({"retention": "workqueue"}));
+    assert_eq!(server.code(again), 10225);
 }
