@@ -17,6 +17,9 @@ const CREATED_KEY: &str = "_nats.origin.created";
 /// Key in the metadata for the subject of the dead letters.
 pub(super) const DEAD_LETTER_KEY: &str = "gnatsd.dead_letter";
 
+/// Number of consumers for mirrors and sources that no limit for consumers counts.
+pub(crate) const FEEDING_CONSUMERS: usize = 1024;
+
 /// Most messages that a mirror or source gets before it has confirmed their copies.
 const UNCONFIRMED_COPIES_MAX: i64 = 4096;
 

@@ -37,6 +37,7 @@ mod time;
 
 pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
 pub use bodies::{Ack, GetRequest, PullRequest, Ttl};
+pub(crate) use consumer::FEEDING_CONSUMERS;
 pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy};
 pub use error::ApiError;
 pub use gnatsd_core::accounts::SubjectTransform;

@@ -12,13 +12,13 @@ use snap::write::FrameEncoder;
 
 use super::content::{
     CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, SavedConsumer, Sink, State, check_message,
-    feeds_a_copy,
 };
+use super::feeds;
 use super::input::{Input, ensure, invalid, open, signed};
 use super::s2::Decoder;
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, walk_tar};
-use crate::api::{self, StreamConfig, StreamState, Time};
+use crate::api::{self, ConsumerConfig, Retention, StreamConfig, StreamState, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::{Record, put};
 use crate::interface::{Disk, Nanos};
@@ -95,6 +95,17 @@ fn read_entry<'a>(input: &mut impl Read, buffer: &'a mut Vec<u8>) -> io::Result<
     })
 }
 
+/// Parses the configuration of a consumer. Returns `None` if a restore leaves it out.
+fn restored_config(json: &[u8], stream: &StreamConfig) -> io::Result<Option<ConsumerConfig>> {
+    if !feeds::feeds_a_copy(json) {
+        return api::parse(json, false).map(Some).map_err(invalid);
+    }
+    // A work queue keeps its messages anyway. With the old consumer, a copy that is ahead of the
+    // backup would confirm new messages as repetitions.
+    let request = feeds::durable_request(json).filter(|_| stream.retention == Retention::Interest);
+    Ok(request.filter(|it| feeds::possibly_local_copy(it).is_none()))
+}
+
 fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io::Result<Content> {
     let mut buffer = Vec::new();
     let entry = read_entry(input, &mut buffer)?;
@@ -136,12 +147,13 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
         let mut add = || {
             let saved: ConsumerEntry<&serde_json::value::RawValue> =
                 serde_json::from_slice(entry.payload)?;
-            if feeds_a_copy(saved.config.get().as_bytes()) {
+            let json = saved.config.get().as_bytes();
+            let Some(consumer) = restored_config(json, config)? else {
                 return Ok(());
-            }
+            };
             let definition = ConsumerDefinition {
                 created: entry.time.max(0),
-                config: api::parse(saved.config.get().as_bytes(), false).map_err(invalid)?,
+                config: consumer,
             };
             content.add_consumer(name, definition, &saved.state, config)
         };
@@ -202,7 +214,7 @@ impl ArchiveWriter {
 
     pub(crate) fn add_consumer(&mut self, name: &str, consumer: &SavedConsumer) {
         let entry = ConsumerEntry {
-            config: &consumer.definition.config,
+            config: feeds::archived(&consumer.definition.config),
             state: State::of(consumer),
         };
         self.add_json(

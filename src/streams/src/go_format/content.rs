@@ -6,7 +6,10 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::input::{Input, ensure, invalid, signed};
-use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, StreamConfig, is_valid_name};
+use crate::api::{
+    AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, SECOND, StreamConfig,
+    is_valid_name,
+};
 use crate::files::ConsumerDefinition;
 use crate::format::{Death, Position, Record, Runs, Unacknowledged};
 use crate::interface::Nanos;
@@ -57,13 +60,6 @@ pub(super) fn check_message(record: &Record) -> io::Result<()> {
         largest <= NUMBER_MAX && record.fits(),
         "a message has an invalid sequence, time or size",
     )
-}
-
-/// Returns whether the JSON of a consumer describes one that has fed a mirror or source. These
-/// create a new one. nats-server 2.15 adds a durable one to work queues and interest streams.
-pub(super) fn feeds_a_copy(config: &[u8]) -> bool {
-    let config: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
-    config["direct"] == true || config["sourcing"] == true || config["ack_policy"] == "flow_control"
 }
 
 /// Progress of a consumer in the form of nats-server.
@@ -215,6 +211,15 @@ impl State {
 }
 
 impl Content {
+    /// Returns the number of consumers that count against a limit.
+    pub(super) fn limited_consumers(&self) -> usize {
+        let feeding = self
+            .consumers
+            .values()
+            .filter(|it| it.definition.config.sourcing);
+        self.consumers.len() - feeding.count().min(FEEDING_CONSUMERS)
+    }
+
     /// Checks and adds a consumer. The last sequence must be known, because no consumer may be
     /// ahead of it. Limits for new consumers do not apply.
     pub(super) fn add_consumer(

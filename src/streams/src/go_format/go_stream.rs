@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
 use super::build::build;
 use super::content::{Content, Sink};
+use super::feeds::possibly_local_copy;
 use super::input::{Input, invalid};
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
@@ -184,6 +185,25 @@ impl GoStream {
         Ok(STREAM_BYTES + estimate.total()?)
     }
 
+    /// Leaves out the consumers of the mirrors and sources that are in the same store.
+    fn drop_local_feeds(&self, disk: &dyn Disk, content: &mut Content) -> io::Result<()> {
+        if content
+            .consumers
+            .values()
+            .any(|it| it.definition.config.sourcing)
+        {
+            let mut others = Self::find(disk)?;
+            others.retain(|it| it.path() != self.path());
+            content.consumers.retain(|_, saved| {
+                let copy = possibly_local_copy(&saved.definition.config);
+                others
+                    .iter()
+                    .all(|it| copy != Some([&it.account, &it.name]))
+            });
+        }
+        Ok(())
+    }
+
     /// Copies the stream, and prepares its receipt. `others` are the streams that its account had
     /// before this start.
     pub(super) fn import(
@@ -202,7 +222,7 @@ impl GoStream {
         let directory = Directory::new(&self.account, &self.name, id);
         let mut bytes = 0;
         let content = build(disk, &directory, &reader.definition, |sink| {
-            let (content, receipt) = reader.read(&mut |record| {
+            let (mut content, receipt) = reader.read(&mut |record| {
                 let before = bytes / PROGRESS_BYTES;
                 bytes += record.length() as u64;
                 if bytes / PROGRESS_BYTES > before {
@@ -210,6 +230,7 @@ impl GoStream {
                 }
                 sink(record)
             })?;
+            self.drop_local_feeds(disk, &mut content)?;
             self.receipt_file().prepare(disk, &receipt)?;
             Ok(content)
         })

@@ -9,6 +9,7 @@
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
 //! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their fate, and consumers |
+//! | `feeds.rs` | the consumers of mirrors and sources |
 //! | `starts.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
@@ -16,6 +17,7 @@ mod archive;
 mod block;
 mod build;
 mod content;
+mod feeds;
 #[cfg(any(test, feature = "simulated"))]
 pub mod fuzzing;
 mod go_stream;

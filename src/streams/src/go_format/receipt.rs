@@ -77,8 +77,9 @@ impl Receipt {
             remainder.update(format!("{run:?} "));
         }
         for (name, saved) in &content.consumers {
-            // nats-server removes the other consumers by itself.
-            if saved.definition.config.inactive_threshold == 0 {
+            // nats-server removes the other consumers by itself. Older receipts lack those of copies.
+            if saved.definition.config.inactive_threshold == 0 && !saved.definition.config.sourcing
+            {
                 add_config(&mut progress, &saved.definition.config);
                 progress.update(saved.position.consumer_sequence.to_le_bytes());
                 remainder.update(name);

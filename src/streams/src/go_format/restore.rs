@@ -85,7 +85,7 @@ impl Upload {
                 },
             )?;
             ensure(
-                content.consumers.len() as u64 <= consumers_max,
+                content.limited_consumers() as u64 <= consumers_max,
                 &ApiError::MAX_CONSUMERS.description,
             )?;
             Ok(content)

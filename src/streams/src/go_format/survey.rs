@@ -13,15 +13,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::block::{Block, ERASED, TOMBSTONE};
-use super::content::{
-    CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, check_message, feeds_a_copy,
-};
+use super::content::{CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, check_message};
+use super::feeds;
 use super::index::{Bitmap, Index, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::loss::{Suspects, unexplained};
 use super::starts::Starts;
 use super::tree::Visitor;
-use crate::api::{StreamConfig, Time};
+use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::interface::Nanos;
 
@@ -322,7 +321,10 @@ impl Survey {
     fn add_consumers(&self, stream: &StreamConfig, content: &mut Content) -> io::Result<()> {
         for (name, meta) in &self.consumers {
             let is_absent = meta.json.is_empty() && self.origin == Origin::Archive;
-            if is_absent || feeds_a_copy(&meta.json) {
+            let holds_messages = self.origin == Origin::Store
+                && stream.retention != Retention::Limits
+                && feeds::durable_request(&meta.json).is_some();
+            if is_absent || (feeds::feeds_a_copy(&meta.json) && !holds_messages) {
                 continue;
             }
             if let Err(error) = self.add_consumer(name, meta, stream, content) {
@@ -349,7 +351,10 @@ impl Survey {
         if !meta.checksum.is_empty() {
             meta.verify(&format!("{}/{name}", self.name))?;
         }
-        let (config, created) = meta.parse()?;
+        let (config, created) = match feeds::durable_request(&meta.json) {
+            Some(config) => (config, meta.parse::<serde::de::IgnoredAny>()?.1),
+            None => meta.parse()?,
+        };
         let state = self.tolerate(State::decode(&meta.state))?;
         if meta.checksum.is_empty() {
             content.warnings.push(format!(

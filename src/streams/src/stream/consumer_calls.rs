@@ -18,9 +18,6 @@ use crate::links::protocol::{self, Message};
 use crate::services::Account;
 use crate::store::{Fault, Store};
 
-/// Number of consumers for mirrors and sources that no limit for consumers counts.
-const FEEDING_CONSUMERS: usize = 1024;
-
 /// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
 /// the handler before `Subscribe` has returned.
 const ANSWER_LEAD: Nanos = api::MILLISECOND;
@@ -231,7 +228,9 @@ impl ConsumerCalls<'_> {
         let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
         let limit = limits.min().or(server.default_max_consumers);
         let count = if config.feeds_copy() {
-            consumers.feeding_count().saturating_sub(FEEDING_CONSUMERS)
+            consumers
+                .feeding_count()
+                .saturating_sub(api::FEEDING_CONSUMERS)
         } else {
             consumers.ordinary_count()
         };

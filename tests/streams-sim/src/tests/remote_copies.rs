@@ -117,3 +117,20 @@ fn source_learns_that_its_origin_was_created_anew() {
     server.add_stream("S", json!({"retention": "workqueue"}));
     assert_eq!(server.code(again), 10225);
 }
+
+#[test]
+fn restored_interest_stream_waits_for_its_copy() {
+    let mut server = with_stream(json!({"retention": "interest"}));
+    let inbox = server.start_source("first", 1);
+    server.fill([1]);
+    server.deliveries(inbox);
+    server.unsubscribe(inbox);
+    let backup = backups::begin(&mut server);
+    let archive = backups::download(&mut server);
+    assert_eq!(backups::restore(&mut server, &backup, &archive), 0);
+    server.advance(60 * SECOND);
+    server.fill([2]);
+    let inbox = server.start_source("second", 1);
+    server.advance(20 * MILLISECOND);
+    assert_eq!(server.deliveries(inbox).0, ["1", "2"]);
+}
