@@ -61,7 +61,7 @@ impl ConsumerConfig {
             refuse!(self.max_ack_pending > limit => ApiError::max_ack_pending_exceeded(limit));
         }
         refuse! {
-            exceeds(self.inactive_threshold, of_stream.inactive_threshold) =>
+            !self.sourcing && exceeds(self.inactive_threshold, of_stream.inactive_threshold) =>
                 ApiError::inactive_threshold_exceeded(GoDuration(of_stream.inactive_threshold)),
             self.direct && !self.is_push() => ApiError::DIRECT_PULL,
             self.direct && self.is_durable() => ApiError::DIRECT_DURABLE,
@@ -84,7 +84,7 @@ impl ConsumerConfig {
 
     /// Decides how long the consumer of a mirror or source outlasts its subscriber. The stream's
     /// threshold could end between two attempts, or hold messages for hours.
-    fn set_sourcing_lifetime(&mut self, retention: Retention) {
+    pub(crate) fn set_sourcing_lifetime(&mut self, retention: Retention) {
         if !self.feeds_external_copy() {
             self.inactive_threshold = EPHEMERAL_THRESHOLD;
         } else if retention == Retention::Limits || self.name.is_empty() {

@@ -69,6 +69,9 @@ pub(crate) fn consumer_delete(api: &str, stream: &str, consumer: &str) -> String
     format!("{api}.CONSUMER.DELETE.{stream}.{consumer}")
 }
 
+/// Last token of the subject for flow control on which a copy tells its position unasked.
+pub(crate) const COPIED: &str = "copied";
+
 /// Returns the deliver subject of a mirror or source. `prefix` may be empty.
 pub(crate) fn copies(prefix: &str, is_mirror: bool, token: &str) -> String {
     let prefix = if prefix.is_empty() { "$JS" } else { prefix };

@@ -549,6 +549,13 @@ impl Consumer {
         }
     }
 
+    /// Returns whether a position on a subject for flow control is meant for this consumer. A stream
+    /// and a consumer in another domain can have the same names.
+    pub(crate) fn takes_position_on(&self, subject: &[u8]) -> bool {
+        subject.rsplit(|byte| *byte == b'.').next() == Some(subjects::COPIED.as_bytes())
+            || matches!(&self.mode, Mode::Push(push) if push.awaits(subject))
+    }
+
     /// Handles the answer to a flow control request.
     pub(crate) fn confirm_flow(&mut self, subject: &[u8], context: &Context) {
         if let Mode::Push(push) = &mut self.mode {

@@ -152,6 +152,11 @@ impl Push {
         }
     }
 
+    /// Returns whether a subject is that of the open flow control request.
+    pub(super) fn awaits(&self, subject: &[u8]) -> bool {
+        subject == self.flow.request.as_bytes()
+    }
+
     /// Handles the answer to a flow control request.
     pub(super) fn confirm_flow(
         &mut self,
@@ -160,7 +165,7 @@ impl Push {
         outlet: &mut Outlet,
         context: &Context,
     ) {
-        if subject == self.flow.request.as_bytes() {
+        if self.awaits(subject) {
             let Flow {
                 doublings,
                 unconfirmed,

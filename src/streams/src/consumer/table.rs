@@ -106,7 +106,7 @@ impl Consumers {
             .filter(|consumer| !consumer.config().direct)
     }
 
-    fn ids(&self) -> Vec<ConsumerId> {
+    pub(crate) fn ids(&self) -> Vec<ConsumerId> {
         self.names.values().copied().collect()
     }
 

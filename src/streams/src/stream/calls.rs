@@ -162,7 +162,7 @@ pub(super) fn check_update(
     account.check_room(config)?;
     let limits = &config.consumer_limits;
     let consumers = contents.consumers().visible().map(|it| it.config());
-    let exceeding = consumers.filter(|consumer| {
+    let exceeding = consumers.filter(|it| !it.sourcing).filter(|consumer| {
         (1..consumer.inactive_threshold).contains(&limits.inactive_threshold)
             || (1..consumer.max_ack_pending).contains(&limits.max_ack_pending)
     });

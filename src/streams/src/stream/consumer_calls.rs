@@ -122,6 +122,35 @@ impl ConsumerCalls<'_> {
         Ok(())
     }
 
+    /// Gives external copies durable consumers, if a new retention policy needs them.
+    pub(super) async fn make_feeds_durable(&mut self) -> Result<(), Failure> {
+        let retention = self.contents.config().retention;
+        let mut ids = self.contents.consumers().ids();
+        // Of several attempts of one copy, the one that needs most messages counts.
+        ids.retain(|id| self.consumer(*id).config().feeds_external_copy());
+        ids.sort_by_key(|id| self.consumer(*id).lowest_needed());
+        for id in ids {
+            let old = self.consumer(id).config();
+            let Some((name, _suffix)) = old.name.rsplit_once('-').filter(|_| old.direct) else {
+                continue;
+            };
+            let mut config = ConsumerConfig {
+                name: name.to_owned(),
+                // The deliveries get new numbers, so the copy must ask again.
+                deliver_subject: format!("{}-ended", old.deliver_subject),
+                ..old.clone()
+            };
+            config.set_sourcing_lifetime(retention);
+            if config.is_durable() {
+                config.start_at(self.remove(id).lowest_needed());
+                if self.contents.consumers().find(&config.name).is_none() {
+                    self.add(config).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Handles a request that names a consumer that exists.
     async fn create_again(
         &mut self,
@@ -498,10 +527,11 @@ impl ConsumerCalls<'_> {
         message: Message<'_>,
     ) -> Result<(), Fault> {
         let (consumers, _, context) = self.parts();
+        let mut position = protocol::nats_field(message.headers, "Last-Stream");
         if let Some(consumer) = consumers.wake(id) {
+            position = position.filter(|_| consumer.takes_position_on(message.subject));
             consumer.confirm_flow(message.subject, &context);
         }
-        let position = protocol::nats_field(message.headers, "Last-Stream");
         if let Some(position) = position.and_then(protocol::number) {
             self.confirm_copies(id, position);
         }

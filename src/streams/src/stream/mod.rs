@@ -699,6 +699,9 @@ impl Stream {
         self.committer.demand_journal();
         self.apply_config();
         self.contents.enforce_update(&old).await?;
+        if self.contents.config().retention != old.retention {
+            Box::pin(self.consumers().make_feeds_durable()).await?;
+        }
         if self.contents.config().allow_msg_ttl && !old.allow_msg_ttl {
             let mut from = 0;
             while let Err(fault) = self.contents.apply_stored_lifetimes(&mut from).await {

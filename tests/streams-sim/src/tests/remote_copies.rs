@@ -7,6 +7,7 @@ fn request(to: &str, start: u64) -> Message {
         "name": "JS_SRC_x", "deliver_subject": to, "direct": true, "sourcing": true,
         "deliver_policy": "by_start_sequence", "opt_start_seq": start,
         "ack_policy": "none", "max_deliver": 1, "flow_control": true, "idle_heartbeat": SECOND,
+        "inactive_threshold": 10 * SECOND,
     });
     Message::api(
         "CONSUMER.CREATE.S",
@@ -133,4 +134,39 @@ fn restored_interest_stream_waits_for_its_copy() {
     let inbox = server.start_source("second", 1);
     server.advance(20 * MILLISECOND);
     assert_eq!(server.deliveries(inbox).0, ["1", "2"]);
+}
+
+#[test]
+fn stream_that_turns_to_interest_waits_for_its_copy() {
+    let mut server = with_stream(json!({}));
+    let inbox = server.start_source("first", 1);
+    server.update(json!({"retention": "interest"}));
+    server.unsubscribe(inbox);
+    server.crash();
+    server.advance(60 * SECOND);
+    server.fill([1]);
+    let inbox = server.start_source("second", 1);
+    let (payloads, flow) = server.deliveries(inbox);
+    assert_eq!(payloads, ["1"]);
+    server.confirm(&flow, 1);
+    assert_eq!(server.payloads("S"), NOTHING);
+}
+
+#[test]
+fn answer_for_another_domain_confirms_nothing() {
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    server.fill([1]);
+    let inbox = server.start_source("to", 1);
+    server.deliveries(inbox);
+    server.confirm("$JS.FC.S.JS_SRC_x.other", 1);
+    assert_eq!(server.payloads("S"), ["1"]);
+}
+
+#[test]
+fn limits_for_consumers_do_not_concern_a_source() {
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    server.start_source("first", 1);
+    let limits = json!({"max_ack_pending": 10, "inactive_threshold": SECOND});
+    server.update(json!({"retention": "workqueue", "consumer_limits": limits}));
+    server.start_source("second", 1);
 }

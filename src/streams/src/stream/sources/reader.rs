@@ -242,7 +242,7 @@ impl SourceReader {
             return;
         }
         self.confirmed = sequence;
-        let subject = subjects::flow_control(&self.source.name, &self.consumer, "copied");
+        let subject = subjects::flow_control(&self.source.name, &self.consumer, subjects::COPIED);
         Message {
             subject: subject.as_bytes(),
             headers: Headers::copy(&mut Vec::new(), b"", &[])
