@@ -104,10 +104,15 @@ fn origin_without_sourcing_gets_acknowledgements() {
 #[test]
 fn consumer_without_sourcing_is_deleted_after_an_outage() {
     let mut site = Site::new();
+    site.answer(&json!({"config": {}}));
+    assert!(site.asks_within(0));
     site.answer(&json!({"name": "old", "config": {}}));
     assert!(site.asks_within(60));
     let deletions = site.server.subscribe("far.CONSUMER.DELETE.S.old");
     assert!(site.asks_within(30));
+    // The origin may have been upgraded meanwhile.
+    assert_eq!(site.config()["sourcing"], true);
+    site.answer(&json!({"config": {}}));
     assert_eq!(site.server.received(deletions).len(), 1);
 }
 
@@ -137,5 +142,17 @@ fn new_connections_end_only_one_silent_attempt() {
         site.deliver("", "");
         site.server.note_connection();
         assert!(!site.asks_within(1));
+    }
+}
+
+#[test]
+fn delivery_that_never_arrives_is_an_error() {
+    let mut site = Site::new();
+    for attempt in 1..=6 {
+        site.accept();
+        site.deliver("$JS.ACK.S.C.1.2.2.99.0@s.a", "2");
+        let info = site.server.api("STREAM.INFO.M", Value::Null);
+        assert_eq!(info["sources"][0]["error"].is_object(), attempt == 6);
+        assert!(site.asks_within(3));
     }
 }

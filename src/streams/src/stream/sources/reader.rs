@@ -77,7 +77,7 @@ pub(super) struct SourceReader {
     confirmed: u64,
     /// Name of the consumer, or an empty string before the first attempt.
     consumer: String,
-    /// Name of the last consumer whose creation the origin has answered.
+    /// Name of the last consumer with acknowledgements whose creation the origin has answered.
     answered: String,
     attempt: Option<Attempt>,
     /// When a new consumer is created.
@@ -263,6 +263,7 @@ impl SourceReader {
     ) {
         if self.attempt.is_some() {
             self.error = Some(ApiError::ORIGIN_SILENT);
+            self.note_outage();
         }
         self.stop(account);
         let runtime = account.runtime();
@@ -305,6 +306,13 @@ impl SourceReader {
             }
         }
         self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
+    }
+
+    /// Forgets what an external origin can do, because it may return with another version.
+    fn note_outage(&mut self) {
+        if self.is_external() {
+            self.confirmation = Confirmation::Unknown;
+        }
     }
 
     /// Starts a wait for the origin. An external one has the time `external`.
@@ -400,9 +408,8 @@ impl SourceReader {
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
         }
-        self.answered.clone_from(&self.consumer);
         match (self.confirmation, &self.attempt) {
-            (Confirmation::Acknowledgements, _) => {}
+            (Confirmation::Acknowledgements, _) => self.answered.clone_from(&self.consumer),
             _ if self.is_external() && info["config"]["sourcing"] != true => {
                 self.fall_back(account)
             }
@@ -416,6 +423,9 @@ impl SourceReader {
 
     /// Handles the error in the answer of the origin, or with `None` that nobody answers.
     pub(super) fn note_refused(&mut self, error: Option<ApiError>, account: &Account) {
+        if error.is_none() {
+            self.note_outage();
+        }
         match error {
             Some(error)
                 if self.confirmation == Confirmation::Unknown
@@ -489,7 +499,8 @@ impl SourceReader {
             }
             return None;
         }
-        self.retry(None, account);
+        let is_lasting = self.retry_delay >= SECOND;
+        self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
         None
     }
 
