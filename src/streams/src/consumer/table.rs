@@ -320,6 +320,13 @@ impl Consumers {
         covering.map(|it| it.cursor.next()).fold(u64::MAX, u64::min)
     }
 
+    /// Works like [`all_needed_from`](Self::all_needed_from) for one subject, and is more exact.
+    pub(crate) fn subject_needed_from(&mut self, subject: &[u8]) -> u64 {
+        self.search(subject);
+        let starts = self.matching.iter().map(|id| self.get(*id).cursor.next());
+        starts.fold(u64::MAX, u64::min)
+    }
+
     /// Returns whether a message that one consumer is done with may leave the stream.
     pub(crate) fn release(&mut self, sequence: u64, subject: &[u8], retention: Retention) -> bool {
         if !self.is_needed(sequence, subject) {

@@ -187,8 +187,7 @@ impl Contents {
         filter: &Filter,
     ) -> Result<(), Fault> {
         if self.config.retention == Retention::Interest {
-            self.runtime.charge(2 * self.consumers.count());
-            let to = self.last_below(self.consumers.all_needed_from(filter));
+            let to = self.last_unneeded(from, filter).await;
             let mut gaps = self.store.gaps(from..=to, filter).await;
             while let Some(entry) = self
                 .store
@@ -207,6 +206,24 @@ impl Contents {
         }
         self.done.extend(self.consumers.take_held_jobs());
         self.remove_done().await
+    }
+
+    /// Returns an upper bound for the matching messages from a sequence on that nobody needs.
+    async fn last_unneeded(&mut self, from: u64, filter: &Filter) -> u64 {
+        self.runtime.charge(2 * self.consumers.count());
+        let bound = self.last_below(self.consumers.all_needed_from(filter));
+        if bound.saturating_sub(from) < 2 * self.store.subjects().count() as u64 {
+            return bound;
+        }
+        // Consumers with other filters can need these subjects, too.
+        let mut last = 0;
+        for id in self.store.matching_subjects(filter).await {
+            let subjects = self.store.subjects();
+            let needed = self.consumers.subject_needed_from(subjects.name(id));
+            last = last.max(self.last_below(needed).min(subjects.get(id).last));
+            self.runtime.pace(self.consumers.search_work()).await;
+        }
+        last
     }
 
     /// Returns the highest used sequence below `end`.

@@ -126,3 +126,19 @@ fn summary_does_not_hide_a_damaged_record_behind_a_damaged_list() {
         server.restart();
     }
 }
+
+#[test]
+fn short_consumer_reads_no_list_of_messages_that_other_filters_need() {
+    let mut server = filled("none");
+    for number in 0..6 {
+        let config = json!({"filter_subject": format!("s.{number}.*")});
+        server.add_consumer("S", &format!("slow{number}"), config);
+    }
+    server.update(json!({"retention": "interest", "duplicate_window": 5 * SECOND}));
+    server.restart();
+    server.add_consumer("S", "C", json!({}));
+    let before = server.disk().counts().read_bytes;
+    server.api("CONSUMER.DELETE.S.C", Value::Null);
+    assert_eq!(server.disk().counts().read_bytes, before);
+    assert_eq!(server.state("S")["messages"], MESSAGES - 1);
+}
