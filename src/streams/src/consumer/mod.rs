@@ -549,8 +549,8 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a position on a subject for flow control is meant for this consumer. A stream
-    /// and a consumer in another domain can have the same names.
+    /// Returns whether a position on a subject for flow control is meant for this consumer.
+    /// A stream and a consumer in another domain can have the same names.
     pub(crate) fn takes_position_on(&self, subject: &[u8]) -> bool {
         subject.rsplit(|byte| *byte == b'.').next() == Some(subjects::COPIED.as_bytes())
             || matches!(&self.mode, Mode::Push(push) if push.awaits(subject))

@@ -77,7 +77,8 @@ impl Receipt {
             remainder.update(format!("{run:?} "));
         }
         for (name, saved) in &content.consumers {
-            // nats-server removes the other consumers by itself. Older receipts lack those of copies.
+            // nats-server removes the other consumers by itself.
+            // Older receipts lack the consumers of mirrors and sources.
             if saved.definition.config.inactive_threshold == 0 && !saved.definition.config.sourcing
             {
                 add_config(&mut progress, &saved.definition.config);
