@@ -65,8 +65,13 @@ pub(crate) fn rules_of_hub(info: &HubInfo, remote: &Remote) -> Rules {
     let join = |told: &Option<SubjectLists>, own: &[String]| {
         let SubjectLists { allow, deny } = told.clone().unwrap_or_default();
         let denied = deny.iter().chain(own).filter_map(entry);
+        // For nats-server, an entry with a queue group allows nothing on a leaf connection.
+        let allowed = allow
+            .iter()
+            .filter_map(entry)
+            .filter(|it| info.via || it.queue.is_none());
         AccessLists {
-            allow: (!allow.is_empty()).then(|| allow.iter().filter_map(entry).collect()),
+            allow: (!allow.is_empty()).then(|| allowed.collect()),
             // The hub applies the entries for single queue groups.
             deny: denied.filter(|it| it.queue.is_none()).collect(),
         }

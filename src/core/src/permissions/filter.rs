@@ -10,7 +10,7 @@ use crate::subject;
 pub struct DeliveryFilter {
     /// Subjects that the user may not receive.
     denied: Arc<PatternTree>,
-    /// The only subjects that it may receive. `None` if these cover the subscription.
+    /// The only subjects that it may receive. `None` if these need no check.
     allowed: Option<Arc<PatternTree>>,
     /// Queue group of the subscription, if a list may name queue groups.
     queue: Option<Box<[u8]>>,
@@ -25,7 +25,8 @@ impl DeliveryFilter {
         }
     }
 
-    /// Also blocks the subjects that are not `allowed`.
+    /// Also blocks the subjects that are not `allowed`. In nats-server, no list allows a subject
+    /// with an empty token.
     pub(super) fn within(self, allowed: &Arc<PatternTree>) -> Self {
         DeliveryFilter {
             allowed: Some(Arc::clone(allowed)),
@@ -41,10 +42,9 @@ impl DeliveryFilter {
         let queue = self.queue.as_deref();
         self.denied
             .matching(subject, |scope| applies_to(scope, queue))
-            || self
-                .allowed
-                .as_ref()
-                .is_some_and(|list| !is_covered(list, subject, queue))
+            || self.allowed.as_ref().is_some_and(|list| {
+                !is_covered(list, subject, queue) || subject::tokens(subject).any(<[u8]>::is_empty)
+            })
     }
 }
 

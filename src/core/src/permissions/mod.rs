@@ -159,10 +159,9 @@ impl Permissions {
         if deny.covering(subject, |scope| applies_to(scope, queue)) {
             return None;
         }
-        let Some(allow) = allow
-            .as_ref()
-            .filter(|list| !is_covered(list, subject, queue))
-        else {
+        let Some(allow) = allow.as_ref().filter(|list| {
+            crate::subject::has_wildcard(subject) || !is_covered(list, subject, queue)
+        }) else {
             return Some(self.filter_for(subject, queue));
         };
         let filter = || DeliveryFilter::new(Arc::clone(deny), queue).within(allow);

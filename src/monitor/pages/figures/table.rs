@@ -239,9 +239,13 @@ pub(super) const FIGURES: &[Figure] = &[
         "dropped_requests",
         "Imported requests forgotten because too many waited for a reply.",
     ),
-    field("oversized_for_hubs", Sum(|r| r.engine.oversized_for_hubs)).counter(
-        "oversized_for_hubs",
-        "Messages dropped at a leaf connection because of max_payload.",
+    field(
+        "dropped_at_leafnodes",
+        Sum(|r| r.engine.dropped_at_leafnodes),
+    )
+    .counter(
+        "dropped_at_leafnodes",
+        "Messages dropped at a leaf connection because of max_payload or max_pending.",
     ),
     field("denied_operations", Server(denied_operations))
         .counter(

@@ -155,7 +155,8 @@ impl Connections {
             self.add_new_login(key);
         }
         let connection = &self[key];
-        if !connection.may_have_subscriptions(connection.subs.len()) {
+        // A leaf connection counts subjects, and its owner checks them.
+        if !connection.peer.is_leaf() && !connection.may_have_subscriptions(connection.subs.len()) {
             let text = ProtocolError::MaxSubscriptions.wire_text();
             self.refuse(cx, key, text, CloseReason::MaxSubscriptionsExceeded);
             return None;

@@ -66,7 +66,7 @@ impl Connection {
     /// connection serves many clients, so it stays open.
     #[cold]
     pub(crate) fn drop_oversized(&self, cx: &mut Context, subject: &[u8], len: usize) {
-        cx.stats.oversized_for_hubs += 1;
+        cx.stats.dropped_at_leafnodes += 1;
         cx.quota
             .charge(REFUSAL_WORK + subject.len() * QUOTED_BYTE_WORK);
         let subject = Quoted(subject);

@@ -19,6 +19,8 @@ const THROTTLE_TIME: Duration = Duration::from_millis(10);
 const REMOTE_THROTTLE_TIME: Duration = Duration::from_millis(20);
 /// How long a subscriber may accept no data before publishers stop waiting for it.
 const STUCK_AFTER: Duration = Duration::from_millis(50);
+/// Replaces [`STUCK_AFTER`] for a leaf connection, whose network may be slow.
+const LEAF_STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Number of bytes that all publishers of a subscriber may send between two pauses. One of them
 /// gets at most a quarter, with which a subscriber that reads 2 MB/s keeps up.
 const CREDIT_BYTES: u32 = 64 * 1024;
@@ -58,7 +60,12 @@ impl Connection {
     /// Returns whether this subscriber has recently accepted data. Nobody waits for one that is
     /// stuck, but a link never is.
     pub(crate) fn is_reading(&self, now: Time) -> bool {
-        now.since(self.last_progress) <= STUCK_AFTER || self.is_link()
+        let limit = if self.peer.is_leaf() {
+            LEAF_STUCK_AFTER
+        } else {
+            STUCK_AFTER
+        };
+        now.since(self.last_progress) <= limit || self.is_link()
     }
 
     #[inline]

@@ -3,13 +3,17 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
+use crate::engine::Level;
+use crate::engine::context::Context;
 use crate::interest::ConnKey;
 use crate::permissions::Permissions;
 use crate::proto::route::write::{self, LineStart};
 use crate::proto::route::{Dialect, RouteInfo};
+use crate::time::Time;
 
 /// What the other server is to this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +51,8 @@ pub(crate) struct Wire {
     pub(crate) outbound: Option<Arc<Permissions>>,
     /// Number of the last message for which the connection was chosen.
     pub(crate) chosen_for: Cell<u64>,
+    /// Earliest time of the next log line about dropped messages.
+    pub(crate) next_warning: Time,
 }
 
 impl Wire {
@@ -76,6 +82,7 @@ impl Wire {
             origin: Rc::default(),
             outbound: None,
             chosen_for: Cell::new(0),
+            next_warning: Time::ZERO,
         }
     }
 }
@@ -210,6 +217,23 @@ impl Connections {
 
     pub(crate) fn wires_mut(&mut self) -> &mut Wires {
         &mut self.wires
+    }
+
+    /// Counts and logs messages for a leaf connection that has reached `max_pending`. It serves
+    /// many clients, so only the write deadline closes it.
+    #[cold]
+    pub(crate) fn drop_for_full_leaf(&mut self, cx: &mut Context, key: ConnKey, count: u64) {
+        const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+        cx.stats.dropped_at_leafnodes += count;
+        if let Some(wire) = self
+            .wires
+            .get_mut(key)
+            .filter(|it| it.next_warning <= cx.now)
+        {
+            wire.next_warning = cx.now + WARNING_INTERVAL;
+            let text = format_args!("Slow Consumer Detected: dropping messages above max_pending");
+            cx.log.add(Level::Warn, &self[key].peer, text);
+        }
     }
 
     /// Like [`with_output`](Self::with_output), and also returns the wires.

@@ -526,6 +526,11 @@ impl<'a> Fanout<'a> {
     /// received: a link refuses them, and is still a responder.
     #[cold]
     fn skip_overfull(&mut self, key: ConnKey, count: u64) -> bool {
+        if self.connections[key].peer.is_leaf() {
+            self.connections.drop_for_full_leaf(self.cx, key, count);
+            self.handle_large_outbox(key, self.connections[key].outbox.pending_bytes());
+            return false;
+        }
         let (connection, output) = self.connections.with_output(key);
         output.skip_overfull(connection, count);
         self.has_effects = true;
@@ -546,7 +551,7 @@ impl<'a> Fanout<'a> {
         let lags = (self.cx.config.limits.slow_fast_publishers || reader.is_link())
             && pending > self.connections.lag_bytes(usual);
         let ((connection, output), now) = (self.connections.with_output(key), self.cx.now);
-        if pending > self.pending_bytes_max && !connection.is_link() {
+        if pending > self.pending_bytes_max && !connection.is_link() && !connection.peer.is_leaf() {
             self.has_effects = true;
             return output.mark_overfull(connection.id());
         }

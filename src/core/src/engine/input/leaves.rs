@@ -10,6 +10,7 @@ use crate::engine::Edge;
 use crate::engine::connections::Farewell;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed};
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
+use crate::engine::leaves::words_bytes_max;
 use crate::engine::parts::Parts;
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
@@ -36,6 +37,8 @@ pub(super) struct Arrival<'a> {
     is_system: bool,
     /// Largest body that is delivered, in bytes.
     body_bytes_max: usize,
+    /// Longest line of a message that is delivered, in bytes.
+    line_bytes_max: usize,
 }
 
 impl<'a> Arrival<'a> {
@@ -62,6 +65,7 @@ impl<'a> Arrival<'a> {
                 .accounts
                 .system()
                 .is_some_and(|it| it.id() == connection.account()),
+            line_bytes_max: words_bytes_max(config),
             body_bytes_max: limit
                 .filter(|_| !connection.peer.is_dialled())
                 .unwrap_or(usize::MAX),
@@ -84,7 +88,7 @@ impl<'a> Arrival<'a> {
             let op = &input[at..at + len];
             let is_ordinary = !is_translated
                 && routed.headers_len.is_none()
-                && routed.body.len() <= self.body_bytes_max
+                && self.fits(&routed, len)
                 && !imports::is_special(routed.subject)
                 && routed.reply.and_then(unwrap_gateway_reply).is_none()
                 && parts.connections[self.key].may_publish(routed.subject, parts.cx.now);
@@ -119,7 +123,7 @@ impl<'a> Arrival<'a> {
         let key = self.key;
         let len = op.len();
         let resumed = self.imports.resume(parts, key);
-        if resumed.is_none() && !self.admit(parts, &routed) {
+        if resumed.is_none() && !self.admit(parts, &routed, len) {
             parts.connections[key].count_received(
                 &mut parts.cx,
                 routed.subject,
@@ -168,8 +172,14 @@ impl<'a> Arrival<'a> {
         conclude(self.imports, parts, (key, len), plan, result)
     }
 
+    /// Returns whether a message is within the limits. Its operation has `len` bytes.
+    #[inline(always)]
+    fn fits(&self, routed: &RoutedMessage<'_>, len: usize) -> bool {
+        routed.body.len() <= self.body_bytes_max && len - routed.body.len() <= self.line_bytes_max
+    }
+
     /// Returns whether a message may be delivered. A leaf that ignores its permissions is closed.
-    fn admit(&self, parts: &mut Parts, routed: &RoutedMessage<'_>) -> bool {
+    fn admit(&self, parts: &mut Parts, routed: &RoutedMessage<'_>, len: usize) -> bool {
         let Parts {
             cx, connections, ..
         } = parts;
@@ -178,7 +188,7 @@ impl<'a> Arrival<'a> {
         if stays_local(subject, self.is_system) {
             return false;
         }
-        if routed.body.len() > self.body_bytes_max {
+        if !self.fits(routed, len) {
             connection.drop_oversized(cx, subject, routed.body.len());
             return false;
         }

@@ -554,6 +554,10 @@ impl Engine {
             .quota
             .charge(bytes.len() * OPERATION_BYTE_WORK);
         let leaves = self.leaves.as_mut().expect("the owner of leaf connections");
+        if matches!(op, RouteOp::AddInterest { .. }) && leaves.announce_first(&mut self.parts, key)
+        {
+            return Handled::Done(0);
+        }
         match leaves.handle(&mut self.parts, edge, key, op) {
             Ok(()) => Handled::Done(bytes.len()),
             Err(lane) => Handled::Blocked(lane.into()),

@@ -36,8 +36,8 @@ pub struct ShardStats {
     pub routes: u64,
     /// Number of established leaf connections, to leaves and to hubs.
     pub leaves: u64,
-    /// Number of messages that were not sent to a hub, because they exceed its `max_payload`.
-    pub oversized_for_hubs: u64,
+    /// Number of messages that were too large for a leaf connection, or found it full.
+    pub dropped_at_leafnodes: u64,
     /// Number of messages received from clients, including those that were refused or had no
     /// subscribers.
     pub in_msgs: u64,

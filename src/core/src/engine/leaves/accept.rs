@@ -15,6 +15,7 @@ use crate::engine::{Edge, Level, NewConnection};
 use crate::interest::{ConnKey, NAMELESS_ORIGIN};
 use crate::leaf::told_lists;
 use crate::port::PortKind;
+use crate::proto::ProtocolError;
 use crate::proto::info::{AccountInfo, ServerInfo};
 use crate::proto::leaf::{LeafConnect, LoginInfo};
 use crate::proto::route::IMPORTERS_ORIGIN;
@@ -66,8 +67,10 @@ impl Leaves {
         if !connection.is_open() || !connection.has_login() || connection.peer.is_dialled() {
             return;
         }
-        let misses_info = connection.take_missed_info();
         let session = self.session(key);
+        let limit = connection.payload_bytes_max(&parts.cx.config.limits);
+        let has_new_limit = mem::replace(&mut session.payload_bytes_max, limit) != limit;
+        let misses_info = connection.take_missed_info() || has_new_limit;
         match &mut session.stage {
             Stage::Checking(connect) => {
                 let connect = mem::take(&mut **connect);
@@ -84,6 +87,10 @@ impl Leaves {
                     CloseReason::RouteRemoved,
                     Farewell::Linger,
                 );
+            }
+            Stage::Established if !connection.may_have_subscriptions(session.subjects) => {
+                let text = ProtocolError::MaxSubscriptions.wire_text();
+                self.refuse(parts, key, text, CloseReason::MaxSubscriptionsExceeded);
             }
             Stage::Established if misses_info => send_info(parts, key, None),
             _ => {}

@@ -1,8 +1,7 @@
 //! Tells the leaf connections the interest in their accounts.
 //!
 //! A connection gets each change at once. A new one also gets the older interest, in the order of
-//! the subjects and as fast as it reads. Each line has the current weight, so a repeated one does
-//! no harm.
+//! the subjects. Each line has the current weight, so a repeated one does no harm.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -24,6 +23,9 @@ use crate::subject::{LOOP_PREFIX, is_loop_subject, is_service_reply};
 
 /// Built-in import that only the server of the client must answer.
 const USER_INFO: &[u8] = b"$SYS.REQ.USER.INFO";
+
+/// Pending bytes up to which a new connection gets older interest without waiting for its socket.
+const OLDER_BYTES_MAX: usize = 16 << 20;
 
 /// An account that has leaf connections.
 #[derive(Debug, Default)]
@@ -140,9 +142,7 @@ impl Announcer {
         }
         for _ in 0..self.behind.len() {
             match self.behind.pop_front() {
-                Some((key, last)) if has_room(&parts.connections[key]) => {
-                    self.announce_older(parts, key, &last)
-                }
+                Some((key, last)) if has_room(parts, key) => self.announce_older(parts, key, &last),
                 waiting => self.behind.extend(waiting),
             }
             if parts.cx.quota.is_spent(edge) {
@@ -151,14 +151,28 @@ impl Announcer {
         }
     }
 
+    /// Announces the next part of the older interest to `key`. Returns `false` if it has all, or
+    /// enough for now.
+    pub(super) fn continue_with(&mut self, parts: &mut Parts, key: ConnKey) -> bool {
+        parts.cx.quota.charge(self.behind.len());
+        let place = self.behind.iter().position(|&(other, _)| other == key);
+        let Some((_, last)) = place
+            .filter(|_| has_little_pending(parts, key))
+            .and_then(|at| self.behind.remove(at))
+        else {
+            return false;
+        };
+        self.announce_changes(parts);
+        self.announce_older(parts, key, &last);
+        true
+    }
+
     /// Returns whether a connection has room for older interest that it lacks.
     ///
     /// # Cost
     /// Linear in the number of those that lack some.
     pub(super) fn can_continue(&self, parts: &Parts) -> bool {
-        self.behind
-            .iter()
-            .any(|&(key, _)| has_room(&parts.connections[key]))
+        self.behind.iter().any(|&(key, _)| has_room(parts, key))
     }
 
     /// Announces the changes since the last call.
@@ -251,9 +265,15 @@ impl Joined {
 }
 
 /// Returns whether a connection takes older interest now. Messages must not crowd that out, so it
-/// is enough that the socket has just accepted data.
-fn has_room(connection: &Connection) -> bool {
-    connection.is_open() && !connection.is_blocked
+/// is also enough that the socket has just accepted data.
+fn has_room(parts: &Parts, key: ConnKey) -> bool {
+    let connection = &parts.connections[key];
+    connection.is_open() && (!connection.is_blocked || has_little_pending(parts, key))
+}
+
+fn has_little_pending(parts: &Parts, key: ConnKey) -> bool {
+    let bytes_max = OLDER_BYTES_MAX.min(parts.cx.config.limits.pending_bytes_max / 4);
+    parts.connections[key].outbox.pending_bytes() < bytes_max
 }
 
 fn may_cross(offer: &Offer<'_>, is_system: bool) -> bool {

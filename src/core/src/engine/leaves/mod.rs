@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use super::deliver::Relay;
 use super::parts::Parts;
-use super::routes::{Routes, end};
+use super::routes::{Routes, end, route_limits};
 use super::snapshot::{ConnSnapshot, LeafSnapshot, RemoteSnapshot};
 use super::{Edge, EngineConfig};
 use crate::client::CloseReason;
@@ -35,6 +35,16 @@ use crate::permissions::{AccessLists, Permissions};
 use crate::time::Time;
 use announce::Announcer;
 use session::{Identity, Session, Stage};
+
+/// Returns the most bytes of subjects and names that a leaf connection may send in one line. A
+/// route must still take them with an origin, an account and a mapping.
+#[inline]
+pub(crate) fn words_bytes_max(config: &EngineConfig) -> usize {
+    match config.cluster {
+        Some(_) => route_limits(&config.limits).line_bytes_max / 2,
+        None => usize::MAX,
+    }
+}
 
 /// Owner of the leaf connections of a server.
 #[derive(Debug)]
@@ -106,6 +116,12 @@ impl Leaves {
         if parts.interest.offers().is_some_and(|it| it.has_changes()) {
             self.announcer.announce_changes(parts);
         }
+    }
+
+    /// Announces a part of the older interest to `key`, or returns `false` if none can be sent. Its
+    /// own interest waits for that, so that no request overtakes the subscription for its reply.
+    pub(crate) fn announce_first(&mut self, parts: &mut Parts, key: ConnKey) -> bool {
+        self.announcer.continue_with(parts, key)
     }
 
     /// Returns whether another turn must follow at once.

@@ -3,9 +3,9 @@
 use std::mem;
 use std::time::Duration;
 
-use super::Leaves;
 use super::accept::SAME_CLUSTER;
 use super::session::Stage;
+use super::{Leaves, words_bytes_max};
 use crate::client::CloseReason;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
@@ -24,6 +24,9 @@ const LOOP: &str = "Loop detected";
 /// Time until the next attempt after an error that only an operator can mend. Source: nats-server
 /// 2.15.
 const LONG_PAUSE: Duration = Duration::from_secs(30);
+/// Sum of the weights of a connection from which no weight grows above 1. Each unit takes the
+/// memory of a subscription.
+const FURTHER_MEMBERS_MAX: usize = 8192;
 
 impl Leaves {
     /// Handles an operation. A message gets here only if its connection is not established.
@@ -121,8 +124,14 @@ impl Leaves {
         [subject, queue]: [&[u8]; 2],
         weight: u32,
     ) -> Result<(), FullLane> {
-        // Other servers would read a CR as a separator, and close their connections.
-        if subject.contains(&b'\r') || queue.contains(&b'\r') {
+        // Other servers would close their connections. For them, a CR is a separator.
+        let is_long = subject.len() + queue.len() > words_bytes_max(&parts.cx.config);
+        if is_long || subject.contains(&b'\r') || queue.contains(&b'\r') {
+            let text = format_args!(
+                "Ignoring interest that cannot be passed on: {}",
+                shown(subject)
+            );
+            log(parts, Level::Warn, key, text);
             return Ok(());
         }
         let has_member = |parts: &Parts, number| {
@@ -150,6 +159,12 @@ impl Leaves {
             }
             return Ok(());
         }
+        let is_heavy = parts.connections[key].subs.len() >= count + FURTHER_MEMBERS_MAX;
+        let weight = match is_heavy && weight > 1 && !has_member(parts, weight - 1) {
+            true if was_known => return Ok(()),
+            true => 1,
+            false => weight,
+        };
         let account = parts.connections[key].account();
         let wanted = Wanted {
             origin: b"",

@@ -47,6 +47,8 @@ pub(super) struct Session {
     identity: Option<Identity>,
     /// Permissions with which the connection was established.
     pub(super) permissions: Option<Arc<Permissions>>,
+    /// The `max_payload` that an accepted leaf was told.
+    pub(super) payload_bytes_max: i64,
     /// Number of the subjects and queue groups in which the other server has interest.
     pub(super) subjects: usize,
     /// Whether the log has said that a limit refuses further interest.
@@ -66,6 +68,7 @@ impl Session {
             name: Box::default(),
             identity: None,
             permissions: None,
+            payload_bytes_max: 0,
             subjects: 0,
             is_at_limit: false,
             error: None,

@@ -66,10 +66,11 @@ impl Routes {
 }
 
 /// Returns whether a message has passed a service import. A Go server marks nothing, but only an
-/// import makes such a reply subject.
+/// import makes such a reply subject. An import behind a leaf connection does not count.
 #[inline]
 fn is_imported(routed: &RoutedMessage<'_>) -> bool {
-    routed.via.is_some_and(|via| via.is_imported) || routed.reply.is_some_and(is_service_reply)
+    routed.via.is_some_and(|via| via.is_imported)
+        || routed.reply.is_some_and(is_service_reply) && routed.origin.is_empty()
 }
 
 /// Returns the shard that waits for a message as the reply to an imported request or as its

@@ -14,6 +14,9 @@ use crate::proto::Run;
 use crate::proto::leaf::LINE_BYTES_MAX;
 use crate::proto::route::{Dialect, write};
 
+/// Room for the sizes at the end of a line.
+const SIZES_BYTES_MAX: usize = 32;
+
 /// How the line for a server ends.
 #[derive(Clone, Copy, Debug)]
 struct Form {
@@ -178,11 +181,18 @@ impl Fanout<'_> {
             if let Some(reply) = words.reply {
                 push_word(line, reply);
             }
-            for member in members {
-                push_word(
-                    line,
-                    self.subs[member.target.sub].queue().unwrap_or_default(),
-                );
+            for (place, member) in members.enumerate() {
+                let name = self.subs[member.target.sub].queue().unwrap_or_default();
+                // Long names must not cost the other subscribers their message.
+                let is_long = line.len() + name.len() + SIZES_BYTES_MAX > LINE_BYTES_MAX;
+                match is_long && place > 0 && form.body_bytes_max.is_some() {
+                    true => self.connections[key].drop_oversized(
+                        self.cx,
+                        message.subject,
+                        message.body_len,
+                    ),
+                    false => push_word(line, name),
+                }
             }
             if form.has_both_sizes && !form.has_headers {
                 line.extend_from_slice(b"0 ");

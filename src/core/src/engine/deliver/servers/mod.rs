@@ -177,18 +177,26 @@ impl Fanout<'_> {
         others.find(|other| other.copy_key(set) == receiver.copy_key(set))
     }
 
-    /// Lets the publisher pause for an accepted leaf only if nobody else waits for its message.
+    /// Lets the publisher pause for an accepted leaf only if no receiver of its message keeps up.
     ///
     /// # Cost
-    /// Looks at two receivers.
+    /// Linear in the number of receivers, whose choice was charged.
     #[inline]
     fn spare_other_receivers(&mut self, chosen: &Chosen) {
         self.progress.lagging.take_if(|lagging| {
-            let ends = [chosen.receivers.first(), chosen.receivers.last()];
-            let has_others = !self.set.shards().is_empty()
-                || ends.into_iter().flatten().any(|it| it.conn != *lagging);
-            let connection = self.connections.find(*lagging);
-            has_others && connection.is_some_and(|it| it.peer.is_leaf() && !it.peer.is_dialled())
+            let Some(leaf) = self
+                .connections
+                .find(*lagging)
+                .filter(|it| it.peer.is_leaf() && !it.peer.is_dialled())
+            else {
+                return false;
+            };
+            let mut receivers = chosen
+                .receivers
+                .iter()
+                .filter_map(|it| self.connections.find(it.conn));
+            !self.set.shards().is_empty()
+                || receivers.any(|it| it.outbox.pending_bytes() < leaf.outbox.pending_bytes() / 16)
         });
     }
 }

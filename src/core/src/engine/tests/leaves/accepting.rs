@@ -109,7 +109,9 @@ fn message_for_many_leaves_takes_several_turns_and_keeps_its_order() {
 
 #[test]
 fn older_interest_waits_in_the_table_while_a_leaf_does_not_read() {
-    let mut server = Server::new();
+    let mut config = config();
+    config.limits.pending_bytes_max = 200_000;
+    let mut server = Server::with(config, []);
     let subs: String = (0..10_000)
         .map(|it| format!("SUB some.subject.{it} {it}\r\n"))
         .collect();
@@ -230,4 +232,57 @@ fn passed_on_message_is_only_for_its_queue_group() {
         "{line}"
     );
     assert!(server.messages(plain).is_empty());
+}
+
+#[test]
+fn older_interest_precedes_the_first_message() {
+    let mut server = Server::new();
+    let subs = (0..10_000).map(|it| format!("SUB some.subject.{it} {it}\r\n"));
+    server.client(0, &subs.collect::<String>());
+    let sender = server.leaf("S", "", "");
+    let leaf = server.open();
+    server.0.set_room(leaf, 0);
+    server.send(leaf, "CONNECT {}\r\nLS+ a\r\n");
+    server.send(sender, "LMSG a 0\r\n\r\n");
+    server.shard().accept_bytes(leaf.1, usize::MAX);
+    assert_eq!(server.lines(leaf)[10_000..], ["LMSG a 0"]);
+}
+
+#[test]
+fn full_leaf_loses_counted_messages_and_stays() {
+    let mut config = config();
+    config.limits.pending_bytes_max = 10_000;
+    let mut server = Server::with(config, []);
+    let leaf = server.leaf("L", "", "LS+ a\r\n");
+    server.0.set_room(leaf, 0);
+    server.leaf("S", "", &("LMSG a 0\r\n\r\n".repeat(2000) + "LS+ b\r\n"));
+    assert!(server.shard().pending(leaf.1) < 10_100);
+    server.shard().accept_bytes(leaf.1, usize::MAX);
+    let mut lines = server.lines(leaf);
+    assert_eq!(lines.pop().unwrap(), "LS+ b");
+    let dropped = server.shard().engine.stats().dropped_at_leafnodes;
+    assert_eq!(lines.len() as u64 + dropped, 2000);
+    assert_eq!(server.ended(leaf), None);
+}
+
+#[test]
+fn weights_of_a_leaf_have_a_common_limit() {
+    let mut server = Server::new();
+    server.leaf(
+        "L",
+        "",
+        "LS+ a q 4000\r\nLS+ b q 4000\r\nLS+ c q 4000\r\nLS+ d q 4000\r\n",
+    );
+    let other = server.leaf("M", "", "");
+    assert_eq!(server.lines(other)[2..], ["LS+ c q 4000", "LS+ d q 1"]);
+}
+
+#[test]
+fn long_names_of_groups_do_not_cost_the_whole_message() {
+    let mut server = Server::new();
+    let groups = (0..20).map(|it| format!("LS+ a {it:04000} 1\r\n"));
+    let leaf = server.leaf("L", "", &groups.collect::<String>());
+    server.client(0, "PUB a 0\r\n\r\n");
+    assert_eq!(server.messages(leaf).len(), 1);
+    assert_eq!(server.shard().engine.stats().dropped_at_leafnodes, 4);
 }

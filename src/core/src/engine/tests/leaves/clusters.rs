@@ -91,3 +91,13 @@ fn clients_of_the_cluster_share_a_queue_group_before_any_leaf() {
         assert!((70..130).contains(&counts[0]), "{counts:?}");
     }
 }
+
+#[test]
+fn line_that_is_too_long_for_a_route_ends_at_the_hub() {
+    let mut server = Server::with(in_cluster(config()), []);
+    let route = route(&mut server, NEW, "RS+ $G >\r\n");
+    let long = "x".repeat(65_500);
+    let leaf = server.leaf("L", "E", &format!("LS+ {long}\r\nLMSG {long} 0\r\n\r\n"));
+    assert!(!server.0.received(route).contains(&long));
+    assert_eq!(server.ended(leaf), None);
+}

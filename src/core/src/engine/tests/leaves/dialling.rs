@@ -58,7 +58,7 @@ fn message_above_the_limit_of_the_hub_stays_here_on_every_path() {
         &"PUB a 4\r\n1234\r\nPUB a 5\r\n12345\r\n".repeat(10),
     );
     assert_eq!(server.messages(hub), ["LMSG a 4"; 10]);
-    assert_eq!(server.shard().engine.stats().oversized_for_hubs, 31);
+    assert_eq!(server.shard().engine.stats().dropped_at_leafnodes, 31);
 }
 
 #[test]
@@ -84,4 +84,13 @@ fn lists_of_the_hub_and_of_the_remote_filter_silently() {
     );
     assert_eq!(server.lines(hub), ["LS+ in.>", "LMSG out.1 0"]);
     assert_eq!(server.lines(client), ["MSG in.1 2 inbox.1 0"]);
+}
+
+#[test]
+fn go_hub_gets_nothing_that_it_takes_for_a_violation() {
+    let mut server = Server::with(config(), [remote()]);
+    let lists = r#""import":{"allow":["w q"]},"export":{"allow":["ok.*"]},"#;
+    let hub = server.hub(lists, "LS+ ok.*\r\n");
+    server.client(0, "SUB w q 1\r\nPUB ok. 0\r\n\r\nPUB ok.1 0\r\n\r\n");
+    assert_eq!(server.lines(hub), ["LMSG ok.1 0"]);
 }

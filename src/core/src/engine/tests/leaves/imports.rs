@@ -84,3 +84,21 @@ fn leaf_speaks_only_for_its_own_account() {
         [r#"Nats-Request-Info: {"acc":"P","rtt":1}"#]
     );
 }
+
+#[test]
+fn new_limits_of_the_account_count_subjects_and_reach_the_leaf() {
+    let mut server = Server::with(accounts("old"), []);
+    server.grant("A", None);
+    let leaf = server.leaf("L", "", "LS+ a q 30\r\nLS+ b\r\n");
+    for (max, expected) in [(2, r#""max_payload":77"#), (1, "-ERR")] {
+        let mut spec = AccountSpec::named("A");
+        spec.limits.subscriptions_max = Some(max);
+        spec.limits.payload_bytes_max = Some(77);
+        let old = &server.shard().engine.parts.cx.config.accounts;
+        let new = Arc::new(Accounts::compile(AccountsSpec::of([spec]), old).unwrap());
+        server.shard().reconfigure(|config| config.accounts = new);
+        server.0.run_until_idle();
+        assert!(server.0.received(leaf).contains(expected), "{expected}");
+        assert_eq!(server.ended(leaf).is_some(), max == 1);
+    }
+}
