@@ -91,11 +91,12 @@ fn acknowledged_message_is_listed_and_delivered_once() {
     on_shards(&[1, 4], |driver, cores| {
         let store = Store::new();
         let server = store.server(driver).cores(cores).start();
-        let [mut client, mut reader] = [(); 2].map(|()| login(&server, ""));
+        let mut client = login(&server, "");
+        let mut reader = server.login(r#"{"verbose":false}"#);
         fill(&mut client, &[]);
         reader.subscribe("out", 2);
         let body = r#"{"stream_name":"S","config":{"deliver_subject":"out","ack_policy":"none"}}"#;
-        assert!(request(&mut reader, "$JS.API.CONSUMER.CREATE.S", body)["name"].is_string());
+        assert!(request(&mut client, "$JS.API.CONSUMER.CREATE.S", body)["name"].is_string());
         for sequence in 1..=50 {
             let payload = sequence.to_string();
             assert_eq!(request(&mut client, "S", &payload)["seq"], sequence);

@@ -100,7 +100,7 @@ impl Client {
             }
             connect
                 .user
-                .take_if(|it| is_token(it, connect.token.as_ref()));
+                .take_if(|it| is_token(it, connect.password.as_ref(), connect.token.as_ref()));
             credentials.password = connect.password.or(credentials.password.take());
             credentials.token = connect.token.or(credentials.token.take());
             credentials.nkey = connect.nkey.map(Into::into).or(credentials.nkey.take());

@@ -73,7 +73,7 @@ impl Connect {
         let user = self
             .user
             .clone()
-            .filter(|it| !is_token(it, self.token.as_ref()));
+            .filter(|it| !is_token(it, self.password.as_ref(), self.token.as_ref()));
         let texts = [
             ("user", &user),
             ("name", &self.name),

@@ -7,13 +7,6 @@ use sha2::{Digest, Sha256};
 use super::error::{ApiError, refuse};
 
 pub(super) const NAME_BYTES_MAX: usize = 255;
-
-/// Returns the eight characters by which nats-server abbreviates a text.
-pub(crate) fn short_hash(text: &str) -> String {
-    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    let digit = |byte: &u8| char::from(DIGITS[usize::from(byte % 62)]);
-    Sha256::digest(text)[..8].iter().map(digit).collect()
-}
 pub(super) const DESCRIPTION_BYTES_MAX: usize = 4096;
 const SUBJECT_BYTES_MAX: usize = 4096;
 /// Limit for the work of one check of patterns, in compared bytes.
@@ -102,4 +95,11 @@ pub(super) fn find_overlap(
         }
     }
     Ok(None)
+}
+
+/// Returns the eight characters by which nats-server abbreviates a text.
+pub(crate) fn short_hash(text: &str) -> String {
+    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let digit = |byte: &u8| char::from(DIGITS[usize::from(byte % 62)]);
+    Sha256::digest(text)[..8].iter().map(digit).collect()
 }

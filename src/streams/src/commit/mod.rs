@@ -224,6 +224,11 @@ impl Committer {
         self.gate.held_bytes()
     }
 
+    /// Returns the bytes of the records and answers that wait for the disk.
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.bytes_in_flight() + self.held_bytes()
+    }
+
     /// Returns the bytes of the records in the running commit.
     pub(crate) fn bytes_in_flight(&self) -> usize {
         self.flight.as_ref().map_or(0, |flight| flight.record_bytes)

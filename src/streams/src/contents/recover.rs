@@ -222,23 +222,7 @@ impl Contents {
                     job.wait().await.map_err(Fault::Disk)?
                 }
             };
-            if trust == Trust::AsTheyAre {
-                // After a failed sync, later records may be only in the page cache.
-                segment
-                    .listing
-                    .hide_after(reading.written.max(journal.mark));
-            }
-            if segment.has_flaws && runtime.mutant() == Some(Mutant::BadPageIsFatal) {
-                return Err(Fault::Disk(io::ErrorKind::InvalidData.into()));
-            }
-            if segment.listing.packing == Packing::Packed && segment.has_flaws {
-                let path = directory.segment(name);
-                log::warn!(
-                    "{} has a damaged compressed file: {}",
-                    self.name,
-                    Printable(path.as_bytes())
-                );
-            }
+            self.check_segment(&mut segment, &directory.segment(name), journal, reading)?;
             self.load_segment(name, segment, &mut survey, journal.mark, &mut damaged)
                 .await?;
         }
@@ -256,6 +240,33 @@ impl Contents {
             self.repeat_removals(&journal.notes.losses).await?;
         }
         Ok(verdicts)
+    }
+
+    /// Hides the records of a segment that cannot be trusted, and logs damage to a compressed one.
+    fn check_segment(
+        &self,
+        segment: &mut FoundSegment,
+        path: &str,
+        journal: &Journal,
+        reading: Reading,
+    ) -> Result<(), Fault> {
+        if reading.trust == Trust::AsTheyAre {
+            // After a failed sync, later records may be only in the page cache.
+            segment
+                .listing
+                .hide_after(reading.written.max(journal.mark));
+        }
+        if segment.has_flaws && self.runtime.mutant() == Some(Mutant::BadPageIsFatal) {
+            return Err(Fault::Disk(io::ErrorKind::InvalidData.into()));
+        }
+        if segment.listing.packing == Packing::Packed && segment.has_flaws {
+            log::warn!(
+                "{} has a damaged compressed file: {}",
+                self.name,
+                Printable(path.as_bytes())
+            );
+        }
+        Ok(())
     }
 
     /// Returns whether a segment can have ids that the stream must still know.

@@ -123,8 +123,11 @@ impl ConsumerCalls<'_> {
     }
 
     /// Gives external copies durable consumers, if a new retention policy needs them.
-    pub(super) async fn make_feeds_durable(&mut self) -> Result<(), Failure> {
+    pub(super) async fn make_feeds_durable(&mut self, before: Retention) -> Result<(), Failure> {
         let retention = self.contents.config().retention;
+        if retention == before {
+            return Ok(());
+        }
         let mut ids = self.contents.consumers().ids();
         // Of several attempts of one copy, the one that needs most messages counts.
         ids.retain(|id| self.consumer(*id).config().feeds_external_copy());

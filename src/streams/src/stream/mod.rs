@@ -303,10 +303,8 @@ impl Stream {
         finished.unwrap_or_else(|panic| drop(self.contain(panic)));
         self.flush();
         self.writer.offer_output(&self.committer);
-        let uncommitted =
-            self.contents.store().unwritten_bytes() + self.committer.bytes_in_flight();
-        self.mailbox
-            .set_taken(uncommitted + self.committer.held_bytes());
+        let taken = self.contents.store().unwritten_bytes() + self.committer.waiting_bytes();
+        self.mailbox.set_taken(taken);
     }
 
     /// Catches up with the disk and the time, so that the input sees no expired message or id.
@@ -699,9 +697,7 @@ impl Stream {
         self.committer.demand_journal();
         self.apply_config();
         self.contents.enforce_update(&old).await?;
-        if self.contents.config().retention != old.retention {
-            Box::pin(self.consumers().make_feeds_durable()).await?;
-        }
+        Box::pin(self.consumers().make_feeds_durable(old.retention)).await?;
         if self.contents.config().allow_msg_ttl && !old.allow_msg_ttl {
             let mut from = 0;
             while let Err(fault) = self.contents.apply_stored_lifetimes(&mut from).await {

@@ -455,7 +455,7 @@ impl SourceReader {
     }
 
     /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.
-    /// [`note_copied`](Self::note_copied) or [`note_not_copied`](Self::note_not_copied) must follow.
+    /// [`note_copied`](Self::note_copied) or [`note_not_copied`](Self::note_not_copied) follows.
     ///
     /// `copied` is the sequence of the last copy.
     pub(super) fn receive(
