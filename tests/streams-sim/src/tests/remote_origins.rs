@@ -156,3 +156,18 @@ fn delivery_that_never_arrives_is_an_error() {
         assert!(site.asks_within(3));
     }
 }
+
+#[test]
+fn mirror_that_becomes_a_source_keeps_its_consumer() {
+    let mut site = Site::new();
+    site.server.api("STREAM.DELETE.M", Value::Null);
+    let origin = json!({"name": "S", "external": {"api": "far"}});
+    site.server.add_stream("M", json!({"mirror": origin}));
+    assert!(site.asks_within(0));
+    let name = site.config()["name"].take();
+    site.server
+        .api("STREAM.UPDATE.M", json!({"name": "M", "sources": [origin]}));
+    site.server.crash();
+    assert!(site.asks_within(0));
+    assert_eq!(site.config()["name"], name);
+}

@@ -330,8 +330,8 @@ impl SourceReader {
         let is_reused = self.confirmation != Confirmation::Acknowledgements;
         if is_reused && self.is_external() {
             let digest = Sha256::digest(format!("{owner} {}", self.key));
-            let kind = if self.is_mirror { "MIRROR" } else { "SRC" };
-            format!("JS_{kind}_{}", HEXLOWER.encode(&digest[..8]))
+            // A mirror that becomes a source must keep its consumer.
+            format!("JS_SRC_{}", HEXLOWER.encode(&digest[..8]))
         } else if is_reused && !self.consumer.is_empty() {
             self.consumer.clone()
         } else {
