@@ -445,9 +445,13 @@ impl<'a> Fanout<'a> {
         count: u64,
         push: impl FnOnce(&mut Outbox, &mut ChunkPool, &[u8]) -> usize,
     ) -> bool {
-        self.append_for(key, None, count, |connection, pool, scratch, _| {
-            push(&mut connection.outbox, pool, &scratch.line)
-        })
+        self.append_for(
+            key,
+            None,
+            count,
+            #[inline(always)]
+            |connection, pool, scratch, _| push(&mut connection.outbox, pool, &scratch.line),
+        )
     }
 
     /// Delivers up to `count` messages to one subscription. Returns `false` if it cannot receive

@@ -414,6 +414,9 @@ fn spread_with_choices(
 
 /// Chooses the shard of a member for each queue group of a message. Returns the other shards among
 /// them.
+///
+/// # Cost
+/// Each choice is charged.
 fn choose_shards(fanout: &mut Fanout<'_>, message: &Envelope<'_>, reach: Reach) -> ShardSet {
     let (set, mut shards) = (fanout.set, ShardSet::NONE);
     let among = Among {
@@ -423,38 +426,51 @@ fn choose_shards(fanout: &mut Fanout<'_>, message: &Envelope<'_>, reach: Reach) 
             .filter(|_| !fanout.cx.is_mutant(Mutant::EchoOffWeights)),
         skipped: ShardSet::NONE,
     };
-    let mut choose = |fanout: &mut Fanout<'_>, at: usize| {
-        let group = &set.groups[at];
-        fanout.meter.charge(CHOICE_WORK);
-        let member = match fanout.cx.is_cluster_shard {
-            true => Some(
-                fanout
-                    .choose_shard_of_clients(group, message)
-                    .map_or(Member::Here(0), Member::OnShard),
-            ),
-            false => choose_member(group, among, &mut fanout.scratch.rng, &mut fanout.meter),
-        };
-        let scratch = &mut *fanout.scratch;
-        match member {
-            Some(Member::Here(_)) => scratch.groups.push(at),
-            Some(Member::OnShard(shard)) => {
-                scratch.chosen[usize::from(shard)].push(group.name_hash);
-                shards.insert(shard);
-            }
-            None => {}
-        }
-    };
     if reach == Reach::AllShards {
         fanout.list_groups();
-        (0..set.groups.len()).for_each(|at| choose(fanout, at));
+        for at in 0..set.groups.len() {
+            choose_shard(fanout, message, at, among, &mut shards);
+        }
     } else {
         let named = message
             .groups
             .iter()
             .filter_map(|hash| set.group_position(hash));
-        named.for_each(|at| choose(fanout, at));
+        for at in named {
+            choose_shard(fanout, message, at, among, &mut shards);
+        }
     }
     shards
+}
+
+/// Chooses the shard for the queue group with the index `at`. Another shard is added to `shards`.
+#[inline(always)]
+fn choose_shard(
+    fanout: &mut Fanout<'_>,
+    message: &Envelope<'_>,
+    at: usize,
+    among: Among,
+    shards: &mut ShardSet,
+) {
+    let group = &fanout.set.groups[at];
+    fanout.meter.charge(CHOICE_WORK);
+    let member = match fanout.cx.is_cluster_shard {
+        true => Some(
+            fanout
+                .choose_shard_of_clients(group, message)
+                .map_or(Member::Here(0), Member::OnShard),
+        ),
+        false => choose_member(group, among, &mut fanout.scratch.rng, &mut fanout.meter),
+    };
+    let scratch = &mut *fanout.scratch;
+    match member {
+        Some(Member::Here(_)) => scratch.groups.push(at),
+        Some(Member::OnShard(shard)) => {
+            scratch.chosen[usize::from(shard)].push(group.name_hash);
+            shards.insert(shard);
+        }
+        None => {}
+    }
 }
 
 /// Returns whether the publisher matters if another server passes its message back for a queue

@@ -184,6 +184,7 @@ impl<'a> Envelope<'a> {
 
     /// Appends the end of the protocol line for a receiver, which consists of the sizes and CR LF.
     /// Returns how many bytes of the body that receiver does not get.
+    #[inline]
     pub(crate) fn write_sizes(
         &self,
         out: &mut Vec<u8>,

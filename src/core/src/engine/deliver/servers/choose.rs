@@ -218,6 +218,16 @@ impl<'a> Fanout<'a> {
         self.meter.charge(CHOICE_WORK);
         let members = &group.members;
         let distant = group.leaf_members as usize;
+        if distant == 0 && ways.to_routes && !members.is_empty() {
+            // Without leaves, the first draw nearly always fits.
+            let member = &members[self.scratch.rng.below(members.len())];
+            if ways
+                .wire_to(member, self.connections, self.subs)
+                .is_some_and(&takes)
+            {
+                return Some(member);
+            }
+        }
         let near = if ways.to_routes {
             members.len() - distant
         } else {

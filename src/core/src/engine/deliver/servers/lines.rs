@@ -78,11 +78,27 @@ impl Fanout<'_> {
     }
 
     /// Sends a message to the `receivers` of one copy. `origin` is its cluster of leaves.
+    pub(super) fn send(
+        &mut self,
+        receivers: &[Receiver],
+        message: &Envelope<'_>,
+        origin: Option<&[u8]>,
+    ) {
+        self.send_inlined(receivers, message, origin);
+    }
+
+    /// Works like [`send`](Self::send) for the usual case, in which the compiler removes the loops.
+    #[inline(never)]
+    pub(super) fn send_to_one(&mut self, receiver: Receiver, message: &Envelope<'_>) {
+        self.send_inlined(&[receiver], message, None);
+    }
+
+    /// Implements [`send`](Self::send).
     ///
     /// # Cost
     /// Each copy is charged.
-    #[inline]
-    pub(super) fn send(
+    #[inline(always)]
+    fn send_inlined(
         &mut self,
         receivers: &[Receiver],
         message: &Envelope<'_>,
@@ -165,18 +181,17 @@ impl Fanout<'_> {
         form: Form,
     ) {
         let line = &mut self.scratch.line;
-        let mut members = receivers.iter().filter(|it| it.group.is_some()).peekable();
+        let members = receivers.iter().filter(|it| it.group.is_some());
+        let has_members = members.clone().next().is_some();
         let mut rest = message.tail;
         let mut rest_of_line = message.line_len();
         let mut skipped = 0;
-        if members.peek().is_some()
-            || !form.has_headers && (message.headers_len > 0 || form.has_both_sizes)
-        {
+        if has_members || !form.has_headers && (message.headers_len > 0 || form.has_both_sizes) {
             let words = message.line();
-            match (members.peek(), words.reply) {
-                (None, _) => {}
-                (Some(_), None) => line.extend_from_slice(b"| "),
-                (Some(_), Some(_)) => line.extend_from_slice(b"+ "),
+            match (has_members, words.reply) {
+                (false, _) => {}
+                (true, None) => line.extend_from_slice(b"| "),
+                (true, Some(_)) => line.extend_from_slice(b"+ "),
             }
             if let Some(reply) = words.reply {
                 push_word(line, reply);
@@ -184,8 +199,8 @@ impl Fanout<'_> {
             for (place, member) in members.enumerate() {
                 let name = self.subs[member.target.sub].queue().unwrap_or_default();
                 // Long names must not cost the other subscribers their message.
-                let is_long = line.len() + name.len() + SIZES_BYTES_MAX > LINE_BYTES_MAX;
-                match is_long && place > 0 && form.body_bytes_max.is_some() {
+                let is_long = || line.len() + name.len() + SIZES_BYTES_MAX > LINE_BYTES_MAX;
+                match place > 0 && form.body_bytes_max.is_some() && is_long() {
                     true => self.connections[key].drop_oversized(
                         self.cx,
                         message.subject,
@@ -208,13 +223,18 @@ impl Fanout<'_> {
         {
             return self.connections[key].drop_oversized(self.cx, message.subject, body_len);
         }
-        let is_sent = self.append_to_server(key, form.is_counted.into(), |outbox, pool, line| {
-            outbox.push(pool, line, rest);
-            if let Some(body) = message.shared_body {
-                outbox.push_shared(pool, body, skipped);
-            }
-            if form.is_counted { body_len } else { 0 }
-        });
+        let is_sent = self.append_to_server(
+            key,
+            form.is_counted.into(),
+            #[inline(always)]
+            |outbox, pool, line| {
+                outbox.push(pool, line, rest);
+                if let Some(body) = message.shared_body {
+                    outbox.push_shared(pool, body, skipped);
+                }
+                if form.is_counted { body_len } else { 0 }
+            },
+        );
         let connection = &self.connections[key];
         if is_sent && connection.is_traced() {
             connection.trace_sent(

@@ -77,6 +77,12 @@ impl Fanout<'_> {
             self.scratch.passing.remember(message);
         }
         let Some(run) = run else {
+            let chosen = &self.scratch.servers;
+            if let (&[only], None) = (&chosen.receivers[..], &chosen.origin) {
+                self.send_to_one(only, message);
+                self.spare_other_receivers(&[only]);
+                return true;
+            }
             // All servers get new options at once, so a reload holds no delivery here.
             self.stop_at = self.cx.quota.delivery_work();
             return self.continue_to_servers(message, None);
@@ -88,7 +94,7 @@ impl Fanout<'_> {
         {
             self.send_run(receivers, message, run);
         }
-        self.spare_other_receivers(&chosen);
+        self.spare_other_receivers(&chosen.receivers);
         self.scratch.servers = chosen;
         true
     }
@@ -118,7 +124,7 @@ impl Fanout<'_> {
                 break;
             }
         }
-        self.spare_other_receivers(&chosen);
+        self.spare_other_receivers(&chosen.receivers);
         let is_done = chosen.served == chosen.receivers.len();
         self.scratch.servers = chosen;
         is_done
@@ -181,8 +187,8 @@ impl Fanout<'_> {
     ///
     /// # Cost
     /// Linear in the number of receivers, whose choice was charged.
-    #[inline]
-    fn spare_other_receivers(&mut self, chosen: &Chosen) {
+    #[inline(always)]
+    fn spare_other_receivers(&mut self, chosen: &[Receiver]) {
         self.progress.lagging.take_if(|lagging| {
             let Some(leaf) = self
                 .connections
@@ -192,7 +198,6 @@ impl Fanout<'_> {
                 return false;
             };
             let mut receivers = chosen
-                .receivers
                 .iter()
                 .filter_map(|it| self.connections.find(it.conn));
             !self.set.shards().is_empty()
