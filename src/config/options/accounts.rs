@@ -36,7 +36,7 @@ pub(in crate::config) const OPTIONS: &[Opt<Draft>] = &[
   SYS: {users: [{user: "admin", password: "x"}]}
   SHOP: {
     users: [{user: "shop", password: "x"}]
-    limits: {max_connections: 100, max_subscriptions: 1000, max_payload: 64KB}
+    limits: {max_connections: 100, max_leafnodes: 10, max_subscriptions: 1000, max_payload: 64KB}
     exports: [
       {stream: "orders.>"}
       {service: "stock.*", accounts: [BILLING], response_type: singleton, response_threshold: "2m"}
