@@ -5,7 +5,7 @@
 //! LS- <subject> [queue]              HMSG <subject> [receivers] <header size> <total size>
 //! ```
 //!
-//! Apart from the verbs, these are the lines of a [route](super::route) that is pinned to an
+//! Apart from the verbs, these are the lines of a [route] that is pinned to an
 //! account, so both have one parser. Between two servers of this implementation, a
 //! [`Via`](route::Via) marks a message that is only for its queue groups.
 
