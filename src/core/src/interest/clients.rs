@@ -581,7 +581,7 @@ impl ClientSubscriptions {
     fn remove(&mut self, hashes: &Hashes, cid: u64, sid: &[u8]) {
         let hash = subscription_hash(hashes, cid, sid);
         let Some(at) = self.find(hash, cid, sid) else {
-            debug_assert!(false, "a subscription has ended that never started");
+            // A client's subscription to a loop subject is not in the table.
             return;
         };
         self.subscription_keys

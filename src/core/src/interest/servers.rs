@@ -106,8 +106,7 @@ impl Interest {
             } => (Some((account.split().0, subject, queue)), 1),
             ClientChange::Ended { cid, sid } => (clients.interest_of(&self.hashes, cid, sid), -1),
         };
-        // A client could otherwise make a server believe in a loop.
-        if let Some(interest) = found.filter(|(_, subject, _)| !is_loop_subject(subject)) {
+        if let Some(interest) = found {
             let work = leaves.offers.count(interest, Holder::SERVER, delta);
             self.meter.charge(work);
         }

@@ -101,3 +101,16 @@ fn line_that_is_too_long_for_a_route_ends_at_the_hub() {
     assert!(!server.0.received(route).contains(&long));
     assert_eq!(server.ended(leaf), None);
 }
+
+#[test]
+fn members_learn_loop_subjects_of_leaves_but_not_of_clients() {
+    let mut server = Server::with(in_cluster(config()), []);
+    let member = route(&mut server, NEW, "");
+    server.leaf("L", "", "LS+ $LDS.leaf\r\n");
+    let client = server.client(0, "SUB $LDS.other 1\r\nSUB $LDS.leaf 2\r\n");
+    let received = server.0.received(member);
+    assert_eq!(received.matches("$LDS.leaf").count(), 1, "{received}");
+    assert!(!received.contains("$LDS.other"), "{received}");
+    server.send(client, "UNSUB 1\r\nUNSUB 2\r\n");
+    assert_eq!(server.0.received(member), "");
+}
