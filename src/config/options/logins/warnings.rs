@@ -45,12 +45,22 @@ pub(in crate::config) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> 
     }
     let tls = draft.options.tls.as_ref();
     let maps_certificates = tls.is_some_and(|tls| tls.verify_and_map);
+    let websocket = draft.options.websocket.as_ref();
+    let skips_certificate = websocket.is_some_and(|port| {
+        let logins = port.logins(&draft.logins.authorization);
+        !port.maps_certificates() && logins.user == *user && logins.can_map_certificates()
+    });
     let text = match users {
         // The users of the list are checked when the file is read.
         Some(_) => None,
         None if draft.options.resolver.is_some() => None,
         None if !token.is_empty() => hash_warning("token", token),
-        None if !user.is_empty() && password.is_empty() && maps_certificates => None,
+        None if !user.is_empty() && password.is_empty() && maps_certificates => skips_certificate
+            .then(|| {
+                format!(
+                    "user {user:?} has no password, the name is enough to log in over WebSocket"
+                )
+            }),
         None if !user.is_empty() && password.is_empty() => Some(format!(
             "user {user:?} has no password, the name is enough to log in"
         )),

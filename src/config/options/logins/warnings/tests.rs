@@ -117,3 +117,16 @@ fn high_bcrypt_costs_are_reported() {
         }
     }
 }
+
+#[test]
+fn user_of_a_certificate_is_reported_if_websocket_asks_for_none() {
+    let tls = "tls { cert_file: c, key_file: k, verify_and_map: true }";
+    let with = |keys: &str| {
+        let text = format!("authorization {{ user: joe }}\n{tls}\nwebsocket {{ port: 1, {keys} }}");
+        warned(&text, &[])
+    };
+    let expected = "user \"joe\" has no password, the name is enough to log in over WebSocket";
+    assert_eq!(with("no_tls: true"), [format!("t.conf:1:1: {expected}")]);
+    assert_eq!(with(tls), [""; 0]);
+    assert_eq!(with("no_tls: true, authorization { token: t }"), [""; 0]);
+}
