@@ -18,7 +18,6 @@ mod endpoint;
 mod expiry;
 mod failure;
 mod files;
-#[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod host_names;
 mod identity;

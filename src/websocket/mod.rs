@@ -26,7 +26,6 @@ mod decoder;
 mod deflate;
 mod encoder;
 mod frame;
-#[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod head;
 mod origin;

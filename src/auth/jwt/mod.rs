@@ -29,6 +29,5 @@ pub use login::{Applicant, check_sentinel};
 pub(super) use login::{check_again, public_name};
 pub use operator::{Operator, Trust};
 pub use restrictions::Circumstances;
-#[cfg(any(test, feature = "fuzzing"))]
 pub(super) use token::{HEADER, sign};
 pub use token::{TOKEN_BYTES_MAX, encode, hash_of, unverified_claims};

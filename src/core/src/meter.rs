@@ -75,48 +75,44 @@ impl Meter {
     }
 }
 
-#[cfg(feature = "mutants")]
 thread_local! {
     static STEPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
     static CALLS_LEFT: std::cell::Cell<u64> = const { std::cell::Cell::new(u64::MAX) };
 }
 
 /// Message of the panic that [`limit_calls`] causes.
-#[cfg(feature = "mutants")]
 pub const ENDLESS_TURN: &str = "the turn does not return";
 
 /// Makes the current thread panic after `calls` more visits of data or look-ups of a connection.
 ///
 /// The simulator cannot interrupt an engine, so it needs this limit to survive an endless loop.
-#[cfg(feature = "mutants")]
 pub fn limit_calls(calls: u64) {
     CALLS_LEFT.set(calls);
 }
 
-/// Counts a call for `limit_calls`. A no-op in production builds.
+/// Counts a call for `limit_calls`. A no-op in release builds.
 #[inline]
 pub(crate) fn count_call() {
-    #[cfg(feature = "mutants")]
-    CALLS_LEFT.set(CALLS_LEFT.get().checked_sub(1).expect(ENDLESS_TURN));
+    if cfg!(debug_assertions) {
+        CALLS_LEFT.set(CALLS_LEFT.get().checked_sub(1).expect(ENDLESS_TURN));
+    }
 }
 
 /// Returns and resets the current thread's step count.
 ///
 /// Steps are counted wherever data is visited, whether or not a meter is charged. The simulator
 /// uses them to verify that each event loop iteration does a bounded amount of work.
-#[cfg(feature = "mutants")]
 pub fn take_steps() -> u64 {
     STEPS.take()
 }
 
-/// Adds to the simulator's step count. A no-op in production builds.
+/// Adds to the simulator's step count. A no-op in release builds.
 #[inline]
 pub(crate) fn count_steps(steps: usize) {
     count_call();
-    #[cfg(feature = "mutants")]
-    STEPS.set(STEPS.get() + steps as u64);
-    #[cfg(not(feature = "mutants"))]
-    let _ = steps;
+    if cfg!(debug_assertions) {
+        STEPS.set(STEPS.get() + steps as u64);
+    }
 }
 
 /// A vector that charges a [`Meter`] for iteration, used for lists whose length clients control.

@@ -23,13 +23,11 @@ mod links;
 mod runtime;
 mod server;
 mod services;
-#[cfg(any(test, feature = "simulated"))]
 pub mod simulated;
 mod store;
 mod stream;
 mod subjects;
 
 pub use files::{Check, check, rename_account};
-#[cfg(any(test, feature = "simulated"))]
 pub use go_format::fuzzing;
 pub use server::Streams;

@@ -176,6 +176,12 @@ fn run_search(args: &Args) -> ExitCode {
 }
 
 fn main() -> ExitCode {
+    if !cfg!(debug_assertions) {
+        eprintln!(
+            "Run the simulator without --release. Its checks and mutants need debug assertions."
+        );
+        return ExitCode::from(2);
+    }
     let args = match parse(std::env::args().skip(1)) {
         Ok(args) => args,
         Err(text) => {

@@ -35,7 +35,7 @@ impl fmt::Display for Failure {
         }
         write!(
             f,
-            "replay: cargo run --release -p gnatsd-sim -- --seed {}{} --trace",
+            "replay: cargo run -p gnatsd-sim -- --seed {}{} --trace",
             self.seed,
             flags(&self.options)
         )

@@ -103,6 +103,12 @@ fn simulate(args: &Args) -> ExitCode {
 }
 
 fn main() -> ExitCode {
+    if !cfg!(debug_assertions) {
+        eprintln!(
+            "Run the simulator without --release. Its checks and mutants need debug assertions."
+        );
+        return ExitCode::from(2);
+    }
     let result = parse(std::env::args().skip(1)).and_then(|args| match &args.store {
         Some(path) => sample::save(path.as_ref())
             .map(|()| ExitCode::SUCCESS)

@@ -29,7 +29,7 @@ pub(crate) struct Context {
     pub(crate) quota: Quota,
     pub(crate) ready: ReadyQueue,
     pub(crate) jobs: Jobs,
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -47,7 +47,7 @@ impl Context {
             quota: Quota::new(setup.config.limits.turn_work),
             ready: ReadyQueue::default(),
             jobs: Jobs::default(),
-            #[cfg(feature = "mutants")]
+            #[cfg(debug_assertions)]
             mutant: None,
         };
         cx.plan_next_pick();
@@ -66,9 +66,9 @@ impl Context {
     /// Returns whether a simulation has injected the fault `rule`.
     #[inline]
     pub(crate) fn is_mutant(&self, rule: Mutant) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(debug_assertions)]
         return self.mutant == Some(rule);
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(debug_assertions))]
         {
             let _ = rule;
             false

@@ -67,7 +67,6 @@ pub use interface::moves::{Flow, Member, Move};
 pub use interface::mutant::Mutant;
 pub use interface::setup::{NewConnection, SHARDS_MAX, Setup};
 pub use interface::snapshot;
-#[cfg(feature = "mutants")]
 pub use report::held;
 pub use schedule::{TurnPart, UsedBudget};
 pub use stop::STOP_MAX;
@@ -153,9 +152,14 @@ impl Engine {
     }
 
     /// Injects a deliberate fault, for testing.
-    #[cfg(feature = "mutants")]
+    ///
+    /// # Panics
+    /// Panics in a build without debug assertions, which has no mutants.
     pub fn set_mutant(&mut self, rule: Mutant) {
-        self.parts.cx.mutant = Some(rule);
+        cfg_select! {
+            debug_assertions => self.parts.cx.mutant = Some(rule),
+            _ => panic!("{rule:?} needs a debug build"),
+        }
     }
 
     /// Returns the index of this shard.

@@ -462,7 +462,6 @@ impl Announced {
     /// Discards all pending subscription changes without sending them.
     ///
     /// The simulator uses this to inject a fault (a violation of ordering rule K4).
-    #[cfg(feature = "mutants")]
     pub(super) fn drop_pending(&mut self) {
         let mut outgoing = std::mem::take(&mut self.outgoing);
         self.encode_pending(usize::MAX, usize::MAX);

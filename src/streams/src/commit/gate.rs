@@ -112,7 +112,6 @@ impl Gate {
     }
 
     /// Returns whether no output waits for a commit.
-    #[cfg(any(test, feature = "simulated"))]
     pub(super) fn is_empty(&self) -> bool {
         self.held_bytes() == 0
             && self.next.deliveries.is_empty()
@@ -121,7 +120,6 @@ impl Gate {
     }
 
     /// Returns whether output waits for a running commit.
-    #[cfg(any(test, feature = "simulated"))]
     pub(super) fn is_in_flight(&self) -> bool {
         self.in_flight.is_some()
     }

@@ -581,7 +581,6 @@ impl Committer {
     }
 
     /// Panics unless the invariants hold. `last` is the last sequence of the stream.
-    #[cfg(any(test, feature = "simulated"))]
     pub(crate) fn check_invariants(&self, last: u64, unwritten: &Unwritten) {
         let has_promises = self.has_promises(unwritten.record_bytes);
         let promised = self.flight.as_ref().and_then(|it| it.promised.as_ref());

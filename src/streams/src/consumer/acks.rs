@@ -421,7 +421,6 @@ impl AckState {
     }
 
     /// Panics unless the counts and the queues agree with the open messages.
-    #[cfg(any(test, feature = "simulated"))]
     pub(super) fn check_invariants(&self) {
         let Position {
             stream_sequence,

@@ -667,7 +667,6 @@ impl Consumer {
     }
 
     /// Panics unless the state agrees with the messages that the store has.
-    #[cfg(any(test, feature = "simulated"))]
     fn check_invariants(&self, store: &Store) {
         self.acks.check_invariants();
         for (sequence, _) in self.acks.unacknowledged() {

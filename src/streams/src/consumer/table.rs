@@ -415,7 +415,6 @@ impl Consumers {
     }
 
     /// Panics unless the lists of the table agree with its consumers, and these with the store.
-    #[cfg(any(test, feature = "simulated"))]
     pub(crate) fn check_invariants(&self, store: &Store) {
         let count = |is_counted: fn(&Slot) -> usize| {
             self.slots.values().map(|it| is_counted(it)).sum::<usize>()

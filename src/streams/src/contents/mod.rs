@@ -478,7 +478,6 @@ impl Contents {
     }
 
     /// Panics unless the invariants of the store and the consumers hold.
-    #[cfg(any(test, feature = "simulated"))]
     pub(crate) fn check_invariants(&self) {
         self.store.check_invariants();
         self.consumers.check_invariants(&self.store);

@@ -18,7 +18,6 @@ mod block;
 mod build;
 mod content;
 mod feeds;
-#[cfg(any(test, feature = "simulated"))]
 pub mod fuzzing;
 mod go_stream;
 mod import;

@@ -16,7 +16,7 @@ pub struct Setup {
     /// Divisor of the sizes of segments, journals and caches. The server uses 1. Simulations use up
     /// to 16 384, so that a few messages fill many files.
     pub size_divisor: usize,
-    /// The rule that a simulation leaves out. It has no effect without the feature `mutants`.
+    /// The rule that a simulation leaves out. It has no effect without debug assertions.
     pub mutant: Option<Mutant>,
 }
 

@@ -226,7 +226,7 @@ impl Runtime {
 
     /// Returns the rule that a simulation leaves out.
     pub(crate) fn mutant(&self) -> Option<Mutant> {
-        self.setup.mutant.filter(|_| cfg!(feature = "mutants"))
+        self.setup.mutant.filter(|_| cfg!(debug_assertions))
     }
 
     /// Works like [`Disk::read_if_cached`].

@@ -149,7 +149,6 @@ impl Streams {
     }
 
     /// Panics unless the invariants hold for each stream that is not in the middle of a turn.
-    #[cfg(any(test, feature = "simulated"))]
     pub fn check_invariants(&self) {
         self.tasks
             .streams()

@@ -190,7 +190,6 @@ impl Tasks {
     }
 
     /// Returns the streams that are between two turns.
-    #[cfg(any(test, feature = "simulated"))]
     pub(super) fn streams(&self) -> impl Iterator<Item = &Stream> {
         self.tasks
             .values()

@@ -21,7 +21,6 @@
 mod cache;
 mod copies;
 mod gaps;
-#[cfg(any(test, feature = "simulated"))]
 mod invariants;
 mod losses;
 mod packing;

@@ -263,7 +263,6 @@ impl Subjects {
     }
 
     /// Panics unless a search with wildcards can find each subject exactly once.
-    #[cfg(any(test, feature = "simulated"))]
     pub(super) fn check_invariants(&self) {
         let mut found = vec![Listed::Nowhere; self.listed.len()];
         let ordered = self.order.candidates(b">").flatten();

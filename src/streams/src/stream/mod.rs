@@ -242,7 +242,6 @@ impl Stream {
     }
 
     /// Panics unless the invariants of the contents and of the committer hold.
-    #[cfg(any(test, feature = "simulated"))]
     pub(crate) fn check_invariants(&self) {
         self.contents.check_invariants();
         let last = self.contents.store().last();

@@ -199,7 +199,7 @@ impl Connections {
     fn close_each_overfull(&mut self, cx: &mut Context) {
         while let Some(conn) = self.output.pop_overfull() {
             if self.find_open(conn).is_some_and(|c| !c.is_internal()) {
-                #[cfg(feature = "mutants")]
+                #[cfg(debug_assertions)]
                 self.record_output_peak(conn.key());
                 let max = cx.config.limits.pending_bytes_max;
                 let limit = format_args!("MaxPending of {max}");

@@ -128,7 +128,7 @@ impl Connections {
     }
 
     /// Records the output of the shard before a connection is closed as a slow consumer.
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     pub(super) fn record_output_peak(&mut self, key: ConnKey) {
         let (pending, output) = self.output_peak;
         let own = self[key].outbox.pending_bytes();
@@ -136,10 +136,12 @@ impl Connections {
     }
 
     /// Returns the most pending data of one connection, and the most memory of all outboxes, that
-    /// were recorded since the last call.
-    #[cfg(feature = "mutants")]
+    /// were recorded since the last call. Only a debug build records them.
     pub(crate) fn take_output_peak(&mut self) -> (usize, usize) {
-        std::mem::take(&mut self.output_peak)
+        cfg_select! {
+            debug_assertions => std::mem::take(&mut self.output_peak),
+            _ => (0, 0),
+        }
     }
 }
 

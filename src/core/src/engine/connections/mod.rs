@@ -68,7 +68,7 @@ pub(crate) struct Connections {
     permits: PermitMemory,
     /// Seed for hashing the subjects that permissions are checked for.
     hash_seed: u64,
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     output_peak: (usize, usize),
 }
 
@@ -139,7 +139,7 @@ impl Connections {
             new_logins: None,
             permits: PermitMemory::default(),
             hash_seed,
-            #[cfg(feature = "mutants")]
+            #[cfg(debug_assertions)]
             output_peak: (0, 0),
         }
     }

@@ -355,7 +355,6 @@ impl HeldDeliveries {
 
     /// Returns the memory of the match results and the lists of queue groups, in bytes. A result
     /// that several deliveries share counts once.
-    #[cfg(feature = "mutants")]
     pub(super) fn bytes(&self) -> usize {
         let (mut lists, mut results) = (0, BTreeMap::new());
         for held in self.deliveries.values() {

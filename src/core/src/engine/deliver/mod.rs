@@ -102,7 +102,6 @@ impl Deliveries {
     }
 
     /// Returns the memory of the receivers of held deliveries in bytes.
-    #[cfg(feature = "mutants")]
     pub(crate) fn receiver_bytes(&self) -> usize {
         self.held.bytes()
     }

@@ -84,7 +84,6 @@ impl DelayedRecords {
     }
 
     /// Returns the memory of all records in bytes.
-    #[cfg(any(test, feature = "mutants"))]
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

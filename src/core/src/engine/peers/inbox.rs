@@ -89,7 +89,6 @@ impl Inbox {
     }
 
     /// Returns the memory of the batches in bytes.
-    #[cfg(feature = "mutants")]
     pub(super) fn bytes(&self) -> usize {
         let parked = self.lanes.iter().flat_map(|lane| &lane.parked);
         parked
@@ -329,7 +328,6 @@ impl Peers {
     }
 
     /// Returns the memory of the delayed records in bytes.
-    #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn delayed_bytes(&self) -> usize {
         self.delayed.bytes()
     }

@@ -118,7 +118,6 @@ impl Peers {
     }
 
     /// Returns the memory of the batches that are collected or were received, in bytes.
-    #[cfg(feature = "mutants")]
     pub(crate) fn batch_bytes(&self) -> usize {
         self.outbound.bytes() + self.inbox.bytes() + self.interest_buffer.memory_bytes()
     }

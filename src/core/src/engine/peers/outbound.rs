@@ -292,7 +292,6 @@ impl Outbound {
     }
 
     /// Returns the memory of the buffers in bytes.
-    #[cfg(feature = "mutants")]
     pub(super) fn bytes(&self) -> usize {
         self.batches
             .iter()

@@ -264,7 +264,6 @@ impl Peers {
                 .iter()
                 .all(|shard| edge.room(shard, Lane::Interest) > 0);
         if !may_send && cx.is_mutant(Mutant::ForgottenRemovals) {
-            #[cfg(feature = "mutants")]
             interest.drop_changes();
         }
         may_send

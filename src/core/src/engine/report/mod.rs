@@ -2,7 +2,6 @@
 
 mod closed;
 mod events;
-#[cfg(feature = "mutants")]
 pub mod held;
 mod ledger;
 mod pages;

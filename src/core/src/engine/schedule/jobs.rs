@@ -111,7 +111,6 @@ impl Jobs {
     }
 
     /// Returns all jobs, for tests and the simulator.
-    #[cfg(any(test, feature = "mutants"))]
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Job> {
         self.queue.iter()
     }

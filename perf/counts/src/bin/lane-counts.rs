@@ -1,18 +1,14 @@
 //! Measures the cost of passing a batch from one shard to another.
 //!
-//! `scripts/instructions` counts the instructions. To measure the time, run `cargo run --release -p
-//! gnatsd-shards -F measurements --example hop -- --time`.
+//! `scripts/instructions` counts the instructions, and measures the time with `--time`.
 //!
 //! The shards are started only to create their lanes, and have ended before the measurement. One
 //! thread then uses both ends of a lane, so that every run does the same and no thread has to be
 //! woken.
 
-#[path = "../../src/core/examples/counts/frame.rs"]
-mod frame;
-
 use std::sync::mpsc::channel;
 
-use frame::{Case, Measured, measure};
+use gnatsd_counts::{Case, Measured, measure};
 use gnatsd_shards::{Config, DriverChoice, Io, LaneConfig, Lanes, Next, Service, ShardId, start};
 
 /// Capacity of each inter-shard queue, in entries. Matches the server's setting.
@@ -53,7 +49,7 @@ const CASES: [Case; 4] = [
 ];
 
 fn main() {
-    frame::run(&CASES);
+    gnatsd_counts::run(&CASES);
 }
 
 /// Service that stops its shard immediately.

@@ -7,7 +7,7 @@ use std::hint::black_box;
 
 use gnatsd_core::interest::{AccountId, ConnKey, ConnSubs, Inserted, Interest, MatchHint, SubId};
 
-use crate::frame::{Case, Measured, measure};
+use gnatsd_counts::{Case, Measured, measure};
 
 const MANY: usize = 100_000;
 /// Number of connections that the benchmark's subscriptions are spread across.

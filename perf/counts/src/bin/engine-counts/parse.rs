@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use gnatsd_core::proto::{ParseLimits, Parsed, parse, parse_publish, parse_repeat};
 
-use crate::frame::{Case, Measured, measure};
+use gnatsd_counts::{Case, Measured, measure};
 
 const LIMITS: ParseLimits = ParseLimits {
     control_line_bytes_max: 4096,

@@ -2,11 +2,9 @@
 //!
 //! `scripts/instructions` counts the cases, without the jobs of the simulated disk.
 
-#[path = "../../../core/examples/counts/frame.rs"]
-mod frame;
 mod test_server;
 
-use frame::{Case, Measured, measure};
+use gnatsd_counts::{Case, Measured, measure};
 use test_server::TestServer;
 
 /// Number of messages that arrive together, or that one pull request asks for.
@@ -51,7 +49,7 @@ const CASES: [Case; 5] = [
 ];
 
 fn main() {
-    frame::run(&CASES);
+    gnatsd_counts::run(&CASES);
 }
 
 /// Starts a server with the stream `S`. `fields` are further fields of its configuration.

@@ -1,6 +1,6 @@
 //! Runs measurement cases in such a way that the same code can be timed and counted.
 //!
-//! callgrind only counts while [`counted_part`] runs. Neither the start of the program nor the
+//! callgrind only counts while `counted_part` runs. Neither the start of the program nor the
 //! preparations of a case are part of a result.
 
 use std::time::{Duration, Instant};
@@ -9,27 +9,27 @@ use std::time::{Duration, Instant};
 const ROUNDS: usize = 5;
 
 /// A benchmark with a fixed input.
-pub(crate) struct Case {
+pub struct Case {
     /// Benchmark name, in the form `group/name`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Name of the measured operation, for example "message".
-    pub(crate) unit: &'static str,
+    pub unit: &'static str,
     /// Number of iterations per measurement.
-    pub(crate) repeats: u32,
+    pub repeats: u32,
     /// Sets up the input and runs the given number of iterations inside [`measure`].
-    pub(crate) run: fn(u32) -> Measured,
+    pub run: fn(u32) -> Measured,
 }
 
 /// Result of a single benchmark run.
-pub(crate) struct Measured {
+pub struct Measured {
     /// Number of measured operations.
-    pub(crate) ops: u64,
+    pub ops: u64,
     /// Total time of all measured operations.
-    pub(crate) took: Duration,
+    pub took: Duration,
 }
 
 /// Calls `work` for each number in `0..repeats` and returns the elapsed time.
-pub(crate) fn measure(repeats: u32, mut work: impl FnMut(u32)) -> Duration {
+pub fn measure(repeats: u32, mut work: impl FnMut(u32)) -> Duration {
     let start = Instant::now();
     counted_part(repeats, &mut work);
     start.elapsed()
@@ -48,7 +48,7 @@ fn counted_part(repeats: u32, work: &mut impl FnMut(u32)) {
 /// - `--list` prints each benchmark's name, iteration count and unit.
 /// - `CASE [REPEATS]` runs a benchmark once and prints its operation count, for use with callgrind.
 /// - `--time [CASE]` prints the time per operation in nanoseconds.
-pub(crate) fn run(cases: &[Case]) {
+pub fn run(cases: &[Case]) {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     match words[..] {

@@ -6,22 +6,20 @@
 //! ```text
 //! scripts/instructions          counts all cases and compares with perf/instructions.json
 //! scripts/instructions --time   nanoseconds
-//! cargo run --release -p gnatsd-core -F measurements --example counts -- --time turn/1to1/16
 //! ```
 
 mod accounts;
 mod enqueue;
-mod frame;
 mod matching;
 mod parse;
 #[allow(dead_code, reason = "only the tests of the engine use all of it")]
-#[path = "../../src/engine/tests/sockets.rs"]
+#[path = "../../../../../src/core/src/engine/tests/sockets.rs"]
 mod sockets;
 mod subjects;
 mod test_server;
 mod turns;
 
-use frame::Case;
+use gnatsd_counts::Case;
 // `sockets` imports these modules from the root of its crate.
 use gnatsd_core::{auth, client, engine, interest, leaf, route};
 
@@ -34,5 +32,5 @@ fn main() {
         .chain(subjects::CASES)
         .chain(accounts::CASES)
         .collect();
-    frame::run(&cases);
+    gnatsd_counts::run(&cases);
 }
