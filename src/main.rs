@@ -62,6 +62,11 @@ fn main() -> ExitCode {
                 }
             }
         }
+        Outcome::DescribeBuild => {
+            // An error means that the reader has closed the pipe.
+            let _ = io::stdout().write_all(gnatsd::build_info::description().as_bytes());
+            ExitCode::SUCCESS
+        }
         Outcome::Print { stdout, stderr } => {
             // An error means that the reader has closed the pipe.
             let _ = io::stdout().write_all(stdout.as_bytes());

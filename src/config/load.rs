@@ -18,7 +18,6 @@ use super::options::{accounts, callout, limits, logins};
 use super::prepare::Prepared;
 use super::settings::{Options, VERSION};
 use super::{file, help_tls};
-use crate::build_info;
 
 /// Action to take after processing the command line. Any non-empty output ends with a newline.
 #[derive(Clone, Debug)]
@@ -46,6 +45,8 @@ pub enum Outcome {
         /// The account that gets the streams.
         new: String,
     },
+    /// Print what the program was built from, and exit.
+    DescribeBuild,
     /// Print a message and exit with code 0.
     Print {
         /// Text for standard output.
@@ -141,7 +142,7 @@ fn requested_text(
     // These flags take effect in this order, whatever their order on the command line.
     Some(match request {
         Request { version: true, .. } => version(),
-        Request { build: true, .. } => print(build_info::description()),
+        Request { build: true, .. } => Outcome::DescribeBuild,
         Request { help: true, .. } => print(usage()),
         Request { help_tls: true, .. } => print(help_tls::text()),
         _ => match command_line.command.as_ref()? {
@@ -452,7 +453,7 @@ pub fn program_name(first: Option<OsString>) -> String {
     let name = Path::new(&path)
         .file_name()
         .map(|name| name.to_string_lossy().into_owned());
-    name.unwrap_or_else(|| env!("CARGO_PKG_NAME").to_owned())
+    name.unwrap_or_else(|| "gnatsd".to_owned())
 }
 
 #[cfg(test)]

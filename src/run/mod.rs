@@ -349,6 +349,7 @@ fn shard_config(
     shards: ShardCounts,
 ) -> ShardConfig {
     let mut config = ShardConfig::new(prepared, server_id, bound);
+    config.change_info(|info, _| info.git_commit = build_info::commit().map(str::to_owned));
     let engine = Arc::make_mut(&mut config.engine);
     engine.moves_connections &= shards.clients > 1;
     engine.cluster = cluster_config(&prepared.options, bound, &engine.info);

@@ -1,21 +1,19 @@
 //! Starts the shards.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::Receiver;
-use gnatsd_core::engine::{Engine, SHARDS_MAX, Setup};
+use gnatsd_core::engine::{SHARDS_MAX, Setup};
 use gnatsd_shards::Runtime;
 
 use crate::config::Options;
 use crate::listen::OpenCounts;
-use crate::scheduling;
 use crate::shard::clock::Clock;
 use crate::shard::control::Control;
 use crate::shard::logins::LoginService;
-use crate::shard::memory::ClientMemory;
-use crate::shard::{HandshakeHelpers, ShardConfig, ShardService, lanes, moves};
+use crate::shard::{self, ShardConfig, lanes};
 
 /// Longest list of closed connections that is not divided among the shards.
 const CLOSED_UNDIVIDED_MAX: usize = 1024;
@@ -76,52 +74,25 @@ pub(super) fn start_shards(
         thread_name: "shard".to_owned(),
         lanes: lanes::configs(shards),
     };
-    let setup = Setup {
-        shard: 0,
-        shards: u16::try_from(shards).unwrap_or(u16::MAX),
+    let count = u16::try_from(shards).unwrap_or(u16::MAX);
+    let hash_seed = random_number();
+    let setups = (0..count).map(|shard| Setup {
+        shard,
+        shards: count,
         config: Arc::clone(&config.engine),
         cluster_shard,
-        seed: 0,
-        hash_seed: random_number(),
-        closed_max: 0,
-    };
-    let (config, logins) = (Arc::clone(config), Arc::clone(logins));
-    let (clock, counts) = (clock.clone(), Arc::clone(counts));
-    let memory = Arc::new(ClientMemory::new(shards));
-    let helpers = Arc::new(HandshakeHelpers::default());
-    let shared_helpers = Arc::clone(&helpers);
-    let all_closed_max = options.monitoring.closed_max;
-    let shortens_time_slice = runtime_config.pin && scheduling::may_change();
-    let (ports, samples) = moves::connect(shards);
-    let ports = Mutex::new(ports.into_iter().map(Some).collect::<Vec<_>>());
-    let start = gnatsd_shards::start(runtime_config, move |shard, lanes| {
-        if shortens_time_slice {
-            // A refusal only costs latency beside other programs, which is not worth a warning.
-            let _ = gnatsd_shards::shorten_time_slice();
-        }
-        let setup = Setup {
-            shard: shard.0,
-            seed: random_number(),
-            closed_max: closed_max(all_closed_max, shard.index(), shards),
-            ..setup.clone()
-        };
-        let port = ports
-            .lock()
-            .ok()
-            .and_then(|mut all| all[shard.index()].take());
-        ShardService::new(
-            Engine::new(setup, clock.now()),
-            &config,
-            (lanes, port.expect("each shard starts once")),
-            clock.clone(),
-            Arc::clone(&counts),
-            Arc::clone(&memory),
-            (Arc::clone(&logins), Arc::clone(&shared_helpers)),
-        )
+        seed: random_number(),
+        hash_seed,
+        closed_max: closed_max(options.monitoring.closed_max, shard.into(), shards),
     });
-    let runtime = start.map_err(|e| format!("Can't start shards: {e}"))?;
-    helpers.set_shards(runtime.handles());
-    Ok((runtime, samples))
+    shard::start(
+        runtime_config,
+        setups.collect(),
+        Arc::clone(config),
+        clock.clone(),
+        Arc::clone(counts),
+        Arc::clone(logins),
+    )
 }
 
 /// Returns the default number of shards: one per available CPU, up to [`SHARDS_MAX`].

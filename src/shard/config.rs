@@ -11,7 +11,6 @@ use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 
 use super::sockets::Socket;
-use crate::build_info;
 use crate::config::{self, Options, PortSettings, PortTls, Prepared, RemoteOptions};
 
 /// Shortest write deadline for another server, unless `cluster` sets one. As in nats-server.
@@ -32,8 +31,8 @@ pub struct ShardConfig {
 }
 
 impl ShardConfig {
-    /// Builds the shard configuration, except for [`EngineConfig::cluster`]. `bound` has the
-    /// addresses that the server listens on.
+    /// Builds the shard configuration, except for [`EngineConfig::cluster`] and the commit in
+    /// INFO. `bound` has the addresses that the server listens on.
     ///
     /// # Panics
     /// Panics if `bound` has no address for the client port.
@@ -189,7 +188,6 @@ fn server_info(options: &Options, server_id: &str) -> ServerInfo {
         server_name: server_name.to_owned(),
         version: config::VERSION.to_owned(),
         proto: 1,
-        git_commit: build_info::commit().map(str::to_owned),
         go: concat!("rust", env!("CARGO_PKG_RUST_VERSION")).to_owned(),
         headers: !options.no_header_support,
         max_payload: options.limits.payload_bytes_max,

@@ -25,6 +25,7 @@ mod recheck;
 mod rollout;
 mod routes;
 mod sockets;
+mod start;
 pub mod summary;
 pub mod system;
 mod turn_cause;
@@ -66,12 +67,13 @@ use recheck::CertificateRecheck;
 use rollout::LiveConfig;
 pub use rollout::roll_out;
 use sockets::{Socket, Sockets, key_of};
+pub use start::start;
 use system::{EventSender, SystemControl};
 use turn_cause::TurnCause;
 
 /// Per-shard service that connects the engine to its sockets and inter-shard queues.
 #[derive(Debug)]
-pub struct ShardService {
+struct ShardService {
     engine: Engine,
     sockets: Sockets,
     lanes: ShardLanes,
@@ -92,7 +94,7 @@ pub struct ShardService {
 
 impl ShardService {
     /// Creates the service for one shard. `engine` must use the same options as `config`.
-    pub fn new(
+    fn new(
         engine: Engine,
         config: &Arc<ShardConfig>,
         (lanes, moves): (gnatsd_shards::Lanes<Batch>, MovePort),

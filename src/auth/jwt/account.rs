@@ -7,7 +7,7 @@ use gnatsd_core::accounts::{
     AccountLimits, AccountSpec, DestinationSpec, MappingSpec, check_account,
 };
 use gnatsd_core::auth::{AccountTerms, AuthService, Label, Scope};
-use gnatsd_streams::interface::{AccountLimits as StreamLimits, Quota};
+use gnatsd_core::stream_limits::{AccountLimits as StreamLimits, Quota};
 use jiff::Timestamp;
 use serde_json::Value;
 

@@ -47,7 +47,7 @@ pub(in crate::config) struct AccountDraft {
     /// Positions of the name, and of the imports, exports and mappings in `spec`.
     pub(in crate::config) positions: Vec<(Part, Position)>,
     /// Limits in the `jetstream` block.
-    pub(in crate::config) stream_limits: Option<gnatsd_streams::interface::AccountLimits>,
+    pub(in crate::config) stream_limits: Option<gnatsd_core::stream_limits::AccountLimits>,
 }
 
 impl AccountsDraft {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gnatsd_core::accounts::check_domain;
 use gnatsd_core::conf::{Entry, Value};
-use gnatsd_streams::interface::{BatchLimits, Durability, Nanos, ServerLimits};
+use gnatsd_core::stream_limits::{BatchLimits, Durability, Nanos, ServerLimits};
 
 use crate::config::block::{self, Change, Effect, Opt};
 use crate::config::cli::ValueKind;

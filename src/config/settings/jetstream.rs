@@ -5,7 +5,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gnatsd_streams::interface::{AccountLimits, Durability, ServerLimits};
+use gnatsd_core::stream_limits::{AccountLimits, Durability, ServerLimits};
 use rustix::fs::Access;
 
 /// Level of the JetStream API that the server announces.

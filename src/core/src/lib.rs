@@ -7,8 +7,8 @@
 //!
 //! ```text
 //!   placement > engine > leaf > route > client, interest, link > proto > accounts > auth >
-//!   permissions > allocation, close_reason, conf, meter, port, quote, rng, shard_set, subject,
-//!   time > bytes
+//!   permissions > allocation, close_reason, conf, meter, port, quote, rng, shard_set,
+//!   stream_limits, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
@@ -32,6 +32,7 @@ pub mod quote;
 mod rng;
 pub mod route;
 mod shard_set;
+pub mod stream_limits;
 pub mod subject;
 pub mod time;
 

@@ -1,7 +1,7 @@
 //! The option `jetstream` of an account, with its limits.
 
 use gnatsd_core::conf::{Entry, Value};
-use gnatsd_streams::interface::AccountLimits;
+use gnatsd_core::stream_limits::AccountLimits;
 
 use super::blocks::read_block;
 use crate::config::block::{Change, Effect, Opt};

@@ -9,17 +9,15 @@ pub(crate) use disk::{JobOutput, JobValue};
 pub use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
-pub(crate) use options::OWN_TIER;
-pub use options::{
-    AccountLimits, BatchLimits, Durability, Mutant, Options, Quota, ServerLimits, Setup,
+pub(crate) use gnatsd_core::stream_limits::OWN_TIER;
+pub use gnatsd_core::stream_limits::{
+    AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,
 };
+pub use options::{Mutant, Options, Setup};
 pub use report::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,
 };
-
-/// Nanoseconds since 1970 in UTC, or a duration in nanoseconds.
-pub type Nanos = i64;
 
 /// Smallest change of the system's clock that counts as a step. Smaller ones are evened out.
 pub const CLOCK_STEP_MIN: Nanos = 2_000_000_000;
