@@ -67,6 +67,40 @@ impl<T> Opt<T> {
         #[cfg(test)]
         tests: &[],
     };
+
+    /// Returns what the reader of a block needs to know about this option.
+    pub(super) fn key(&self) -> Key {
+        Key {
+            names: self.keys,
+            is_unset: self.is_unset,
+            inside: self.inside,
+            is_simple: matches!(self.effect, Effect::Set(_)),
+            is_unsupported: matches!(self.effect, Effect::Unsupported),
+            is_secret: self.is_secret,
+            ignores_invalid: self.ignores_invalid,
+        }
+    }
+}
+
+/// The part of an [`Opt`] that does not depend on the type of its block. Code that needs no more is
+/// compiled once, and not for each kind of block.
+pub(super) struct Key {
+    /// See [`Opt::keys`].
+    pub(super) names: &'static [&'static str],
+    pub(super) is_unset: fn(&Value) -> bool,
+    pub(super) inside: Option<NameOf>,
+    /// Whether the effect is [`Effect::Set`].
+    pub(super) is_simple: bool,
+    /// Whether the effect is [`Effect::Unsupported`].
+    pub(super) is_unsupported: bool,
+    pub(super) is_secret: bool,
+    pub(super) ignores_invalid: bool,
+}
+
+/// Looks up a key by one of its names, ignoring case.
+pub(super) fn find_key<'a>(keys: &'a [Key], name: &str) -> Option<&'a Key> {
+    let name = name.to_lowercase();
+    keys.iter().find(|key| key.names.contains(&name.as_str()))
 }
 
 /// When a changed value takes effect in a running server.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use gnatsd_core::conf::{Entry, Located, Map, Value};
 
-use super::block::{Effect, Opt, find_option};
+use super::block::{Effect, Key, Opt, find_key, find_option};
 use super::error::Reason;
 use super::findings::{Findings, Positions};
 use super::values;
@@ -26,27 +26,43 @@ pub(super) fn apply<T>(
     into: &mut T,
     findings: &mut Findings,
 ) -> Positions {
-    let map = &*without_unset(tables, map);
-    let map = &*merge_blocks(tables, map, findings);
-    warn_about_duplicates(tables, map, findings);
+    let keys = Vec::from_iter(tables.iter().copied().flatten().map(Opt::key));
+    apply_keys(&keys, unknown, map, findings, &mut |entry, findings| {
+        if let Some(option) = find_option(tables, &entry.key) {
+            apply_option(option, entry, into, findings);
+        }
+    })
+}
+
+/// Works like [`apply`], and calls `set` for each entry that sets an option.
+fn apply_keys(
+    keys: &[Key],
+    unknown: Unknown,
+    map: &Map,
+    findings: &mut Findings,
+    set: &mut dyn FnMut(&Entry, &mut Findings),
+) -> Positions {
+    let map = &*without_unset(keys, map);
+    let map = &*merge_blocks(keys, map, findings);
+    warn_about_duplicates(keys, map, findings);
     let mut positions = Positions::new();
     for entry in map.iter().filter(|entry| !entry.is_variable) {
-        if let Some(option) = find_option(tables, &entry.key) {
-            positions.insert(option.keys[0], entry.value.position.clone());
+        if let Some(option) = find_key(keys, &entry.key) {
+            positions.insert(option.names[0], entry.value.position.clone());
         }
     }
     for entry in map.iter() {
-        if let Some(reason) = split_name(tables, entry) {
+        if let Some(reason) = split_name(keys, entry) {
             findings.refuse(&entry.key_position, reason);
             continue;
         }
-        match find_option(tables, &entry.key) {
+        match find_key(keys, &entry.key) {
             Some(option) if entry.is_variable && is_only_variable(option, entry, &positions) => {}
             Some(option) => {
                 let first = findings.errors.len();
-                apply_option(option, entry, into, findings);
+                set(entry, findings);
                 if findings.errors.len() > first && empty::may_be_empty(option) {
-                    forgive_empty_value(option, entry, into, (findings, first));
+                    forgive_empty_value(entry, set, (findings, first));
                 }
                 findings.name_key(first, &entry.key);
                 if option.ignores_invalid {
@@ -54,7 +70,7 @@ pub(super) fn apply<T>(
                 }
             }
             None if entry.is_variable => {}
-            None => unknown.report(entry, tables, findings),
+            None => unknown.report(entry, keys, findings),
         }
     }
     positions
@@ -62,16 +78,15 @@ pub(super) fn apply<T>(
 
 /// Drops the errors from number `first` on if they are about an [empty] value. 0 then switches a
 /// boolean option off.
-fn forgive_empty_value<T>(
-    option: &'static Opt<T>,
+fn forgive_empty_value(
     entry: &Entry,
-    into: &mut T,
+    set: &mut dyn FnMut(&Entry, &mut Findings),
     (findings, first): (&mut Findings, usize),
 ) {
     if *values::unquoted(&entry.value.value) == Value::Integer(0) {
         let mut off = entry.clone();
         off.value.value = Value::Bool(false);
-        apply_option(option, &off, into, findings);
+        set(&off, findings);
     }
     if values::is_zero_value(&entry.value.value) {
         findings.errors.truncate(first);
@@ -79,9 +94,9 @@ fn forgive_empty_value<T>(
 }
 
 /// Removes the entries whose values mean that the option is not set. See [`Opt::is_unset`].
-fn without_unset<'a, T>(tables: &[&'static [Opt<T>]], map: &'a Map) -> Cow<'a, Map> {
+fn without_unset<'a>(keys: &[Key], map: &'a Map) -> Cow<'a, Map> {
     let is_set = |entry: &&Entry| {
-        find_option(tables, &entry.key).is_none_or(|option| !(option.is_unset)(&entry.value.value))
+        find_key(keys, &entry.key).is_none_or(|option| !(option.is_unset)(&entry.value.value))
     };
     if map.iter_all().all(|entry| is_set(&entry)) {
         return Cow::Borrowed(map);
@@ -98,14 +113,9 @@ fn without_unset<'a, T>(tables: &[&'static [Opt<T>]], map: &'a Map) -> Cow<'a, M
 ///
 /// The clash is treated as accidental if another key sets the option, or if the option cannot take
 /// the value. gnatsd 1.2.0 always sets the option.
-fn is_only_variable<T>(option: &Opt<T>, entry: &Entry, positions: &Positions) -> bool {
+fn is_only_variable(option: &Key, entry: &Entry, positions: &Positions) -> bool {
     let is_block = matches!(entry.value.value, Value::Map(_) | Value::Array(_));
-    match option.effect {
-        _ if positions.contains_key(option.keys[0]) => true,
-        Effect::Set(_) => is_block,
-        Effect::Unsupported => true,
-        Effect::Read(_) | Effect::Granted | Effect::Missing(_) => false,
-    }
+    positions.contains_key(option.names[0]) || option.is_unsupported || option.is_simple && is_block
 }
 
 fn apply_option<T>(option: &'static Opt<T>, entry: &Entry, into: &mut T, findings: &mut Findings) {

@@ -4,7 +4,7 @@
 //! an upgrade would stop the server. An empty value that an option cannot take therefore leaves it
 //! unset, except for the keys in [`KEYS_WITH_VALUE`].
 
-use crate::config::block::Opt;
+use crate::config::block::Key;
 
 /// Keys that refuse an empty value which they cannot take, in any block. Either they have always
 /// done so, or the value could remove a login, TLS or another restriction without notice. A key
@@ -29,6 +29,6 @@ pub(in crate::config) fn needs_value(key: &str) -> bool {
 }
 
 /// Returns whether the errors of an empty value are dropped for `option`.
-pub(super) fn may_be_empty<T>(option: &Opt<T>) -> bool {
-    !option.is_secret && !needs_value(option.keys[0])
+pub(super) fn may_be_empty(option: &Key) -> bool {
+    !option.is_secret && !needs_value(option.names[0])
 }

@@ -8,24 +8,26 @@ use std::collections::HashMap;
 
 use gnatsd_core::conf::{Entry, Map, Value};
 
-use crate::config::block::{NameOf, Opt, find_option};
+use crate::config::block::{Key, NameOf, find_key};
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 use crate::config::values;
 
 /// Merges repeated blocks, such as two `authorization` blocks. Reports an error if their values
 /// conflict.
-pub(super) fn merge_blocks<'a, T>(
-    tables: &[&'static [Opt<T>]],
+pub(super) fn merge_blocks<'a>(
+    keys: &[Key],
     map: &'a Map,
     findings: &mut Findings,
 ) -> Cow<'a, Map> {
     let mut blocks: HashMap<&str, (NameOf, Vec<&Entry>)> = HashMap::new();
     for entry in map.iter_all() {
-        if let Some(option) = find_option(tables, &entry.key)
+        if let Some(option) = find_key(keys, &entry.key)
             && let Some(inside) = option.inside
         {
-            let (_, entries) = blocks.entry(option.keys[0]).or_insert((inside, Vec::new()));
+            let (_, entries) = blocks
+                .entry(option.names[0])
+                .or_insert((inside, Vec::new()));
             entries.push(entry);
         }
     }
@@ -44,8 +46,8 @@ pub(super) fn merge_blocks<'a, T>(
     }
     let mut merged = Map::default();
     for entry in map.iter_all() {
-        let option = find_option(tables, &entry.key);
-        let block = option.and_then(|option| blocks.get(option.keys[0]));
+        let option = find_key(keys, &entry.key);
+        let block = option.and_then(|option| blocks.get(option.names[0]));
         let number = block.and_then(|(_, entries)| {
             let mut entries = entries.iter();
             entries.position(|one| std::ptr::eq(*one, entry))
@@ -112,14 +114,10 @@ pub(in crate::config) fn is_same_value(a: &Value, b: &Value) -> bool {
 }
 
 /// Warns about options that are set more than once. Only the last value applies.
-pub(super) fn warn_about_duplicates<T>(
-    tables: &[&'static [Opt<T>]],
-    map: &Map,
-    findings: &mut Findings,
-) {
+pub(super) fn warn_about_duplicates(keys: &[Key], map: &Map, findings: &mut Findings) {
     let mut latest: HashMap<String, &Entry> = HashMap::new();
     for entry in map.iter_all() {
-        if find_option(tables, &entry.key).is_none() {
+        if find_key(keys, &entry.key).is_none() {
             continue;
         }
         let lost = latest.insert(entry.key.to_lowercase(), entry);

@@ -9,7 +9,7 @@ use std::iter;
 
 use gnatsd_core::conf::{Entry, Map, Position, Problem, Value};
 
-use crate::config::block::{Effect, Opt};
+use crate::config::block::Key;
 use crate::config::error::Reason;
 use crate::config::findings::Findings;
 use crate::config::spelling::{edits, letters, nearest};
@@ -110,25 +110,26 @@ const ALIASES: [(&str, &str); 17] = [
 
 impl Unknown {
     /// Returns the names of the options whose misspelling is an error.
-    fn names<T>(self, tables: &[&'static [Opt<T>]]) -> impl Iterator<Item = &'static str> + Clone {
+    fn names(self, keys: &[Key]) -> impl Iterator<Item = &'static str> + Clone {
         let is_top = matches!(self, Unknown::WarnAtTop);
         let is_secure = |name: &str| {
             ["cluster", "accounts", "system_account"].contains(&name)
                 || SECURITY.iter().any(|(known, _)| *known == name)
         };
-        let options = tables.iter().copied().flatten();
+        let options = keys.iter();
         let options = options.filter(move |option| {
             // Ignoring an option that is refused would leave the server unprotected, too.
-            let is_refused = matches!(option.effect, Effect::Unsupported);
-            !is_top || is_refused || option.keys.first().is_some_and(|name| is_secure(name))
+            !is_top
+                || option.is_unsupported
+                || option.names.first().is_some_and(|name| is_secure(name))
         });
-        options.flat_map(|option| option.keys.iter().copied())
+        options.flat_map(|option| option.names.iter().copied())
     }
 
-    /// Returns the option of `tables` whose misspelling is an error, if `key` seems to stand for
+    /// Returns the option of `keys` whose misspelling is an error, if `key` seems to stand for
     /// it. `key` is in lowercase.
-    fn meant<T>(self, key: &str, tables: &[&'static [Opt<T>]]) -> Option<&'static str> {
-        let mut own = self.names(tables).chain(iter::once("include"));
+    fn meant(self, key: &str, keys: &[Key]) -> Option<&'static str> {
+        let mut own = self.names(keys).chain(iter::once("include"));
         let address = ADDRESS
             .into_iter()
             .filter(|_| matches!(self, Unknown::WarnAtTop));
@@ -140,13 +141,8 @@ impl Unknown {
         nearest.or_else(|| own.find(|name| is_behind_comma(key, name)))
     }
 
-    /// Reports an unknown key of a block with the options in `tables`, as a warning or an error.
-    pub(super) fn report<T>(
-        self,
-        entry: &Entry,
-        tables: &[&'static [Opt<T>]],
-        findings: &mut Findings,
-    ) {
+    /// Reports an unknown key of a block with the options in `keys`, as a warning or an error.
+    pub(super) fn report(self, entry: &Entry, keys: &[Key], findings: &mut Findings) {
         let key = entry.key.to_lowercase();
         let problem = match self {
             Unknown::Refuse(reason) => reason(&entry.key).to_string(),
@@ -157,9 +153,12 @@ impl Unknown {
             known,
             home,
         };
-        let options = tables.iter().copied().flatten();
-        let near = nearest(&key, options.flat_map(|option| option.keys.iter().copied()));
-        let reason = match (self, self.meant(&key, tables)) {
+        let options = keys.iter();
+        let near = nearest(
+            &key,
+            options.flat_map(|option| option.names.iter().copied()),
+        );
+        let reason = match (self, self.meant(&key, keys)) {
             (Unknown::Refuse(reason), meant) => Some(match meant.or(near) {
                 // Some errors list the options already.
                 Some(name) if !problem.contains(&format!("'{name}'")) => misspelled(name, None),
@@ -249,7 +248,7 @@ fn without_value(entry: &Entry) -> Option<Reason> {
 /// Returns an error if an option name contains a stray space.
 ///
 /// For example, `pass word:x` would otherwise parse as the key `pass` with the value `word:x`.
-pub(super) fn split_name<T>(tables: &[&'static [Opt<T>]], entry: &Entry) -> Option<Reason> {
+pub(super) fn split_name(keys: &[Key], entry: &Entry) -> Option<Reason> {
     let Value::String(text) = &entry.value.value else {
         return None;
     };
@@ -257,8 +256,8 @@ pub(super) fn split_name<T>(tables: &[&'static [Opt<T>]], entry: &Entry) -> Opti
         .split_once([':', '='])
         .filter(|_| !entry.has_separator)?;
     let whole = format!("{}{rest}", entry.key).to_lowercase();
-    let options = tables.iter().copied().flatten();
-    let own = options.flat_map(|option| option.keys.iter().copied());
+    let options = keys.iter();
+    let own = options.flat_map(|option| option.names.iter().copied());
     let known = own
         .chain(SECURITY.iter().map(|(name, _)| *name))
         .find(|name| *name == whole)?;
