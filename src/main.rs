@@ -6,12 +6,12 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use gnatsd::config::{self, Outcome};
 use gnatsd::run::{EarlySignals, signal_command};
+use gnatsd_config::Outcome;
 
 fn main() -> ExitCode {
     let early_signals = EarlySignals::catch();
-    match config::load(std::env::args_os(), |name| std::env::var(name).ok()) {
+    match gnatsd_config::load(std::env::args_os(), |name| std::env::var(name).ok()) {
         Outcome::Run {
             prepared,
             stdout_notes,
@@ -24,11 +24,11 @@ fn main() -> ExitCode {
             ExitCode::from(gnatsd::run::run(&prepared, source, &early_signals))
         }
         Outcome::Signal(request) => {
-            let program = config::program_name(std::env::args_os().next());
+            let program = gnatsd_config::program_name(std::env::args_os().next());
             match signal_command::send(&request, &program) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(text) => {
-                    eprint!("{}", config::flag_error(&program, &text));
+                    eprint!("{}", gnatsd_config::flag_error(&program, &text));
                     ExitCode::FAILURE
                 }
             }

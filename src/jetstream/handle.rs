@@ -7,11 +7,11 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use gnatsd_host::published::Published;
 use gnatsd_streams::interface::{Input, Options, Quota, Report, ReportRequest};
 
 use super::disk::{RealDisk, SyncStats};
 use super::gauges::{FreeSpace, JobTimes};
-use crate::published::Published;
 
 /// Longest wait for a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

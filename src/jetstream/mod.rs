@@ -27,14 +27,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded};
+use gnatsd_config::Prepared;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::links::{LinkControl, LinkOwner};
+use gnatsd_host::text::{duration_text, error_text};
 use gnatsd_shards::Handle;
 use gnatsd_streams::interface::{Durability, Input, Options, Phase};
 use log::{error, info};
 
-use crate::config::Prepared;
-use crate::shard::control::Control;
-use crate::shard::links::{LinkControl, LinkOwner};
-use crate::text::{duration_text, error_text};
 pub use disk::{SYNC_LIMITS, SyncStats};
 pub use gauges::SLOW_JOB;
 pub use handle::StreamsHandle;

@@ -5,15 +5,15 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
+use gnatsd_config::{JetStreamOptions, Prepared};
+use gnatsd_host::system_memory;
+use gnatsd_host::text::error_text;
 use gnatsd_streams::Check;
 use gnatsd_streams::interface::{Disk, Options};
 use log::{info, warn};
 
 use super::disk::RealDisk;
 use super::place::Place;
-use crate::config::{JetStreamOptions, Prepared};
-use crate::system_memory;
-use crate::text::error_text;
 
 /// Memory in bytes that is assumed if the system does not tell its size.
 const UNKNOWN_MEMORY_BYTES: usize = 256 * 1024 * 1024;

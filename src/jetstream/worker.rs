@@ -9,6 +9,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{io, mem, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{
@@ -19,8 +21,6 @@ use super::disk::RealDisk;
 use super::gauges::FreeSpace;
 use super::handle::{ReportQuery, StreamsHandle};
 use super::pool::DiskPool;
-use crate::shard::control::Control;
-use crate::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 
 /// Longest time for which the streams do not learn of a commit whose output a deputy has sent.
 const DEPUTY_TIME: Nanos = 10_000_000;

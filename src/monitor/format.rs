@@ -5,9 +5,8 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use gnatsd_core::engine::snapshot::TEXT_BYTES_MAX;
+use gnatsd_host::text::duration_text;
 use jiff::Zoned;
-
-use crate::text::duration_text;
 
 /// Formats a time as RFC 3339 with up to nine fractional digits and without trailing zeros.
 ///

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::ShardReport;
 
 use super::shards::sum;
-use crate::shard::control::ShardReport;
 
 /// Number of points that are kept. There is one for each second.
 const POINTS_MAX: usize = 600;

@@ -28,14 +28,14 @@ mod website;
 use std::io;
 use std::sync::Arc;
 
+use gnatsd_access::auth::Authenticator;
+use gnatsd_access::tls::TlsServer;
+use gnatsd_config::Options;
 use gnatsd_core::accounts::Accounts;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 
-use crate::auth::Authenticator;
-use crate::config::Options;
-use crate::tls::TlsServer;
 pub use health::{Health, ResolverFacts};
 pub use http::Port;
 pub use pages::{AccountStats, Messages, Pages, type_name};

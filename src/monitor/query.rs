@@ -5,9 +5,8 @@
 
 use std::fmt::Display;
 
+use gnatsd_access::http::unescape;
 use gnatsd_core::quote::Quoted;
-
-use crate::http::unescape;
 
 /// Default value of the `limit` pagination parameter. Source: gnatsd 1.2.0.
 pub(super) const LIMIT_DEFAULT: u64 = 1024;

@@ -14,10 +14,9 @@ use gnatsd_core::engine::snapshot::{
     SubjectCount,
 };
 use gnatsd_core::route::Membership;
+use gnatsd_edge::shard::control::{Control, RouteReport, ShardReport};
+use gnatsd_edge::shard::summary::{ClientCertificates, Summary};
 use gnatsd_shards::Handle;
-
-use crate::shard::control::{Control, RouteReport, ShardReport};
-use crate::shard::summary::{ClientCertificates, Summary};
 
 /// Maximum number of entries fetched from a shard per query. Kept small so that the shard is not
 /// blocked for long.

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use gnatsd_config::Options;
 use gnatsd_core::engine::snapshot::{
     AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals,
     ShardStats, SubSnapshot, SubjectCount, Traffic,
@@ -20,16 +21,15 @@ use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::clock::Clock;
+use gnatsd_edge::shard::control::{RouteReport, ShardReport};
+use gnatsd_edge::shard::summary::ClientCertificates;
+use gnatsd_host::published::Published;
 use serde_json::Value;
 
 use super::ActiveConfig;
 use super::pages::Pages;
 use super::shards::{ShardQueries, ShardUnavailable};
-use crate::config::Options;
-use crate::published::Published;
-use crate::shard::clock::Clock;
-use crate::shard::control::{RouteReport, ShardReport};
-use crate::shard::summary::ClientCertificates;
 
 /// Returns a snapshot of an open connection that has seen no traffic.
 pub(super) fn conn(cid: u64) -> ConnSnapshot {

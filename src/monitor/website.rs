@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use gnatsd_access::auth::Authenticator;
+use gnatsd_access::http::{Request, Response, Target, clean_path, escape_path};
+use gnatsd_access::tls::TlsServer;
 use gnatsd_core::port::PortKind;
 
 use super::ActiveConfig;
 use super::http::{Effort, SHARD_UNAVAILABLE_BODY, Site};
 use super::pages::{Content, Kind, PageError, Pages};
 use super::query::Query;
-use crate::auth::Authenticator;
-use crate::http::{Request, Response, Target, clean_path, escape_path};
-use crate::tls::TlsServer;
 
 /// Policy of the start page. It may only load its own files, and no text can become markup.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \

@@ -5,12 +5,12 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use gnatsd_core::port::PortKind;
+use gnatsd_edge::listen::{Acceptor, ConnectionIds, OpenCounts};
+use gnatsd_edge::shard::control::Control;
+use gnatsd_host::text::error_text;
 use gnatsd_shards::Handle;
 
-use crate::listen::{Acceptor, ConnectionIds, OpenCounts};
 use crate::monitor::{self, Pages};
-use crate::shard::control::Control;
-use crate::text::error_text;
 
 /// Destinations of accepted connections.
 pub(super) struct Acceptors {

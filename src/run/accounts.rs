@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use crossbeam_channel::{bounded, select};
+use gnatsd_edge::shard::{ShardConfig, roll_out};
+use gnatsd_host::text::error_text;
 
 use super::Server;
-use crate::shard::{ShardConfig, roll_out};
 use crate::system::logins;
 use crate::system::resolver::{NewAccounts, Resolver};
-use crate::text::error_text;
 
 /// Fatal error after a panic of the resolver. Without it, no account would expire or change.
 pub(super) const FAILED: &str = "the thread of the resolver has failed";

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 
-use crate::config::secret_values;
+use gnatsd_config::secret_values;
 
 /// Masks passwords and tokens in this process's command line by overwriting them with `x`.
 ///

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded, never};
+use gnatsd_config::{ClusterOptions, Options, PortAddress};
 use gnatsd_core::engine::{ClusterConfig, EngineConfig};
 use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::route::RouteInfo;
 use gnatsd_core::route::{Address, ClientUrls, MeshConfig, RouteUrl};
+use gnatsd_edge::listen::ConnectionIds;
+use gnatsd_edge::shard::control::{ClusterChange, Control, RouteServices};
+use gnatsd_edge::shard::{ShardConfig, roll_out};
+use gnatsd_host::text::host_port;
 use gnatsd_shards::Handle;
 use log::error;
 
 use super::Server;
 use super::interfaces::interface_addresses;
-use crate::config::{ClusterOptions, Options, PortAddress};
-use crate::listen::ConnectionIds;
-use crate::shard::control::{ClusterChange, Control, RouteServices};
-use crate::shard::{ShardConfig, roll_out};
-use crate::text::host_port;
 
 /// Longest wait for the shards to send the INFO about lame duck mode.
 const LAME_DUCK_INFO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -279,7 +279,7 @@ fn subscriptions(lists: &AccessLists) -> Arc<Permissions> {
     }))
 }
 
-fn route_url(url: &crate::config::Url) -> RouteUrl {
+fn route_url(url: &gnatsd_config::Url) -> RouteUrl {
     let credentials = url.user.clone();
     RouteUrl {
         address: Address {

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use crossbeam_channel::bounded;
 use gnatsd_core::engine::Move;
+use gnatsd_edge::shard::control::Control;
 use gnatsd_shards::Handle;
 
 use super::shards::random_number;
-use crate::shard::control::Control;
 
 /// Time between two halts.
 const INTERVAL: Duration = Duration::from_millis(10);

@@ -6,10 +6,10 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
+use gnatsd_host::text::error_text;
 
 use super::Server;
 use crate::monitor::Health;
-use crate::text::error_text;
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, at, bounded, never};
 use gnatsd_core::port::PortKind;
+use gnatsd_edge::shard::control::Control;
 use gnatsd_shards::Handle;
 use log::info;
 
 use super::Server;
-use crate::shard::control::Control;
 
 /// How long to wait for the shards to list their clients.
 const LIST_TIMEOUT: Duration = Duration::from_secs(1);

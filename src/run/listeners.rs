@@ -7,14 +7,14 @@ use std::mem;
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use gnatsd_config::{HandshakeFirst, Options, PortAddress, PortSettings, Prepared};
 use gnatsd_core::port::{PortKind, Ports};
+use gnatsd_edge::listen::{bind, listen, listen_in_place_of};
+use gnatsd_host::text::{error_text, host_port};
 use log::{info, warn};
 use socket2::SockRef;
 
 use super::acceptors::Acceptors;
-use crate::config::{HandshakeFirst, Options, PortAddress, PortSettings, Prepared};
-use crate::listen::{bind, listen, listen_in_place_of};
-use crate::text::{error_text, host_port};
 
 /// Listeners of the server. A clone shares their sockets.
 #[derive(Clone, Debug, Default)]

@@ -3,11 +3,10 @@
 use std::ffi::OsString;
 use std::io::{self, BufRead, Write};
 
+use gnatsd_access::auth::{hash_password, random_password};
+use gnatsd_config::cli::{self, FlagValue, ValueKind};
+use gnatsd_host::text::error_text;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-
-use crate::auth::{hash_password, random_password};
-use crate::config::cli::{self, FlagValue, ValueKind};
-use crate::text::error_text;
 
 /// Usage text for `mkpasswd`. The trailing space is intentional.
 const USAGE: &str = "Usage: mkpasswd [-p <stdin password>] [-c COST] ";

@@ -32,25 +32,25 @@ use std::sync::Arc;
 
 use ::log::{debug, error, info, warn};
 use crossbeam_channel::{Receiver, never, select};
+use gnatsd_access::auth::nkey::KeyPair;
+use gnatsd_access::tls::WatchThread;
+use gnatsd_config::{ConfigSource, Options, Prepared};
 use gnatsd_core::client::outbox::BACKLOG_CHUNK_BYTES;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::time::Time;
+use gnatsd_edge::listen::OpenCounts;
+use gnatsd_edge::shard::ShardConfig;
+use gnatsd_edge::shard::clock::Clock;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::logins::LoginService;
+use gnatsd_host::logging::{Destination, FATAL, Log, LogOptions};
+use gnatsd_host::text::{SyslogAddress, error_text, log_error_line};
 use gnatsd_shards::{Handle, Runtime};
 
-use crate::auth::nkey::KeyPair;
 use crate::build_info;
-use crate::config::{self, ConfigSource, Options, Prepared};
 use crate::jetstream::JetStream;
-use crate::listen::OpenCounts;
-use crate::logging::{Destination, FATAL, Log, LogOptions};
-use crate::shard::ShardConfig;
-use crate::shard::clock::Clock;
-use crate::shard::control::Control;
-use crate::shard::logins::LoginService;
 use crate::system::System;
 use crate::system::resolver::{NewAccounts, Resolver};
-use crate::text::{SyslogAddress, error_text, log_error_line};
-use crate::tls::WatchThread;
 use acceptors::Acceptors;
 use cluster::{OtherServers, advertise_leaf_port, cluster_config};
 use health::HealthThread;
@@ -393,7 +393,7 @@ fn write_process_id(options: &Options) -> Result<(), String> {
 }
 
 fn log_start(prepared: &Prepared) {
-    info!("Starting nats-server version {}", config::VERSION);
+    info!("Starting nats-server version {}", gnatsd_config::VERSION);
     debug!("Rust build version {}", env!("CARGO_PKG_RUST_VERSION"));
     let commit = build_info::commit().unwrap_or("not set");
     info!("Git commit [{commit}]");

@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use gnatsd_config::Prepared;
 use gnatsd_core::engine::EngineConfig;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::clock::Clock;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_host::published::Published;
 use gnatsd_shards::Handle;
 
 use super::shards::closed_max;
-use crate::config::Prepared;
 use crate::monitor::{ActiveConfig, ActivePort, Health, Pages};
-use crate::published::Published;
-use crate::shard::clock::Clock;
-use crate::shard::control::Control;
 
 /// The monitoring pages, and the configuration that they show.
 pub(super) struct Monitor {

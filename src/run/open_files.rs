@@ -1,9 +1,8 @@
 //! Limit of open files, which also limits the number of connections.
 
+use gnatsd_config::Options;
 use log::{debug, warn};
 use rustix::process::{Resource, getrlimit, setrlimit};
-
-use crate::config::Options;
 
 /// Open-file limit considered high enough to skip the startup warning, even if it is below
 /// `max_connections`. On some machines, even the default `max_connections` exceeds the limit.

@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::files;
-use crate::text::error_text;
+use gnatsd_host::files;
+use gnatsd_host::text::error_text;
 
 /// Mode of a new PID file (world-readable), before the umask is applied.
 const FILE_MODE: u32 = 0o644;

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use gnatsd_config::Pin;
 use gnatsd_core::engine::SHARDS_MAX;
-
-use crate::config::Pin;
-use crate::scheduling;
+use gnatsd_host::scheduling;
 
 /// File that lists the cgroups this process belongs to.
 const CONTROL_GROUPS: &str = "/proc/self/cgroup";

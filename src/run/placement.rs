@@ -8,10 +8,9 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, at, bounded, select}
 use gnatsd_core::engine::Move;
 use gnatsd_core::placement::{Policy, Sample};
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::{Control, FlowReport};
 use gnatsd_shards::Handle;
 use log::debug;
-
-use crate::shard::control::{Control, FlowReport};
 
 /// Shortest time between two samples.
 const WINDOW: Duration = Duration::from_millis(200);

@@ -7,14 +7,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::{env, fs, process};
 
+use gnatsd_config::Prepared;
 use gnatsd_core::port::{PortKind, Ports};
+use gnatsd_host::files;
+use gnatsd_host::text::error_text;
 use log::error;
 use serde::Serializer;
 
 use super::interfaces::interface_addresses;
-use crate::config::{self, Prepared};
-use crate::files;
-use crate::text::error_text;
 
 /// Mode of a new ports file (world-readable), before the umask is applied.
 const FILE_MODE: u32 = 0o644;
@@ -31,7 +31,7 @@ impl PortsFile {
     /// Errors are only logged, because the server can run without the file.
     pub(super) fn write(prepared: &Prepared, bound: &Ports<SocketAddr>) -> Option<PortsFile> {
         let folder = prepared.options.ports_file_dir.as_ref()?;
-        let program = config::program_name(env::args_os().next());
+        let program = gnatsd_config::program_name(env::args_os().next());
         let path = folder.join(format!("{program}_{}.ports", process::id()));
         let write = || files::create(&path, FILE_MODE)?.write_all(&content(prepared, bound)?);
         if let Err(e) = write() {

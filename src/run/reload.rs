@@ -10,7 +10,10 @@ use std::time::{Duration, Instant};
 use std::{env, mem, thread};
 
 use crossbeam_channel::{Receiver, after, bounded, never};
+use gnatsd_config::{ConfigSource, Options, Prepared};
 use gnatsd_core::port::PortKind;
+use gnatsd_edge::shard::roll_out;
+use gnatsd_host::logging::{Log, PreparedLog};
 use log::{error, info, warn};
 
 use super::listeners::{Listeners, Replacements};
@@ -18,9 +21,6 @@ use super::monitoring::active_config;
 use super::pid_file::{remove_pid_file, write_pid_file};
 use super::ports_file::PortsFile;
 use super::{Server, log_options, shard_config, surplus, watch_certificates};
-use crate::config::{self, ConfigSource, Options, Prepared};
-use crate::logging::{Log, PreparedLog};
-use crate::shard::roll_out;
 use crate::system::ReloadRequest;
 
 /// Timeout for reading the configuration files during a reload. Without it, a hung network mount or
@@ -148,7 +148,7 @@ impl Reload {
         let current = &*in_use.options;
         let prepared = source.read(&|name| env::var(name).ok())?;
         let options = &prepared.options;
-        let changes = config::changes(current, options)?;
+        let changes = gnatsd_config::changes(current, options)?;
         let log = log.prepare(&log_options(&prepared));
         let log = log.map_err(|error| vec![error])?;
         let listeners = in_use.listeners.open_changed(options);

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::Receiver;
+use gnatsd_config::Options;
 use gnatsd_core::engine::{SHARDS_MAX, Setup};
+use gnatsd_edge::listen::OpenCounts;
+use gnatsd_edge::shard::clock::Clock;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::logins::LoginService;
+use gnatsd_edge::shard::{self, ShardConfig, lanes};
 use gnatsd_shards::Runtime;
-
-use crate::config::Options;
-use crate::listen::OpenCounts;
-use crate::shard::clock::Clock;
-use crate::shard::control::Control;
-use crate::shard::logins::LoginService;
-use crate::shard::{self, ShardConfig, lanes};
 
 /// Longest list of closed connections that is not divided among the shards.
 const CLOSED_UNDIVIDED_MAX: usize = 1024;

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use gnatsd_host::files;
+use gnatsd_host::text::error_text;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::process_table::{self, PROC};
-use crate::files;
-use crate::text::error_text;
 
 /// Maximum size of a PID file, in bytes.
 const PID_FILE_BYTES_MAX: usize = 4096;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use gnatsd_core::engine::STOP_MAX;
 use gnatsd_core::port::PortKind;
+use gnatsd_edge::shard::control::Control;
 use log::info;
 
 use super::{Server, remove_pid_file};
 use crate::jetstream::JetStream;
-use crate::shard::control::Control;
 
 /// How long to wait for the shards to stop during shutdown. A healthy shard takes at most
 /// [`STOP_MAX`].

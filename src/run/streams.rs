@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, never, select, tick};
+use gnatsd_config::Prepared;
 use gnatsd_core::port::PortKind;
+use gnatsd_host::logging::Log;
 use gnatsd_streams::interface::Phase;
 
 use super::Server;
 use super::signals::Signal;
-use crate::config::Prepared;
 use crate::jetstream::{JetStream, Store};
-use crate::logging::Log;
 
 /// Time after which a load counts as long, and between two notices to the service manager.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,10 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded};
+use gnatsd_edge::shard::control::Control;
 use gnatsd_shards::Handle;
 use log::info;
-
-use crate::shard::control::Control;
 
 /// How long to wait for the shards to list their connections.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);

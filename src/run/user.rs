@@ -9,7 +9,10 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
+use gnatsd_config::{ConfigSource, Options, Prepared};
 use gnatsd_core::port::PortKind;
+use gnatsd_host::files;
+use gnatsd_host::text::error_text;
 use rustix::fs::{Access, Mode, OFlags, access};
 use rustix::process::{
     DumpableBehavior, Gid, Uid, getegid, geteuid, getgroups, set_dumpable_behavior,
@@ -18,9 +21,7 @@ use rustix::thread::{
     CapabilitySet, capabilities, set_thread_groups, set_thread_res_gid, set_thread_res_uid,
 };
 
-use crate::config::{ConfigSource, Options, Prepared};
-use crate::text::error_text;
-use crate::{files, jetstream};
+use crate::jetstream;
 
 /// Environment variable with the number of the user, which is also that of the group.
 const USER_VARIABLE: &str = "GNATSD_USER";

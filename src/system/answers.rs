@@ -10,6 +10,8 @@ use gnatsd_core::interest::AccountId;
 use gnatsd_core::link::protocol::Message;
 use gnatsd_core::permissions::{AccessLists, Entry, Rules};
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::system::SystemControl;
 use gnatsd_shards::Handle;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -20,8 +22,6 @@ use super::events::ConnectionCounts;
 use super::options::RequestOptions;
 use super::peers::TakenSeats;
 use crate::monitor::{ActiveConfig, Pages, Query};
-use crate::shard::control::Control;
-use crate::shard::system::SystemControl;
 
 /// Maximum size of the payload of a request or event, in bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;

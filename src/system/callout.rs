@@ -13,9 +13,15 @@ use std::time::Instant;
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, at, never, select_biased, unbounded};
+use gnatsd_access::auth::jwt::Denial;
+use gnatsd_access::auth::nkey::{KeyKind, KeyPair, random_public};
+use gnatsd_access::auth::{Exchange, new_nonce};
 use gnatsd_core::accounts::{Account, AccountId};
 use gnatsd_core::auth::{CALLOUT_INBOX, CALLOUT_SUBJECT, Login, Refusal, User};
 use gnatsd_core::link::protocol::Operation;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::links::LinkOwner;
+use gnatsd_edge::shard::login_queue::LoginJob;
 use gnatsd_shards::Handle;
 use jiff::Timestamp;
 
@@ -23,13 +29,7 @@ use super::envelope::Envelopes;
 use super::events::publish_refused_callout;
 use super::link::{HandOver, Link, LinkReader, Output};
 use super::resolver::Resolver;
-use crate::auth::jwt::Denial;
-use crate::auth::nkey::{KeyKind, KeyPair, random_public};
-use crate::auth::{Exchange, new_nonce};
 use crate::monitor::Pages;
-use crate::shard::control::Control;
-use crate::shard::links::LinkOwner;
-use crate::shard::login_queue::LoginJob;
 
 /// Reason for a login whose service a new JWT of its account has removed meanwhile.
 const NO_SERVICE: &str = "the account no longer has a service";

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use gnatsd_access::auth::PendingClient;
 use gnatsd_core::accounts::{Account, Accounts, DEFAULT_ACCOUNT};
 use gnatsd_core::auth::ShownOrigin;
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::ConnSnapshot;
 use gnatsd_core::engine::{ClientEvent, EventSubject};
 use gnatsd_core::interest::AccountId;
+use gnatsd_edge::shard::clock::Clock;
 use serde::Serialize;
 
 use super::envelope::Envelopes;
 use super::link::Output;
 use super::peers::TakenSeats;
-use crate::auth::PendingClient;
 use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, type_name};
-use crate::shard::clock::Clock;
 
 /// Totals of accounts are used again for this multiple of the time that reading them took. A stream
 /// of logins therefore causes little work, however many connections there are.

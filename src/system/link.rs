@@ -7,10 +7,9 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 use gnatsd_core::link::protocol::{self, Message, Operation, Unread};
 use gnatsd_core::link::{LinkCommand, LinkEvent, LinkId, TAKEN_BYTES_UNREPORTED_MAX};
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 use gnatsd_shards::Handle;
-
-use crate::shard::control::Control;
-use crate::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 
 /// Number of bytes that wait for the shard, from which the owner sends no more.
 const UNTAKEN_BYTES_MAX: usize = 4 * TAKEN_BYTES_UNREPORTED_MAX;

@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender};
 use gnatsd_core::link::protocol::{Message, Operation};
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::system::SystemControl;
 use gnatsd_shards::Handle;
 
 use super::answers::{Request, limited_payload};
@@ -16,8 +18,6 @@ use super::endpoints::{self, Endpoint, PeerEvent};
 use super::link::{HandOver, LinkReader, REOPEN_PAUSE};
 use super::peers::leaving_server;
 use super::worker::{Command, Shared};
-use crate::shard::control::Control;
-use crate::shard::system::SystemControl;
 
 /// State of the thread that reads.
 pub(super) struct Listener {

@@ -14,18 +14,18 @@ use std::time::Duration;
 use std::{io, thread};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use gnatsd_access::auth::jwt::{Applicant, Denial};
+use gnatsd_access::auth::nkey::KeyPair;
 use gnatsd_core::auth::{Login, Refusal};
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::login_queue::{LoginJob, LoginQueue, overloaded};
+use gnatsd_edge::shard::logins::LoginService;
 use gnatsd_shards::Handle;
 use jiff::Timestamp;
 
 use super::callout;
 use super::resolver::Resolver;
-use crate::auth::jwt::{Applicant, Denial};
-use crate::auth::nkey::KeyPair;
 use crate::monitor::Pages;
-use crate::shard::control::Control;
-use crate::shard::login_queue::{LoginJob, LoginQueue, overloaded};
-use crate::shard::logins::LoginService;
 
 /// Number of CPUs for each thread. A flood of logins thus leaves most of them to the shards.
 const CPUS_PER_THREAD: usize = 4;

@@ -39,12 +39,12 @@ use std::{io, thread};
 use crossbeam_channel::{Receiver, Select, Sender, bounded, never, unbounded};
 use gnatsd_core::engine::SystemEvent;
 use gnatsd_core::interest::AccountId;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::links::LinkOwner;
+use gnatsd_edge::shard::system::{SystemControl, event_queue};
 use gnatsd_shards::Handle;
 
 use crate::monitor::Pages;
-use crate::shard::control::Control;
-use crate::shard::links::LinkOwner;
-use crate::shard::system::{SystemControl, event_queue};
 pub use answers::ReloadRequest;
 use link::Link;
 use listener::Listener;

@@ -8,6 +8,8 @@ use crossbeam_channel::{Receiver, Select, Sender};
 use gnatsd_core::accounts::{Account, AccountLimits};
 use gnatsd_core::engine::{EventSubject, SystemEvent};
 use gnatsd_core::interest::AccountId;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::system::EventReceiver;
 use gnatsd_shards::Handle;
 use serde_json::json;
 
@@ -20,8 +22,6 @@ use super::peers::{Peers, TakenSeats};
 use super::queue::FairQueue;
 use super::resolver::Resolver;
 use crate::monitor::Pages;
-use crate::shard::control::Control;
-use crate::shard::system::EventReceiver;
 
 /// First pause between two heartbeats. It doubles each time. Source: nats-server 2.15.
 const HEARTBEAT_PAUSE_MIN: Duration = Duration::from_millis(250);

@@ -5,7 +5,7 @@ mod limits;
 mod logins;
 mod mappings;
 
-use crate::support::{RawClient, Server};
+use gnatsd_support::{RawClient, Server};
 
 /// Returns an `accounts` block. Each account gets one user, whose name is that of the account in
 /// lower case, unless its block has `users`.

@@ -1,12 +1,12 @@
 //! Tests of the auth callout, in which the test acts as the service.
 
 use data_encoding::BASE64URL_NOPAD;
-use gnatsd::auth::jwt::encode;
-use gnatsd::auth::nkey::{KeyKind, KeyPair};
+use gnatsd_access::auth::jwt::encode;
+use gnatsd_access::auth::nkey::{KeyKind, KeyPair};
+use gnatsd_support::{Driver, RawClient, Server, TIMEOUT, both_drivers};
 use serde_json::{Value, json};
 
 use crate::reload::{reload, reload_fails};
-use crate::support::{Driver, RawClient, Server, TIMEOUT, both_drivers};
 
 const VIOLATION: &str = "-ERR 'Authorization Violation'\r\n";
 const PASSWORD: &str = "open-sesame";

@@ -19,8 +19,8 @@ mod tls;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::cluster::cluster_conf;
-use crate::support::{Driver, RawClient, Server, TIMEOUT, reserve_port, wait_until};
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Driver, RawClient, Server, TIMEOUT, reserve_port, wait_until};
 
 /// Timeout for an expected log line.
 const EVENT_TIMEOUT: Duration = TIMEOUT;

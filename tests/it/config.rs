@@ -1,6 +1,6 @@
 //! Configuration files of other servers, and keys that cause a warning.
 
-use crate::support::{Authority, Driver, Server, TIMEOUT, both_drivers};
+use gnatsd_support::{Authority, Driver, Server, TIMEOUT, both_drivers};
 
 /// Configuration file from the Go server's official container image, modified only to use free
 /// monitoring and route ports.

@@ -5,11 +5,10 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use socket2::SockRef;
-
-use crate::support::{
+use gnatsd_support::{
     Driver, RawClient, Server, TIMEOUT, both_drivers, heavy, process, wait_until,
 };
+use socket2::SockRef;
 
 /// Timeout for expected log lines and asynchronous state changes.
 const LIMIT: Duration = TIMEOUT;

@@ -6,10 +6,9 @@ mod links;
 mod monitoring;
 mod takeover;
 
+use gnatsd_support::{Builder, Driver, RawClient, Server};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::support::{Builder, Driver, RawClient, Server};
 
 /// Accounts `A` and `B` with JetStream, `C` without, and the system account `S`.
 const ACCOUNTS: &str = "system_account: S, accounts {

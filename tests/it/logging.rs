@@ -8,9 +8,8 @@ mod syslog;
 
 use std::time::Duration;
 
+use gnatsd_support::{Builder, RawClient, Server, TIMEOUT, wait_until};
 use rustix::process::Signal;
-
-use crate::support::{Builder, RawClient, Server, TIMEOUT, wait_until};
 
 /// Timeout for an expected log line.
 const LOG_TIMEOUT: Duration = TIMEOUT;

@@ -1,8 +1,5 @@
 //! Integration tests of the server program. There is one module for each feature.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod accounts;
 mod callout;
 mod cluster;
@@ -24,5 +21,4 @@ mod startup;
 mod stop;
 mod streams_soak;
 mod system;
-mod tidy;
 mod websocket;

@@ -6,7 +6,7 @@ mod with_stalled;
 
 use std::time::Duration;
 
-use crate::support::{RawClient, Server, both_drivers, on_shards, wait_until};
+use gnatsd_support::{RawClient, Server, both_drivers, on_shards, wait_until};
 
 /// Timeout for asynchronous state changes in the server.
 const LIMIT: Duration = Duration::from_secs(30);

@@ -12,9 +12,8 @@ mod state;
 
 use std::collections::BTreeMap;
 
+use gnatsd_support::{Server, TIMEOUT, both_drivers, wait_until};
 use serde_json::{Value, json};
-
-use crate::support::{Server, TIMEOUT, both_drivers, wait_until};
 
 /// Returns the value of each series in `/metrics`, without the prefix and the label of the server.
 pub(crate) fn metrics(server: &Server) -> BTreeMap<String, f64> {

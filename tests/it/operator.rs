@@ -1,16 +1,16 @@
-//! Tests of operator mode together with other features. `src/auth/tests/chains.rs` has the checks.
+//! Tests of operator mode together with other features. `src/access/src/auth/tests/chains.rs` has the checks.
 
 mod logins;
 mod resolver;
 
 use std::path::Path;
 
-use gnatsd::auth::jwt::encode;
-use gnatsd::auth::nkey::{KeyKind, KeyPair};
+use gnatsd_access::auth::jwt::encode;
+use gnatsd_access::auth::nkey::{KeyKind, KeyPair};
+use gnatsd_support::{RawClient, Server};
 use serde_json::{Value, json};
 
 use crate::jetstream::request;
-use crate::support::{RawClient, Server};
 
 const VIOLATION: &str = "-ERR 'Authorization Violation'\r\n";
 const REVOKED: &str = "-ERR 'User Authentication Revoked'\r\n";

@@ -19,7 +19,7 @@ mod queues;
 mod subscribe;
 mod unsubscribe;
 
-use crate::support::{RawClient, Server, TIMEOUT, both_drivers};
+use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers};
 
 /// Waits for an `[ERR]` log message about `client` that starts with `text`.
 #[track_caller]

@@ -12,7 +12,7 @@ pub(crate) mod transcripts;
 mod unread;
 mod unterminated_lines;
 
-use crate::support::{Server, TIMEOUT, wait_until};
+use gnatsd_support::{Server, TIMEOUT, wait_until};
 
 /// Waits until the server has read all data that was sent to its port.
 ///

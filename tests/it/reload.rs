@@ -11,9 +11,8 @@ mod restart;
 
 use std::time::Duration;
 
+use gnatsd_support::Server;
 use rustix::process::Signal;
-
-use crate::support::Server;
 
 /// Timeout for a configuration reload.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);

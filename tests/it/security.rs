@@ -24,8 +24,8 @@ mod tls_records;
 
 use std::time::Duration;
 
-use crate::support::certs::tls_builder;
-use crate::support::{RawClient, Server, TIMEOUT};
+use gnatsd_support::certs::tls_builder;
+use gnatsd_support::{RawClient, Server, TIMEOUT};
 
 /// Timeout for an expected log line, message or state of the server.
 const EVENT_TIMEOUT: Duration = TIMEOUT;

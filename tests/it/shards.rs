@@ -27,7 +27,7 @@ mod wide;
 
 use std::time::Duration;
 
-use crate::support::{Driver, Server, TIMEOUT, has_forced_moves};
+use gnatsd_support::{Driver, Server, TIMEOUT, has_forced_moves};
 
 /// Timeout for expected messages and other events.
 const LIMIT: Duration = TIMEOUT;

@@ -7,19 +7,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::client::NoMessage;
+use gnatsd_support::load::{
+    StopOnDrop, TINY_RCVBUF, closed_entry, dead_reader, publish_all, publish_with_pongs, read_all,
+    read_slowly, reader,
+};
+use gnatsd_support::{
+    Checker, Driver, RawClient, Report, Server, TIMEOUT, WatchId, assert_has_lasted, both_drivers,
+    heavy, long, process, wait_until,
+};
 use gnatsd_tiers::by_tier;
 use serde_json::Value;
 
 use crate::shards::readers::{assert_not_stalled, publish_in_turn, read_then_check};
-use crate::support::client::NoMessage;
-use crate::support::load::{
-    StopOnDrop, TINY_RCVBUF, closed_entry, dead_reader, publish_all, publish_with_pongs, read_all,
-    read_slowly, reader,
-};
-use crate::support::{
-    Checker, Driver, RawClient, Report, Server, TIMEOUT, WatchId, assert_has_lasted, both_drivers,
-    heavy, long, process, wait_until,
-};
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * 1024;

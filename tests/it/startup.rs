@@ -20,8 +20,8 @@ mod stop;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::support::TIMEOUT;
-use crate::support::server::is_about_a_delay;
+use gnatsd_support::TIMEOUT;
+use gnatsd_support::server::is_about_a_delay;
 
 /// Timeout for the server to exit.
 const EXIT_TIMEOUT: Duration = TIMEOUT;

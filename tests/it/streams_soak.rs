@@ -9,12 +9,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use gnatsd_support::crc32c::crc32c;
+use gnatsd_support::soak::long_time;
+use gnatsd_support::{Driver, Message, RawClient, Server, TIMEOUT, long, on_shards, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-
-use crate::support::crc32c::crc32c;
-use crate::support::soak::long_time;
-use crate::support::{Driver, Message, RawClient, Server, TIMEOUT, long, on_shards, wait_until};
 
 const MIB: u64 = 1024 * 1024;
 const STREAMS: [&str; 4] = ["JOBS", "KV", "LOG", "AGED"];

@@ -10,10 +10,9 @@ mod pages;
 mod quiet;
 mod requests;
 
+use gnatsd_support::message::{Piece, parse_piece};
+use gnatsd_support::{Builder, Driver, Message, RawClient, Server};
 use serde_json::Value;
-
-use crate::support::message::{Piece, parse_piece};
-use crate::support::{Builder, Driver, Message, RawClient, Server};
 
 /// Accounts of most tests. Each user is named like its account, and has the password `pw`.
 const ACCOUNTS: &str = "

@@ -12,7 +12,7 @@ mod reload;
 
 use std::net::SocketAddr;
 
-use crate::support::{Authority, Builder, Driver, Server};
+use gnatsd_support::{Authority, Builder, Driver, Server};
 
 /// Keys of a `websocket` block with TLS and the files of [`with_certificates`].
 const TLS: &str = "tls { cert_file: \"@DIR@/web-cert.pem\", key_file: \"@DIR@/web-key.pem\", ca_file: \"@DIR@/ca.pem\" }";

@@ -8,16 +8,16 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use gnatsd_config::UnservedStreams;
 use gnatsd_core::route::{DownRoute, MemberState, Membership};
+use gnatsd_host::text::host_port;
 use gnatsd_streams::interface::StreamFaults;
 use jiff::Timestamp;
 
 use super::facts::{EVENT_TIME, Facts};
 use super::kind::{Found, Gravity, Kind};
-use crate::config::UnservedStreams;
 use crate::jetstream::SLOW_JOB;
 use crate::monitor::format::cut;
-use crate::text::host_port;
 
 /// Time before its expiry from which a certificate is a cause, in seconds.
 const CERTIFICATE_TIME_S: i64 = 30 * 24 * 60 * 60;

@@ -26,14 +26,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use gnatsd_core::accounts::AccountId;
+use gnatsd_edge::shard::clock::Clock;
+use gnatsd_edge::shard::control::ShardReport;
+use gnatsd_host::published::Published;
 use gnatsd_streams::interface::{Report, ReportRequest};
 
 use super::ActiveConfig;
 use super::shards::{ShardQueries, ShardUnavailable, sum};
 use crate::jetstream::StreamsHandle;
-use crate::published::Published;
-use crate::shard::clock::Clock;
-use crate::shard::control::ShardReport;
 use cause_log::CauseLog;
 pub(super) use causes::{KINDS, unexplained_routes};
 pub use facts::ResolverFacts;

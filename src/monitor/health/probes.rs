@@ -47,10 +47,11 @@ impl<T> Probes<T> {
 mod tests {
     use std::sync::Arc;
 
+    use gnatsd_edge::shard::control::ShardReport;
+
     use super::*;
     use crate::monitor::shards::ShardQueries;
     use crate::monitor::tests::FakeShards;
-    use crate::shard::control::ShardReport;
 
     #[test]
     fn only_a_long_silence_counts_and_a_late_answer_ends_it() {

@@ -9,14 +9,16 @@ use std::net::{IpAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gnatsd_access::http::{
+    Body, HEAD_BYTES_MAX, HeadError, Request, ResponseFormat, find_head_end,
+};
+use gnatsd_access::tls::{Session, Step, TlsServer};
 use rustix::event::{PollFd, PollFlags};
 
 use super::budget::EncodedResponse;
 use super::connection_limit::Place;
 use super::silent::{HEAD_TIMEOUT, SilentConnection};
 use super::stream::{Buffers, HttpStream};
-use crate::http::{Body, HEAD_BYTES_MAX, HeadError, Request, ResponseFormat, find_head_end};
-use crate::tls::{Session, Step, TlsServer};
 
 /// Idle timeout for keep-alive connections. It exceeds load balancer idle timeouts (at most 10
 /// minutes), so that the server does not close a connection just as it is being reused.

@@ -6,12 +6,12 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use gnatsd_access::tls::{Session, Step};
 use gnatsd_core::auth::Login;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd};
 
 use super::budget::EncodedResponse;
 use super::login::Attempt;
-use crate::tls::{Session, Step};
 
 /// Message to the polling thread.
 pub(super) enum Event {

@@ -7,10 +7,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gnatsd_access::auth::{Authenticator, Check, HashPool, PeerState};
+use gnatsd_access::http::{self, Request, Response};
 use gnatsd_core::auth::Login;
-
-use crate::auth::{Authenticator, Check, HashPool, PeerState};
-use crate::http::{self, Request, Response};
 
 /// Time for which a request waits for a thread that hashes its password.
 const HASH_TIMEOUT: Duration = Duration::from_secs(10);

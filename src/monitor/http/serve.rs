@@ -6,6 +6,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_access::auth::client_network;
+use gnatsd_access::http::{Request, Response};
+use gnatsd_edge::listen::is_shut_down;
+use gnatsd_host::logging::LimitedLog;
 use rustix::event::{PollFd, PollFlags};
 
 use super::connection::{Connection, Need};
@@ -16,10 +20,6 @@ use super::silent::{SilentConnection, SilentConnections};
 use super::site::{Effort, Site};
 use super::stream::Buffers;
 use super::workers::{Job, TOO_MANY_REQUESTS, Work, Workers, survive};
-use crate::auth::client_network;
-use crate::http::{Request, Response};
-use crate::listen::is_shut_down;
-use crate::logging::LimitedLog;
 
 /// Delay after the first failed accept. It doubles with each further failure, up to
 /// [`RETRY_DELAY_MAX`].

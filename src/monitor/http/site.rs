@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::auth::Authenticator;
-use crate::http::{Request, Response};
-use crate::tls::TlsServer;
+use gnatsd_access::auth::Authenticator;
+use gnatsd_access::http::{Request, Response};
+use gnatsd_access::tls::TlsServer;
 
 /// Time between two calls of [`Site::tick`].
 pub(super) const TICK: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 
-use crate::tls::{Scratch, Session};
+use gnatsd_access::tls::{Scratch, Session};
 
 /// Buffers for TLS that the connections of a thread share. `None` before their first use.
 pub(super) type Buffers = Option<Scratch>;

@@ -4,9 +4,10 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use gnatsd_access::http::HEAD_BYTES_MAX;
+
 use super::SHARD_UNAVAILABLE_BODY;
 use super::connection_limit::connections_max;
-use crate::http::HEAD_BYTES_MAX;
 use crate::monitor::tests::{FakeShards, Fault, cids, conn, connect, exchange, get, page, serve};
 
 /// Upper bound on the response time in these tests. A request stuck behind an idle connection would

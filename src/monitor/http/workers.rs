@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 use std::{io, mem, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded, select, tick};
+use gnatsd_access::http::{Request, Response, ResponseFormat};
+use gnatsd_access::tls::{Scratch, Session};
 
 use super::budget::{EncodedResponse, MemoryBudget};
 use super::connection_limit::CONNECTIONS_MAX;
 use super::events::{Event, EventSender, Outcome};
 use super::site::{Effort, Site, TICK};
-use crate::http::{Request, Response, ResponseFormat};
-use crate::tls::{Scratch, Session};
 
 /// Number of jobs of one kind and from one network that the workers have at a time. Further ones
 /// wait, so that a burst from one address delays another address only by this number.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use gnatsd_access::auth::jwt::unverified_claims;
 use gnatsd_core::accounts::{
     Account, Accounts, DestinationSpec, ExportSpec, ImportSpec, Kind, Latency, ResponseType,
     Sampling,
@@ -15,7 +16,6 @@ use serde_json::{Value, json};
 use super::accounts::usages;
 use super::subsz::Subsz;
 use super::{Content, PageError, Request};
-use crate::auth::jwt::unverified_claims;
 use crate::monitor::query::InvalidParameter;
 
 /// Content of the `/accountz` page.

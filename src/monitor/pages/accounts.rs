@@ -6,12 +6,12 @@ use std::sync::Arc;
 use gnatsd_core::accounts::Account;
 use gnatsd_core::engine::snapshot::{self, ConnLoad};
 use gnatsd_core::interest::AccountId;
+use gnatsd_edge::shard::control::ShardReport;
 use serde::Serialize;
 
 use super::{Content, PageError, Request};
 use crate::monitor::shards::{ShardUnavailable, sum};
 use crate::monitor::survey::{Usage, Usages, account_usages};
-use crate::shard::control::ShardReport;
 
 /// Content of the `/accstatz` page.
 #[derive(Serialize)]

@@ -4,10 +4,12 @@ use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
+use gnatsd_access::tls::{CertificateInfo, PeerCertificate, describe_suite};
 use gnatsd_core::accounts::{AccountId, intersection};
 use gnatsd_core::auth::ShownOrigin;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::ShardReport;
 use serde::Serialize;
 
 use super::subsz::{SubInfo, Subs, fill_details};
@@ -15,8 +17,6 @@ use super::{Content, PageError, Request};
 use crate::monitor::format;
 use crate::monitor::query::{InvalidParameter, Query, Window};
 use crate::monitor::shards::{ShardQueries, ShardUnavailable, sum};
-use crate::shard::control::ShardReport;
-use crate::tls::{CertificateInfo, PeerCertificate, describe_suite};
 
 /// Minimum number of connections that `/connz` buffers before sorting them and discarding the
 /// excess.

@@ -1,5 +1,6 @@
 //! `/jsz`: the state of JetStream in the form of nats-server 2.15, and its parts in other pages.
 
+use gnatsd_config::JETSTREAM_API_LEVEL;
 use gnatsd_streams::interface::{
     AccountReport, Durability, Nanos, Report, ReportRequest, StreamReport, Usage,
 };
@@ -7,7 +8,6 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::{Content, PageError, Pages, Request};
-use crate::config::JETSTREAM_API_LEVEL;
 use crate::jetstream::StreamsHandle;
 use crate::monitor::http::Effort;
 use crate::monitor::query::{InvalidParameter, Query};

@@ -3,9 +3,8 @@
 
 use gnatsd_core::route::{Address, DownRoute, MemberStatus};
 use gnatsd_core::time::Time;
+use gnatsd_host::text::host_port;
 use serde::Serialize;
-
-use crate::text::host_port;
 
 /// Returns the host and the port of a route, as in `cluster.urls` of `/varz`.
 pub(super) fn url(address: &Address) -> String {

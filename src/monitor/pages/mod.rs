@@ -31,6 +31,9 @@ use std::thread;
 
 use gnatsd_core::engine::snapshot::RemoteSnapshot;
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::clock::Clock;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_host::published::Published;
 use gnatsd_shards::Handle;
 use serde::Serialize;
 
@@ -40,9 +43,6 @@ use super::http::Effort;
 use super::query::{InvalidParameter, Query};
 use super::shards::{ShardQueries, ShardUnavailable};
 use super::{ActiveConfig, format, json, process};
-use crate::published::Published;
-use crate::shard::clock::Clock;
-use crate::shard::control::Control;
 pub use accounts::{AccountStats, Messages};
 pub use connz::type_name;
 

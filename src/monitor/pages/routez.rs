@@ -1,16 +1,16 @@
 //! `/routez`: the connections to other servers.
 
+use gnatsd_config::ClusterOptions;
 use gnatsd_core::engine::snapshot::{RouteSnapshot, SubjectLists};
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::RouteReport;
 use serde::Serialize;
 
 use super::members::{DownRouteInfo, MemberInfo};
 use super::subsz::{SubInfo, Subs, fill_details};
 use super::{Content, PageError, Request};
-use crate::config::ClusterOptions;
 use crate::monitor::format;
 use crate::monitor::query::Query;
-use crate::shard::control::RouteReport;
 
 /// Content of the `/routez` page.
 #[derive(Serialize)]

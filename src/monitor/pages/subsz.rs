@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use gnatsd_core::accounts::{AccountId, Accounts};
 use gnatsd_core::engine::snapshot::{InterestStats, ShardStats, SubSnapshot};
 use gnatsd_core::subject;
+use gnatsd_edge::shard::control::ShardReport;
 use serde::Serialize;
 
 use super::{Content, PageError, Request};
 use crate::monitor::query::{InvalidParameter, Query, Window};
 use crate::monitor::shards::{ShardQueries, ShardUnavailable, sum};
-use crate::shard::control::ShardReport;
 
 /// Parameters of a `/subsz` request.
 #[derive(Clone, Debug)]

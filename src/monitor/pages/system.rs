@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use gnatsd_core::interest::AccountId;
+use gnatsd_edge::shard::clock::Clock;
 
 use super::healthz::{self, Unhealthy};
 use super::{PageError, Pages, Request, account_detail, accounts, jsz, statsz};
 use crate::monitor::query::Query;
 use crate::monitor::survey::Usage;
-use crate::shard::clock::Clock;
 
 impl Pages {
     /// Creates the page at `path`. This does not count as an HTTP request.

@@ -1,11 +1,11 @@
 //! `/varz`: general information and statistics of the server, from the table in `figures`.
 
+use gnatsd_edge::shard::control::ShardReport;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::Value;
 
 use super::figures::{Figure, Source, Varz};
 use super::{Content, PageError, Request};
-use crate::shard::control::ShardReport;
 
 /// Creates the `/varz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
@@ -51,14 +51,15 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
+    use gnatsd_config::Options;
     use gnatsd_core::engine::Limits;
     use gnatsd_core::engine::snapshot::{InterestStats, ShardStats};
     use gnatsd_core::proto::info::ServerInfo;
     use gnatsd_core::time::Time;
+    use gnatsd_host::published::Published;
     use gnatsd_shards::LoopStats;
 
     use super::*;
-    use crate::config::Options;
     use crate::monitor::ActiveConfig;
     use crate::monitor::pages::figures::Source::{EachShard, Server, Sum, SumAndEachShard};
     use crate::monitor::pages::figures::field;
@@ -66,7 +67,6 @@ mod tests {
     use crate::monitor::tests::{
         self, FakeShards, config, get, keys, page, reported, serve, serve_config,
     };
-    use crate::published::Published;
 
     #[test]
     fn new_figure_needs_one_entry() {

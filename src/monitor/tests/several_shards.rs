@@ -4,10 +4,10 @@
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::{ConnSnapshot, InterestStats, Page, ShardStats, SubSnapshot};
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::{Control, ShardReport};
 use gnatsd_shards::{Config, DriverChoice, Io, Lanes, Next, Runtime, Service, ShardId};
 
 use super::*;
-use crate::shard::control::{Control, ShardReport};
 
 /// Number of open connections on each mock shard. The first two are large enough to require
 /// pagination.

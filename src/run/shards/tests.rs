@@ -5,14 +5,14 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
+use gnatsd_config::Prepared;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::port::{PortKind, Ports};
+use gnatsd_edge::listen::Accepted;
+use gnatsd_edge::shard::roll_out;
 use gnatsd_shards::DriverChoice;
 
 use super::*;
-use crate::config::Prepared;
-use crate::listen::Accepted;
-use crate::shard::roll_out;
 
 /// Maximum time that a test waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(20);

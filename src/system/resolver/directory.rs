@@ -5,11 +5,10 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use gnatsd_access::auth::jwt::TOKEN_BYTES_MAX;
+use gnatsd_access::auth::nkey::{self, KeyKind};
+use gnatsd_host::text::error_text;
 use rustix::fs::OFlags;
-
-use crate::auth::jwt::TOKEN_BYTES_MAX;
-use crate::auth::nkey::{self, KeyKind};
-use crate::text::error_text;
 
 /// State of a JWT, which the end of its file name shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

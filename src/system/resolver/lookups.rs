@@ -4,9 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
+use gnatsd_access::auth::jwt::Denial;
 use gnatsd_core::auth::AccountTerms;
-
-use crate::auth::jwt::Denial;
 
 /// The rest of a login, which needs the JWT of its account.
 pub(super) type Waiter = Box<dyn FnOnce(Result<Arc<AccountTerms>, Denial>) + Send>;

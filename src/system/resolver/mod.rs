@@ -24,17 +24,17 @@ use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use gnatsd_access::auth::jwt::Denial;
+use gnatsd_config::ResolverOptions;
 use gnatsd_core::accounts::Accounts;
 use gnatsd_core::auth::AccountTerms;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_host::published::Published;
+use gnatsd_host::text::error_text;
 use gnatsd_shards::Handle;
 
-use crate::auth::jwt::Denial;
-use crate::config::ResolverOptions;
 use crate::jetstream::StreamsHandle;
 use crate::monitor::Pages;
-use crate::published::Published;
-use crate::shard::control::Control;
-use crate::text::error_text;
 pub use worker::NewAccounts;
 use worker::{Command, Worker};
 

@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
+use gnatsd_access::auth::jwt::Outline;
 use gnatsd_core::link::protocol::Message;
+use gnatsd_host::logging::LimitedLog;
 use jiff::Timestamp;
 use log::{debug, info};
 use serde_json::{Value, json};
@@ -12,8 +14,6 @@ use serde_json::{Value, json};
 use super::directory::is_account_key;
 use super::store::Store;
 use super::tenants::Tenants;
-use crate::auth::jwt::Outline;
-use crate::logging::LimitedLog;
 use crate::monitor::Pages;
 use crate::system::envelope::{Envelopes, to_json};
 use crate::system::link::Output;

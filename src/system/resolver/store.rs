@@ -5,12 +5,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use gnatsd_access::auth::jwt::{AccountJwt, Denial, Outline, Trust, hash_of};
+use gnatsd_config::ResolverOptions;
 use jiff::Timestamp;
 use log::{error, warn};
 
 use super::directory::{Directory, State};
-use crate::auth::jwt::{AccountJwt, Denial, Outline, Trust, hash_of};
-use crate::config::ResolverOptions;
 
 /// Time after a push or deletion in which other members may still send the JWT before it.
 const SPREAD_TIME: Duration = Duration::from_secs(10);

@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem;
 use std::sync::Arc;
 
+use gnatsd_access::auth::jwt::AccountJwt;
 use gnatsd_core::accounts::{AccountSpec, Accounts};
 use gnatsd_core::auth::AccountTerms;
 use gnatsd_core::quote::Printable;
 use gnatsd_streams::interface::Quota;
-
-use crate::auth::jwt::AccountJwt;
 
 /// Public key of an account.
 type Key = Arc<str>;

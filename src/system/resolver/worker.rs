@@ -7,8 +7,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select, Sender, bounded, unbounded};
+use gnatsd_access::auth::jwt::Denial;
+use gnatsd_config::ResolverOptions;
 use gnatsd_core::accounts::Accounts;
 use gnatsd_core::link::protocol::Operation;
+use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::links::LinkOwner;
+use gnatsd_host::logging::LimitedLog;
+use gnatsd_host::published::Published;
 use gnatsd_shards::Handle;
 use jiff::Timestamp;
 use log::{error, warn};
@@ -18,14 +24,8 @@ use super::lookups::{Lookups, Waiter};
 use super::requests::{self, Received, Requests};
 use super::store::Store;
 use super::tenants::Tenants;
-use crate::auth::jwt::Denial;
-use crate::config::ResolverOptions;
 use crate::jetstream::StreamsHandle;
-use crate::logging::LimitedLog;
 use crate::monitor::{Pages, ResolverFacts};
-use crate::published::Published;
-use crate::shard::control::Control;
-use crate::shard::links::LinkOwner;
 use crate::system::link::{HandOver, Link, LinkReader, Output, REOPEN_PAUSE};
 
 /// Time after which a step takes no more commands, and then no more messages.

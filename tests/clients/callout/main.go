@@ -1,8 +1,8 @@
 // Verifies an auth callout request of gnatsd with Go's libraries, and prints their answer.
 //
-// If the request changes, the test in src/auth/tests/go_library.rs prints it. Then run, in tests/clients:
+// If the request changes, the test in src/access/src/auth/tests/go_library.rs prints it. Then run, in tests/clients:
 //
-//	go run ./callout REQUEST >../../src/auth/tests/go_library.json
+//	go run ./callout REQUEST >../../src/access/src/auth/tests/go_library.json
 package main
 
 import (
@@ -24,7 +24,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// repeated stands in for random bytes, so that the keys are those in src/auth/fuzzing.rs.
+// repeated stands in for random bytes, so that the keys are those in src/access/src/auth/fuzzing.rs.
 func repeated(value byte) *bytes.Reader {
 	return bytes.NewReader(bytes.Repeat([]byte{value}, 32))
 }

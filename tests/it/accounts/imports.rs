@@ -1,10 +1,10 @@
 //! Streams and services that the account P exports, together with permissions and reloads.
 
+use gnatsd_support::{Message, Server, both_drivers, on_shards};
 use serde_json::Value;
 
 use super::{NOTHING, accounts, login, publish, received, user};
 use crate::reload::reload;
-use crate::support::{Message, Server, both_drivers, on_shards};
 
 const EXPORTS: &str = r#"exports: [{stream: "ev.>"}, {service: "svc.*"}]"#;
 const STREAM: &str = r#"imports: [{stream: {account: P, subject: "ev.*.*"}, to: "in.$2.$1"}]"#;

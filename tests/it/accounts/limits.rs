@@ -1,8 +1,9 @@
 //! The limits of an account, on all shards and across reloads.
 
+use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers, on_shards, wait_until};
+
 use super::{accounts, assert_refused, credentials, login, publish};
 use crate::reload::reload;
-use crate::support::{RawClient, Server, TIMEOUT, both_drivers, on_shards, wait_until};
 
 const FULL: &str = "maximum account active connections exceeded";
 

@@ -1,9 +1,10 @@
 //! Which account a client enters, and that it sees no other.
 
+use gnatsd_support::certs::{Subject, tls_builder};
+use gnatsd_support::{Authority, Nkey, Server, TlsClient, both_drivers, on_shards};
+
 use super::{NOTHING, accounts, assert_refused, credentials, login, publish, received, user};
 use crate::reload::{reload, reload_fails};
-use crate::support::certs::{Subject, tls_builder};
-use crate::support::{Authority, Nkey, Server, TlsClient, both_drivers, on_shards};
 
 const VIOLATION: &str = "Authorization Violation";
 const ANONYMOUS: &str = r#"{"verbose":false}"#;

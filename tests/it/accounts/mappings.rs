@@ -1,8 +1,9 @@
 //! Subject mappings, together with permissions, imports and reloads.
 
+use gnatsd_support::{Server, both_drivers, on_shards};
+
 use super::{NOTHING, accounts, login, publish, received, user};
 use crate::reload::reload;
-use crate::support::{Server, both_drivers, on_shards};
 
 #[test]
 fn top_level_mappings_follow_each_reload() {

@@ -1,8 +1,9 @@
 //! Accounts in a cluster of real servers.
 
+use gnatsd_support::{Driver, RawClient, Server, TIMEOUT, both_drivers, wait_until};
+
 use super::{Group, wait_complete};
 use crate::reload::reload;
-use crate::support::{Driver, RawClient, Server, TIMEOUT, both_drivers, wait_until};
 
 /// Accounts of all tests. `A` imports a stream and a service from `P`.
 const ACCOUNTS: &str = r#"

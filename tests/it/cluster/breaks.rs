@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::cluster::member_with_routes;
+use gnatsd_support::load::{Publisher, StopOnDrop};
+use gnatsd_support::{
+    Body, Checker, Driver, Message, RawClient, Report, Server, heavy, is_soak_run, long, on_shards,
+    wait_until,
+};
 use rustix::process::Signal;
 
 use super::proxy::{Cut, Proxy};
 use super::{EVENT_TIMEOUT, Group, wait_complete};
-use crate::support::cluster::member_with_routes;
-use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::{
-    Body, Checker, Driver, Message, RawClient, Report, Server, heavy, is_soak_run, long, on_shards,
-    wait_until,
-};
 
 /// Number of messages that each publisher sends in each phase of the test.
 const MESSAGES: u64 = 1000;

@@ -4,15 +4,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use gnatsd_tiers::by_tier;
-
-use super::{EVENT_TIMEOUT, Group};
-use crate::support::cluster::cluster_conf;
-use crate::support::load::{Publisher, StopOnDrop, publication};
-use crate::support::{
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::load::{Publisher, StopOnDrop, publication};
+use gnatsd_support::{
     Body, Checker, Message, RawClient, Server, heavy, is_soak_run, long, on_shards,
     on_shards_with_moves, wait_until,
 };
+use gnatsd_tiers::by_tier;
+
+use super::{EVENT_TIMEOUT, Group};
 
 /// Number of members per queue group in test case L4.
 const MEMBERS: u64 = 200;

@@ -6,12 +6,12 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use gnatsd_core::port::PortKind;
-
-use super::{EVENT_TIMEOUT, Group, time_to_complete, wait_complete};
-use crate::support::cluster::{cluster_conf, member, member_with_routes};
-use crate::support::{
+use gnatsd_support::cluster::{cluster_conf, member, member_with_routes};
+use gnatsd_support::{
     RawClient, Server, heavy, is_soak_run, long, on_shards, reserve_port, wait_until,
 };
+
+use super::{EVENT_TIMEOUT, Group, time_to_complete, wait_complete};
 
 /// Time allowed for a peer server to identify itself.
 const SILENCE_MAX: Duration = Duration::from_secs(2);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use gnatsd_support::cluster::{cluster_conf, member_with_routes};
+use gnatsd_support::{Driver, Server, TIMEOUT, both_drivers, repeat_if_delayed};
 use rustix::process::Signal;
 
 use super::proxy::{Cut, Proxy};
-use crate::support::cluster::{cluster_conf, member_with_routes};
-use crate::support::{Driver, Server, TIMEOUT, both_drivers, repeat_if_delayed};
 
 /// Number of messages for the queue group.
 const MESSAGES: usize = 100;

@@ -1,13 +1,13 @@
 //! What monitoring says about members that crash, leave or stop answering.
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Driver, Server, TIMEOUT, both_drivers, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::proxy::{Cut, Proxy};
 use crate::monitoring::{metrics, wait_state};
 use crate::reload::reload;
-use crate::support::cluster::cluster_conf;
-use crate::support::{Driver, Server, TIMEOUT, both_drivers, wait_until};
 
 /// Returns the configuration of a member with a route to each of the `seeds`.
 fn conf(name: &str, seeds: &[&Server], more: &str) -> String {

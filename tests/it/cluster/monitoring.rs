@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use gnatsd_support::cluster::{member, member_with_routes};
+use gnatsd_support::{Server, both_drivers, reserve_port, wait_until};
 use serde_json::{Value, json};
 
 use super::EVENT_TIMEOUT;
-use crate::support::cluster::{member, member_with_routes};
-use crate::support::{Server, both_drivers, reserve_port, wait_until};
 
 /// Waits until `connect_urls` in `/varz` equals `urls`.
 #[track_caller]

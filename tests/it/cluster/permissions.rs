@@ -1,7 +1,7 @@
 //! Permissions in the `cluster` block, which limit the subscriptions that servers exchange.
 
-use crate::support::both_drivers;
-use crate::support::cluster::member;
+use gnatsd_support::both_drivers;
+use gnatsd_support::cluster::member;
 
 #[test]
 fn servers_exchange_only_allowed_subscriptions() {

@@ -1,8 +1,9 @@
 //! Other servers that get no route, or that lose it.
 
+use gnatsd_support::cluster::{cluster_conf, member};
+use gnatsd_support::{Driver, RawClient, Server, both_drivers, wait_until};
+
 use super::EVENT_TIMEOUT;
-use crate::support::cluster::{cluster_conf, member};
-use crate::support::{Driver, RawClient, Server, both_drivers, wait_until};
 
 /// Starts a server and connects a mock peer that has no credentials. `inside` is added to the
 /// `cluster` block, and `outside` to the top level of the configuration.

@@ -1,11 +1,12 @@
 //! TLS on the routes between servers.
 
-use super::{EVENT_TIMEOUT, check_delivery};
-use crate::reload::reload;
-use crate::support::cluster::{cluster_conf, member, member_with_routes};
-use crate::support::{
+use gnatsd_support::cluster::{cluster_conf, member, member_with_routes};
+use gnatsd_support::{
     Authority, Builder, Driver, Identity, RawClient, Server, TlsClient, both_drivers, process,
 };
+
+use super::{EVENT_TIMEOUT, check_delivery};
+use crate::reload::reload;
 
 /// Settings for a `cluster` block with TLS.
 const TLS: &str = "tls {

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
+use gnatsd_support::{TIMEOUT, on_shards};
+
 use super::*;
-use crate::support::{TIMEOUT, on_shards};
 
 #[test]
 fn payload_after_a_padded_size_is_only_stored() {

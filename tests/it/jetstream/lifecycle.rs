@@ -3,11 +3,11 @@
 use std::fs;
 use std::process::Command;
 
+use gnatsd_support::{TIMEOUT, both_drivers, on_shards};
 use rustix::process::Signal;
 
 use super::*;
 use crate::reload::{reload, reload_fails};
-use crate::support::{TIMEOUT, both_drivers, on_shards};
 
 const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.S.c r 0\r\n\r\n";
 
@@ -151,7 +151,7 @@ fn reload_changes_limits_accounts_and_the_domain_and_keeps_the_data() {
         fill(&mut login(&server, "a"), &["new", "account"]);
         reload(&server, &format!("{ACCOUNTS}\njetstream {{ domain: hub }}"));
         let mut a = login(&server, "a");
-        crate::support::wait_until(TIMEOUT, "the stream of A", || {
+        gnatsd_support::wait_until(TIMEOUT, "the stream of A", || {
             request(&mut a, "S", "")["seq"] == 2
         });
         assert_eq!(request(&mut a, "$JS.hub.API.INFO", "")["domain"], "hub");

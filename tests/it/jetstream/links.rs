@@ -1,9 +1,9 @@
 //! The way of messages and requests between the shards and the streams.
 
+use gnatsd_support::{TIMEOUT, on_shards};
 use rustix::process::Signal;
 
 use super::*;
-use crate::support::{TIMEOUT, on_shards};
 
 #[test]
 fn forged_header_does_not_reach_another_account() {

@@ -1,9 +1,9 @@
 //! Streams on the monitoring port and in the system account.
 
+use gnatsd_support::TIMEOUT;
 use rustix::process::Signal;
 
 use super::*;
-use crate::support::TIMEOUT;
 
 #[test]
 fn pages_show_streams_and_consumers_but_no_links() {

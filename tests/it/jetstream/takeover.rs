@@ -8,8 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use gnatsd_support::TIMEOUT;
+
 use super::*;
-use crate::support::TIMEOUT;
 
 fn samples() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/jetstream/go-stores")

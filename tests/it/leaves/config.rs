@@ -1,8 +1,9 @@
 //! Mistakes in the block `leafnodes`, and its reloads.
 
+use gnatsd_support::{Driver, Server, TIMEOUT, both_drivers};
+
 use super::pair::{VIOLATION, client, expect_joined, expect_path, hub, hub_conf, leaf, url};
 use crate::reload::{reload, reload_fails};
-use crate::support::{Driver, Server, TIMEOUT, both_drivers};
 
 #[test]
 fn mistakes_fail_the_check_and_show_no_secret() {

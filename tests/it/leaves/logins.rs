@@ -1,9 +1,10 @@
 //! The logins of leaves, and the accounts that they select.
 
+use gnatsd_support::{Driver, Nkey, Server, both_drivers};
+
 use super::pair::{
     ACCOUNTS, VIOLATION, expect_joined, expect_path, expect_refused, hub, leaf, url,
 };
-use crate::support::{Driver, Nkey, Server, both_drivers};
 
 #[test]
 fn users_of_the_block_select_accounts_and_replace_those_of_clients() {

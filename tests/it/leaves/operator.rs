@@ -1,12 +1,12 @@
 //! A leaf in operator mode, which gets the JWTs of accounts from its hub.
 
+use gnatsd_support::{Driver, Nkey, Server, TIMEOUT, reserve_port, wait_until};
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::pair::{expect_path, hub, url};
 use crate::operator::{A, SYSTEM, Tenant, full, push};
 use crate::reload::reload;
-use crate::support::{Driver, Nkey, Server, TIMEOUT, reserve_port, wait_until};
 
 /// Returns the configuration of a leaf that compares its JWTs at this `interval`.
 fn conf(hub: &Server, accounts: &[Tenant], interval: &str) -> String {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Builder, Driver, RawClient, Server, TIMEOUT, wait_until};
+use gnatsd_support::{Builder, Driver, RawClient, Server, TIMEOUT, wait_until};
 
 /// Accounts `A` and `B`, with the users `a` and `b`.
 pub(super) const ACCOUNTS: &str =

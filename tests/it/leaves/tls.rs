@@ -3,9 +3,10 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
+use gnatsd_support::certs::Subject;
+use gnatsd_support::{Authority, Builder, Driver, Identity, TIMEOUT, both_drivers, wait_until};
+
 use super::pair::{ACCOUNTS, VIOLATION, expect_joined, expect_refused, hub, leaf, url};
-use crate::support::certs::Subject;
-use crate::support::{Authority, Builder, Driver, Identity, TIMEOUT, both_drivers, wait_until};
 
 /// Returns a `tls` block with the files of [`with_files`], and further `keys`.
 pub(super) fn tls(keys: &str) -> String {

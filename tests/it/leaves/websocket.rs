@@ -3,15 +3,15 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use gnatsd::websocket::LeafRequest;
+use gnatsd_access::websocket::LeafRequest;
+use gnatsd_support::certs::Subject;
+use gnatsd_support::{Authority, Driver, Server, TIMEOUT, both_drivers};
 
 use super::pair::{
     ACCOUNTS, VIOLATION, expect_joined, expect_path, expect_refused, hub, hub_conf, leaf,
 };
 use super::tls::{tls, with_files};
 use crate::reload::reload;
-use crate::support::certs::Subject;
-use crate::support::{Authority, Driver, Server, TIMEOUT, both_drivers};
 
 fn websocket(keys: &str) -> String {
     format!("websocket {{ listen: '127.0.0.1:-1', no_tls: true, {keys} }}\n")

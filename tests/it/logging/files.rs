@@ -4,11 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use gnatsd_support::{Server, both_drivers, repeat_if_delayed, wait_until};
+
 use super::{
     LOG_TIMEOUT, assert_serves_and_stops, can_mount, in_mount_namespace, logged_numbers,
     publish_numbers, reported_losses,
 };
-use crate::support::{Server, both_drivers, repeat_if_delayed, wait_until};
 
 /// Returns the log files in a directory, from the oldest to the current one.
 fn log_files(directory: &Path) -> Vec<PathBuf> {

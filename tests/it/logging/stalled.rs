@@ -5,6 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use gnatsd_support::{Server, both_drivers, wait_until};
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat};
 use rustix::process::Signal;
 
@@ -12,7 +13,6 @@ use super::{
     LOG_TIMEOUT, REOPEN_IGNORED, STOP_TIMEOUT, assert_serves_and_stops, logged_numbers,
     publish_numbers, reported_losses, wait_for_line_before_answer,
 };
-use crate::support::{Server, both_drivers, wait_until};
 
 /// Message count large enough for the trace output to overflow the log queue.
 const FLOOD: usize = 100_000;

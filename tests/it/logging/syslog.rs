@@ -5,13 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::net::{UnixDatagram, UnixListener};
 use std::process::{Command, Output};
 
+use gnatsd_support::{Driver, Server, both_drivers, reserve_port, wait_until};
 use rustix::process::Signal;
 
 use super::{
     LOG_TIMEOUT, REOPEN_IGNORED, assert_serves_and_stops, can_mount, in_mount_namespace,
     publish_numbers,
 };
-use crate::support::{Driver, Server, both_drivers, reserve_port, wait_until};
 
 /// Shell command that mounts a test directory over `/dev` and `/var/run`, hiding the host's syslog
 /// sockets.

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
+use gnatsd_support::{Driver, Server, TIMEOUT, heavy, on_shards, process, wait_until};
+
 use super::inputs::{self, Clients, Input, MIB};
-use crate::support::{Driver, Server, TIMEOUT, heavy, on_shards, process, wait_until};
 
 /// Value of `max_pending` in bytes.
 const MAX_PENDING: usize = 8 * MIB;

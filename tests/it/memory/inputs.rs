@@ -5,9 +5,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::background::{while_flooding, while_reading};
-use crate::support::load::publication;
-use crate::support::{Builder, Driver, RawClient, Server, TIMEOUT, long, process, wait_until};
+use gnatsd_support::background::{while_flooding, while_reading};
+use gnatsd_support::load::publication;
+use gnatsd_support::{Builder, Driver, RawClient, Server, TIMEOUT, long, process, wait_until};
 
 pub(super) const MIB: usize = 1024 * 1024;
 

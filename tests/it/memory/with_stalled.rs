@@ -5,14 +5,15 @@ use std::collections::VecDeque;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::inputs::{self, Clients, INPUTS, Input, MIB, credentials};
-use crate::shards::stalled::{DATA_MAX_KIB, OPEN_MAX, STALLED, limit_memory};
-use crate::support::background::while_flooding;
-use crate::support::load::{TINY_RCVBUF, publication};
-use crate::support::soak::long_time;
-use crate::support::{
+use gnatsd_support::background::while_flooding;
+use gnatsd_support::load::{TINY_RCVBUF, publication};
+use gnatsd_support::soak::long_time;
+use gnatsd_support::{
     Driver, RawClient, Server, TIMEOUT, Times, heavy, long, on_shards, process, wait_until,
 };
+
+use super::inputs::{self, Clients, INPUTS, Input, MIB, credentials};
+use crate::shards::stalled::{DATA_MAX_KIB, OPEN_MAX, STALLED, limit_memory};
 
 /// Divisor for the sizes of the inputs in the short version.
 const SHORT_DIVISOR: usize = 50;

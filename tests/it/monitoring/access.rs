@@ -3,9 +3,10 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use gnatsd_support::certs::tls_builder;
+use gnatsd_support::{Authority, RawClient, Server, TlsClient, both_drivers, http, process};
+
 use crate::reload::{reload, reload_fails};
-use crate::support::certs::tls_builder;
-use crate::support::{Authority, RawClient, Server, TlsClient, both_drivers, http, process};
 
 /// `Authorization` for the user `op` with the password `s3cret`.
 const BASIC: &str = "Basic b3A6czNjcmV0";
@@ -142,7 +143,7 @@ fn https_serves_several_requests_and_long_pages() {
         let authority = Authority::new();
         let conf = format!("https: \"127.0.0.1:-1\"\nhttp_authorization {{ token: \"{HASH}\" }}");
         let server = tls_builder(driver, &authority, "", &conf).start();
-        let port = server.wait_address("Starting https monitor on ", crate::support::TIMEOUT);
+        let port = server.wait_address("Starting https monitor on ", gnatsd_support::TIMEOUT);
         let address = ([127, 0, 0, 1], port.unwrap()).into();
         let config = TlsClient::new(&authority).config();
         let mut subscriber = server.tls_client(&config);
@@ -220,7 +221,7 @@ fn wrong_credentials_are_counted_and_logged_at_a_limited_rate() {
             );
             server.wait_log(
                 "Many logins on the monitoring port fail",
-                crate::support::TIMEOUT,
+                gnatsd_support::TIMEOUT,
             );
             let log = server.log();
             let errors = log.lines().filter(|line| line.contains("[ERR] 127.0.0.1:"));

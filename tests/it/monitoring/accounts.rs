@@ -1,10 +1,10 @@
 //! Accounts on the start page, in `/subjectz` and in the series of the exporter.
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Server, both_drivers};
 use serde_json::{Value, json};
 
 use super::{login_as, metrics, wait_state};
-use crate::support::cluster::cluster_conf;
-use crate::support::{Server, both_drivers};
 
 const ACCOUNTS: &str = "sample_subjects: true
     accounts {

@@ -13,6 +13,8 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use gnatsd_support::cluster::{cluster_conf, member};
+use gnatsd_support::{Builder, Driver, RawClient, Server, TIMEOUT, reserve_port, wait_until};
 use gnatsd_tiers::is_second_tier;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
@@ -25,8 +27,6 @@ use crate::callout;
 use crate::jetstream::{fill, login, request};
 use crate::operator::{self, A, push, try_push};
 use crate::reload::{reload, reload_fails};
-use crate::support::cluster::{cluster_conf, member};
-use crate::support::{Builder, Driver, RawClient, Server, TIMEOUT, reserve_port, wait_until};
 use frozen::Frozen;
 use watched::{Effect, Watched};
 

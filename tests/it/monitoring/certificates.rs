@@ -2,10 +2,9 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
+use gnatsd_support::certs::{Subject, tls_builder};
+use gnatsd_support::{Authority, TlsClient, on_shards};
 use serde_json::{Value, json};
-
-use crate::support::certs::{Subject, tls_builder};
-use crate::support::{Authority, TlsClient, on_shards};
 
 #[test]
 fn each_client_has_its_own_certificate_if_logins_are_asked_for() {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use gnatsd_support::cluster::member;
+use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers, heavy, process, wait_until};
 use gnatsd_tiers::by_tier;
 use serde_json::{Value, json};
 
 use super::{login_as, metrics, wait_state};
 use crate::reload::reload;
-use crate::support::cluster::member;
-use crate::support::{RawClient, Server, TIMEOUT, both_drivers, heavy, process, wait_until};
 
 const CONNECTIONS: usize = 1000;
 const USERS: usize = 7;

@@ -1,12 +1,12 @@
 //! Fields and parameters of the JSON pages that depend on options, TLS and real clients.
 
+use gnatsd_support::certs::tls_builder;
+use gnatsd_support::{Authority, Server, TIMEOUT, TlsClient, both_drivers, wait_until};
 use rustls::version::{TLS12, TLS13};
 use serde_json::{Value, json};
 
 use super::login_as;
 use crate::reload::reload;
-use crate::support::certs::tls_builder;
-use crate::support::{Authority, Server, TIMEOUT, TlsClient, both_drivers, wait_until};
 
 /// Returns one field of each connection in `/connz`.
 fn column(server: &Server, query: &str, field: &str) -> Value {

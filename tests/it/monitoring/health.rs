@@ -5,12 +5,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Instant;
 
-use rustix::process::Signal;
-
-use crate::support::certs::tls_builder;
-use crate::support::{
+use gnatsd_support::certs::tls_builder;
+use gnatsd_support::{
     Authority, RawClient, Server, TIMEOUT, TlsClient, both_drivers, http, reserve_port,
 };
+use rustix::process::Signal;
 
 /// Number of requests in a burst.
 const BURST: usize = 60;

@@ -1,9 +1,9 @@
 //! Leaf connections on the pages of both ends.
 
+use gnatsd_support::{Server, TIMEOUT, both_drivers, reserve_port, wait_until};
 use serde_json::json;
 
 use super::{login_as, metrics, wait_state};
-use crate::support::{Server, TIMEOUT, both_drivers, reserve_port, wait_until};
 use crate::system::assert_has;
 
 /// Returns the block of a hub that accepts leaves on `port`.

@@ -1,12 +1,12 @@
 //! `/statez`: the state of the server with its causes, its history and its lists.
 
+use gnatsd_support::cluster::member_with_routes;
+use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers, reserve_port, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{login_as, metrics, wait_state};
 use crate::reload::{reload, reload_fails};
-use crate::support::cluster::member_with_routes;
-use crate::support::{RawClient, Server, TIMEOUT, both_drivers, reserve_port, wait_until};
 
 /// Waits until the state has the causes of these kinds, and returns the page.
 #[track_caller]

@@ -1,10 +1,10 @@
 //! Logins with JWTs, beside reloads, monitoring and an auth service.
 
-use gnatsd::auth::jwt::unverified_claims;
+use gnatsd_access::auth::jwt::unverified_claims;
+use gnatsd_support::{Driver, TIMEOUT, both_drivers};
 
 use super::*;
 use crate::reload::{reload, reload_fails};
-use crate::support::{Driver, TIMEOUT, both_drivers};
 
 fn update(server: &Server, account: Tenant, jwt: &str) {
     assert_eq!(

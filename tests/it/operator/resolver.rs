@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Driver, TIMEOUT, wait_until};
 use tempfile::TempDir;
 
 use super::*;
 use crate::jetstream::fill;
 use crate::reload::reload;
-use crate::support::cluster::cluster_conf;
-use crate::support::{Driver, TIMEOUT, wait_until};
 
 fn start(conf: &str) -> Server {
     Server::with(Driver::Epoll)

@@ -1,7 +1,8 @@
 //! CONNECT: default options, the effect of each option, repeated CONNECTs, and the JSON syntax.
 
+use gnatsd_support::{Server, both_drivers};
+
 use super::wait_error_line;
-use crate::support::{Server, both_drivers};
 
 /// Options that async-nats sends in CONNECT. Options that are not set are `null`.
 const ASYNC_NATS_CONNECT: &str = r#"{"verbose":false,"pedantic":false,"jwt":null,"nkey":null,"sig":null,"name":null,"echo":true,"lang":"rust","version":"0.51.0","protocol":1,"tls_required":false,"user":null,"pass":null,"auth_token":null,"headers":true,"no_responders":true}"#;

@@ -1,7 +1,7 @@
 //! `/connz`: the reasons for closed connections, and the entry of an open connection.
 
-use crate::support::load::closed_entry;
-use crate::support::{RawClient, Server, both_drivers};
+use gnatsd_support::load::closed_entry;
+use gnatsd_support::{RawClient, Server, both_drivers};
 
 /// Client inputs, each paired with the close reason that `/connz` must report.
 ///

@@ -3,10 +3,10 @@
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 
+use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers};
 use serde_json::Value;
 
 use super::wait_error_line;
-use crate::support::{RawClient, Server, TIMEOUT, both_drivers};
 
 /// Invalid HPUB lines, each paired with the expected log message prefix.
 const INVALID_LINES: [(&str, &str); 12] = [

@@ -3,9 +3,8 @@
 use std::io::Read;
 use std::net::TcpStream;
 
+use gnatsd_support::{Server, both_drivers, builder};
 use serde_json::Value;
-
-use crate::support::{Server, both_drivers, builder};
 
 /// INFO fields that a server without authentication, TLS and cluster must omit.
 ///

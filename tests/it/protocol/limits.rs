@@ -4,8 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers, repeat_if_delayed, wait_until};
+
 use super::wait_error_line;
-use crate::support::{RawClient, Server, TIMEOUT, both_drivers, repeat_if_delayed, wait_until};
 
 /// Maximum scheduling delay tolerated while a client writes to a closing connection. The server
 /// only drains such input for 1 s.

@@ -1,8 +1,9 @@
 //! Syntax of protocol lines: upper and lower case, spaces, line ends, and the errors for invalid
 //! lines.
 
+use gnatsd_support::{Server, both_drivers};
+
 use super::wait_error_line;
-use crate::support::{Server, both_drivers};
 
 const UNKNOWN_OPERATION: &str = "-ERR 'Unknown Protocol Operation'\r\n";
 

@@ -1,6 +1,6 @@
 //! Matching of published subjects and subscribed patterns.
 
-use crate::support::{Server, both_drivers};
+use gnatsd_support::{Server, both_drivers};
 
 /// Test cases: published subject, subscription pattern, and whether they match.
 const CASES: [(&str, &str, bool); 62] = [

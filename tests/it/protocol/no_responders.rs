@@ -1,6 +1,6 @@
 //! Status message for a request that has no responders.
 
-use crate::support::{RawClient, Server, both_drivers};
+use gnatsd_support::{RawClient, Server, both_drivers};
 
 /// Suffix of the "no responders" message for a request to subject `a`.
 const STATUS_503: &str = "33 33\r\nNATS/1.0 503\r\nNats-Subject: a\r\n\r\n\r\n";

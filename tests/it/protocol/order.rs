@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::support::{Server, both_drivers};
+use gnatsd_support::{Server, both_drivers};
 
 #[test]
 fn replies_have_the_order_of_the_operations() {

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{
+use gnatsd_support::{
     Driver, RawClient, Server, TIMEOUT, assert_has_lasted, both_drivers, repeat_if_delayed,
 };
 

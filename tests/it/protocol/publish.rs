@@ -1,7 +1,8 @@
 //! PUB: delivery of messages, invalid subjects and payload sizes.
 
+use gnatsd_support::{Server, both_drivers};
+
 use super::wait_error_line;
-use crate::support::{Server, both_drivers};
 
 /// Subjects for which a client in pedantic mode receives an error.
 const INVALID_SUBJECTS: [&str; 9] = [

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::support::{RawClient, Server, both_drivers};
+use gnatsd_support::{RawClient, Server, both_drivers};
 
 /// Returns how many messages the client receives for each sid.
 fn count_by_sid(client: &mut RawClient) -> HashMap<String, usize> {

@@ -1,7 +1,8 @@
 //! SUB: valid subjects, sids, and the maximum number of subscriptions.
 
+use gnatsd_support::{Server, both_drivers};
+
 use super::wait_error_line;
-use crate::support::{Server, both_drivers};
 
 const INVALID_SUBJECTS: [&str; 12] = [
     ".foo", "foo.", "a..b", ">.d", "a.>.b", ".", "..", ">.>", "*.", ".*", "a.>.", ">.",

@@ -1,6 +1,6 @@
 //! UNSUB: with immediate effect, and after a maximum number of messages.
 
-use crate::support::{RawClient, Server, both_drivers};
+use gnatsd_support::{RawClient, Server, both_drivers};
 
 /// Publishes `count` empty messages to `a` and returns how many the client receives.
 #[track_caller]

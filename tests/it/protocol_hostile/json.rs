@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Server, both_drivers};
+use gnatsd_support::{Server, both_drivers};
 
 /// Configuration that allows protocol lines of up to 2 MB.
 const CONF: &str = "max_control_line: 2mb\n";

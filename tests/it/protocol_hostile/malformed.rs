@@ -1,7 +1,7 @@
 //! Test case P2: malformed protocol lines. Each must cause the right error and affect no other
 //! client.
 
-use crate::support::{RawClient, Server, both_drivers};
+use gnatsd_support::{RawClient, Server, both_drivers};
 
 const UNKNOWN_OPERATION: &[u8] = b"-ERR 'Unknown Protocol Operation'\r\n";
 const NO_MESSAGE: &[u8] = b"";

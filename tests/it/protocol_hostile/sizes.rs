@@ -1,7 +1,8 @@
 //! Test case P3: payload and header sizes from 0 to numbers that exceed every integer type.
 
+use gnatsd_support::{RawClient, Server, both_drivers};
+
 use super::wait_until_all_read;
-use crate::support::{RawClient, Server, both_drivers};
 
 /// Default maximum payload size, in bytes.
 const PAYLOAD_MAX: usize = 1_048_576;

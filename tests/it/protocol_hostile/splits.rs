@@ -5,11 +5,11 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use gnatsd_support::{Driver, Server, TIMEOUT, both_drivers};
 use socket2::SockRef;
 
 use super::transcripts::{CONF, NAME_BYTES, Outcome, TRANSCRIPTS};
 use super::wait_until_all_read;
-use crate::support::{Driver, Server, TIMEOUT, both_drivers};
 
 /// Maximum number of connections that are open at the same time.
 const CONNECTIONS_MAX: usize = 300;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{RawClient, Server, both_drivers};
+use gnatsd_support::{RawClient, Server, both_drivers};
 
 /// Configuration that allows protocol lines with 10 000 tokens.
 const CONF: &str = "max_control_line: 64kb\n";

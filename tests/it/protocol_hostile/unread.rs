@@ -108,7 +108,7 @@ fn both_methods_detect_unread_data() {
     use std::io::{Read, Write};
     use std::net::{TcpListener, TcpStream};
 
-    use crate::support::{TIMEOUT, wait_until};
+    use gnatsd_support::{TIMEOUT, wait_until};
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();

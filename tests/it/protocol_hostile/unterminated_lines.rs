@@ -1,7 +1,8 @@
 //! Test case P4: endless protocol lines on 1000 connections, before and after CONNECT.
 
+use gnatsd_support::{Server, both_drivers, process};
+
 use super::wait_until_all_read;
-use crate::support::{Server, both_drivers, process};
 
 const CONNECTIONS: usize = 1000;
 

@@ -2,8 +2,9 @@
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
+use gnatsd_support::{RawClient, Server, both_drivers, http, reserve_port};
+
 use super::{reload, reload_fails};
-use crate::support::{RawClient, Server, both_drivers, http, reserve_port};
 
 #[test]
 fn ports_move_and_clients_stay() {

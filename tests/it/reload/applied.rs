@@ -3,11 +3,11 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 
+use gnatsd_support::{Authority, Driver, Server, TlsClient, both_drivers, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{RELOAD_TIMEOUT, RELOADED, reload, reload_fails};
-use crate::support::{Authority, Driver, Server, TlsClient, both_drivers, wait_until};
 
 /// Returns a configuration in which user `a` may subscribe to `subjects`.
 fn user(subjects: &str) -> String {

@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{RELOAD_TIMEOUT, reload, reload_fails};
-use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::{
+use gnatsd_support::load::{Publisher, StopOnDrop};
+use gnatsd_support::{
     Authority, Case, Checker, RawClient, Report, Server, TlsClient, both_drivers, heavy, long,
     on_shards, wait_until,
 };
+
+use super::{RELOAD_TIMEOUT, reload, reload_fails};
 
 /// Number of messages that a publisher sends before waiting for the server, in test case C2.
 const BATCH: u64 = 500;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Authority, Builder, Driver, Server, both_drivers, wait_until};
 use serde_json::Value;
 
 use super::{RELOAD_TIMEOUT, reload, reload_fails};
-use crate::support::cluster::cluster_conf;
-use crate::support::{Authority, Builder, Driver, Server, both_drivers, wait_until};
 
 /// Starts a server whose `cluster` block also contains `more`.
 fn start(driver: Driver, routes: &[&Server], more: &str) -> Server {

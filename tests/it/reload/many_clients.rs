@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::{StopOnDrop, flood, publication, read_slowly};
+use gnatsd_support::{RawClient, Server, heavy, is_soak_run, long, on_shards, wait_until};
+
 use super::{RELOAD_TIMEOUT, reload};
-use crate::support::load::{StopOnDrop, flood, publication, read_slowly};
-use crate::support::{RawClient, Server, heavy, is_soak_run, long, on_shards, wait_until};
 
 /// Maximum duration of a reload in a soak run.
 const RELOAD_MAX: Duration = Duration::from_millis(1500);

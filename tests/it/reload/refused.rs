@@ -4,8 +4,9 @@ use std::fs;
 use std::io::Write;
 use std::process::Command;
 
+use gnatsd_support::{Authority, Driver, Server, wait_until};
+
 use super::{reload, reload_fails, reload_until};
-use crate::support::{Authority, Driver, Server, wait_until};
 
 #[test]
 fn a_refused_file_changes_nothing() {

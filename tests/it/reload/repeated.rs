@@ -1,9 +1,10 @@
 //! Memory, file descriptors and threads after many reloads in a row.
 
-use super::{RELOAD_TIMEOUT, reload};
-use crate::support::{
+use gnatsd_support::{
     Authority, RawClient, Server, both_drivers, heavy, long, process, wait_until,
 };
+
+use super::{RELOAD_TIMEOUT, reload};
 
 /// Configurations that the test cycles through. They differ in users, permissions, TLS, monitoring
 /// port and file paths.

@@ -12,12 +12,12 @@ mod server;
 
 use std::env;
 
+use gnatsd_support::{Driver, both_drivers, long};
+
 use gnatsd_tiers::by_tier;
 use options::{Config, Random};
 use probes::{Answers, answers, difference_of_early, early_clients};
 use server::{Files, Subject};
-
-use crate::support::{Driver, both_drivers, long};
 
 /// Number of reloads before the test moves on to a fresh server, which may be clustered.
 const SERIES: u64 = 25;

@@ -1,8 +1,9 @@
 //! Test case A2: without a login, operations have no effect on a server that requires one.
 
+use gnatsd_support::wire::TlsClient;
+use gnatsd_support::{Authority, Builder, Nkey, RawClient, Server, both_drivers};
+
 use super::{AUTH_VIOLATION_ERROR, connect_line, tls_builder, wait_log_line};
-use crate::support::wire::TlsClient;
-use crate::support::{Authority, Builder, Nkey, RawClient, Server, both_drivers};
 
 /// Protocol operations that must have no effect before the client has logged in.
 const OPERATIONS: [&str; 14] = [

@@ -1,7 +1,8 @@
 //! Delivery to wildcard subscriptions if the user may not receive some of the matching subjects.
 
+use gnatsd_support::{Driver, RawClient, Server, on_shards};
+
 use super::{login_json, wait_log_line};
-use crate::support::{Driver, RawClient, Server, on_shards};
 
 /// Number of messages published to a queue group.
 const MESSAGES: usize = 200;
@@ -258,7 +259,7 @@ fn denied_queue_groups() {
 #[track_caller]
 fn receive_shares(clients: &mut [&mut RawClient], count: usize) -> Vec<usize> {
     let mut shares = vec![0; clients.len()];
-    crate::support::wait_until(super::EVENT_TIMEOUT, "all messages", || {
+    gnatsd_support::wait_until(super::EVENT_TIMEOUT, "all messages", || {
         for (client, share) in clients.iter_mut().zip(&mut shares) {
             *share += client.messages_until_pong().len();
         }

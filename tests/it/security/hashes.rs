@@ -4,15 +4,16 @@
 
 use std::time::{Duration, Instant};
 
+use gnatsd_support::wire::TlsClient;
+use gnatsd_support::{
+    Authority, RawClient, Server, both_drivers, on_shards, repeat_if_delayed, wait_until,
+};
+
 use super::{
     AUTH_VIOLATION_ERROR, EVENT_TIMEOUT, connect_line, expect_login_refused, login_json,
     tls_builder,
 };
 use crate::reload::reload;
-use crate::support::wire::TlsClient;
-use crate::support::{
-    Authority, RawClient, Server, both_drivers, on_shards, repeat_if_delayed, wait_until,
-};
 
 /// bcrypt hash of `s3cret` with the minimum cost of 4.
 pub(super) const HASH: &str = "$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG";

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{
+    Builder, Server, assert_has_lasted, both_drivers, repeat_if_delayed, wait_until,
+};
+
 use super::{
     AUTH_TIMEOUT_ERROR, EVENT_TIMEOUT, connect_line, expect_in_any_order, expect_login_refused,
     login_json, wait_log_line,
-};
-use crate::support::{
-    Builder, Server, assert_has_lasted, both_drivers, repeat_if_delayed, wait_until,
 };
 
 /// Message logged for a failed login when no user list is configured.

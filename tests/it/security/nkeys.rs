@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
+use gnatsd_support::{Driver, Nkey, RawClient, Server, both_drivers};
+
 use super::{AUTH_VIOLATION_ERROR, connect_line, expect_login_refused, wait_log_line};
-use crate::support::{Driver, Nkey, RawClient, Server, both_drivers};
 
 /// Length of a nonce, in characters.
 const NONCE_LEN: usize = 15;

@@ -1,7 +1,8 @@
 //! Permissions of users: the forms of the configuration, the error messages and the log lines.
 
+use gnatsd_support::{Driver, RawClient, Server, both_drivers};
+
 use super::{EVENT_TIMEOUT, login_json, wait_log_line};
-use crate::support::{Driver, RawClient, Server, both_drivers};
 
 /// A user's permissions, with sample operations marked as allowed (`true`) or denied (`false`).
 struct Policy {

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::{EVENT_TIMEOUT, login_json};
-use crate::support::{
+use gnatsd_support::{
     Driver, Message, RawClient, Server, assert_has_lasted, on_shards, repeat_if_delayed,
 };
+
+use super::{EVENT_TIMEOUT, login_json};
 
 /// Starts a server with the users `service` and `asker`. `service` may only publish replies.
 ///

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::{
+    Authority, Identity, RawClient, TlsClient, both_drivers, heavy, long, wait_until,
+};
 use rustix::process::Signal;
 
 use super::{EVENT_TIMEOUT, tls_builder};
-use crate::support::load::StopOnDrop;
-use crate::support::{
-    Authority, Identity, RawClient, TlsClient, both_drivers, heavy, long, wait_until,
-};
 
 /// Number of threads that open client connections in a loop.
 const THREADS: usize = 4;

@@ -6,14 +6,14 @@ use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::Duration;
 
+use gnatsd_support::{
+    Authority, Builder, Driver, Nkey, RawClient, Server, TlsClient, both_drivers,
+};
 use rustix::process::Signal;
 
 use super::hashes::{HASH, SLOW_HASH};
 use super::{connect_line, login_json, tls_builder};
 use crate::reload::{reload, reload_fails};
-use crate::support::{
-    Authority, Builder, Driver, Nkey, RawClient, Server, TlsClient, both_drivers,
-};
 
 /// Number of times each login is repeated.
 const ROUNDS: usize = 6;

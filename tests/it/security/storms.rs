@@ -5,17 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::hashes::SLOW_HASH;
-use super::{AUTH_TIMEOUT_ERROR, EVENT_TIMEOUT, connect_line};
-use crate::support::load::StopOnDrop;
-use crate::support::soak::long_time;
-use crate::support::times::{measure_until, probe_until};
-use crate::support::watched_connections::{
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::soak::long_time;
+use gnatsd_support::times::{measure_until, probe_until};
+use gnatsd_support::watched_connections::{
     WatchedConnection, bounds, read_all_available, wait_until_all_closed,
 };
-use crate::support::{
+use gnatsd_support::{
     Driver, RawClient, Server, heavy, is_soak_run, on_shards, process, wait_until,
 };
+
+use super::hashes::SLOW_HASH;
+use super::{AUTH_TIMEOUT_ERROR, EVENT_TIMEOUT, connect_line};
 
 /// Number of clients that never log in.
 const CLIENTS_WITHOUT_LOGIN: usize = 2000;

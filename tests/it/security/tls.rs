@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
+use gnatsd_support::certs::Subject;
+use gnatsd_support::{
+    Authority, Driver, RawClient, Server, TlsClient, both_drivers, on_shards, repeat_if_delayed,
+};
 use rustls::ProtocolVersion;
 use rustls::crypto::aws_lc_rs::cipher_suite;
 use rustls::version::{TLS12, TLS13};
@@ -13,10 +17,6 @@ use rustls::version::{TLS12, TLS13};
 use super::{
     AUTH_TIMEOUT_ERROR, AUTH_VIOLATION_ERROR, EVENT_TIMEOUT, connect_line, expect_login_refused,
     tls_builder, wait_log_line,
-};
-use crate::support::certs::Subject;
-use crate::support::{
-    Authority, Driver, RawClient, Server, TlsClient, both_drivers, on_shards, repeat_if_delayed,
 };
 
 /// Checks that the client can subscribe, publish and receive.

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use gnatsd_support::certs::Subject;
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::times::{Times, probe_until};
+use gnatsd_support::{Authority, TlsClient, heavy, is_soak_run, long, on_shards};
 use rustix::process::setpriority_process;
 use rustls::ClientConfig;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::tls_builder;
-use crate::support::certs::Subject;
-use crate::support::load::StopOnDrop;
-use crate::support::times::{Times, probe_until};
-use crate::support::{Authority, TlsClient, heavy, is_soak_run, long, on_shards};
 
 /// Number of clients that repeatedly send forged certificates.
 const ATTACKERS: usize = 4;

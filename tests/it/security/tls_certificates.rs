@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use gnatsd_support::certs::Subject;
+use gnatsd_support::{Authority, Server, TlsClient, both_drivers, wait_until};
 use rustix::process::Signal;
 use rustls::HandshakeKind;
 use rustls::version::{TLS12, TLS13};
 
 use super::{AUTH_VIOLATION_ERROR, EVENT_TIMEOUT, connect_line, tls_builder};
-use crate::support::certs::Subject;
-use crate::support::{Authority, Server, TlsClient, both_drivers, wait_until};
 
 /// Log line at the end of a successful reload.
 const RELOADED: &str = "Reloaded server configuration";

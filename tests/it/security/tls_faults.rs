@@ -11,6 +11,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::certs::Subject;
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::times::probe_until;
+use gnatsd_support::watched_connections::{
+    WatchedConnection, bounds, read_all_available, wait_until_all_closed,
+};
+use gnatsd_support::{
+    Authority, Driver, RawClient, Server, TlsClient, assert_has_lasted, heavy, is_soak_run, long,
+    on_shards, process, repeat_if_delayed, wait_until,
+};
 use rustix::process::Signal;
 use rustls::pki_types::ServerName;
 use rustls::version::TLS12;
@@ -18,16 +28,6 @@ use rustls::{ClientConfig, ClientConnection};
 
 use super::tls_policy::old_client_hello;
 use super::{EVENT_TIMEOUT, connect_line, tls_builder};
-use crate::support::certs::Subject;
-use crate::support::load::StopOnDrop;
-use crate::support::times::probe_until;
-use crate::support::watched_connections::{
-    WatchedConnection, bounds, read_all_available, wait_until_all_closed,
-};
-use crate::support::{
-    Authority, Driver, RawClient, Server, TlsClient, assert_has_lasted, heavy, is_soak_run, long,
-    on_shards, process, repeat_if_delayed, wait_until,
-};
 
 /// TLS handshake timeout used by most tests in this module.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(1500);

@@ -3,15 +3,15 @@
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 
+use gnatsd_support::cluster::{cluster_conf, member_with_routes};
+use gnatsd_support::{
+    Authority, Builder, Driver, Identity, Server, TlsClient, both_drivers, reserve_port,
+};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConnection, SupportedProtocolVersion};
 
 use super::EVENT_TIMEOUT;
 use crate::reload::{reload, reload_fails};
-use crate::support::cluster::{cluster_conf, member_with_routes};
-use crate::support::{
-    Authority, Builder, Driver, Identity, Server, TlsClient, both_drivers, reserve_port,
-};
 
 /// Returns a `tls` block with the certificates `NAME-cert.pem` and their keys.
 fn tls(names: &[&str], more: &str) -> String {

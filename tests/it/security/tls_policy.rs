@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
+use gnatsd_support::wire::{GROUPS, SUITES_1_2, SUITES_1_3};
+use gnatsd_support::{Authority, Server, TlsClient, both_drivers};
 use rustls::version::{TLS12, TLS13};
 
 use super::tls_builder;
 use crate::reload::reload;
-use crate::support::wire::{GROUPS, SUITES_1_2, SUITES_1_3};
-use crate::support::{Authority, Server, TlsClient, both_drivers};
 
 /// Minor version numbers of SSL 3.0, TLS 1.0 and TLS 1.1 in a handshake message.
 const OLD_MINOR_VERSIONS: [u8; 3] = [0, 1, 2];

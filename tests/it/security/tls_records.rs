@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use gnatsd_support::{
+    Authority, Body, Checker, RawClient, TlsClient, is_soak_run, long, on_shards,
+};
 use rustls::version::{TLS12, TLS13};
 
 use super::tls_builder;
 use crate::protocol_hostile::transcripts::{CONF, NAME_BYTES, Outcome, TRANSCRIPTS};
-use crate::support::{
-    Authority, Body, Checker, RawClient, TlsClient, is_soak_run, long, on_shards,
-};
 
 /// Returns the TLS record sizes to test, in plaintext bytes.
 fn record_sizes() -> Vec<usize> {

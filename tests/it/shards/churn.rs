@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, server};
-use crate::support::load::StopOnDrop;
-use crate::support::times::measure_until;
-use crate::support::{
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::times::measure_until;
+use gnatsd_support::{
     Case, Driver, RawClient, Report, Server, Times, heavy, is_soak_run, long, on_shards, wait_until,
 };
+
+use super::{LIMIT, server};
 
 /// Number of connections that subscribe and unsubscribe.
 const CONNECTIONS: usize = 50;

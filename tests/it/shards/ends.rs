@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-
-use super::{LIMIT, run_id, server_with};
-use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::{
+use gnatsd_support::load::{Publisher, StopOnDrop};
+use gnatsd_support::{
     Case, Checker, RawClient, Report, Server, heavy, is_soak_run, long, on_shards,
     repeat_if_delayed, wait_until,
 };
+use rustix::process::Signal;
+
+use super::{LIMIT, run_id, server_with};
 
 /// Maximum server startup or shutdown time in a soak run.
 const START_STOP_MAX: Duration = Duration::from_secs(1);

@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, server_with};
-use crate::support::background::{while_flooding, while_reading};
-use crate::support::load::publication;
-use crate::support::soak::long_time;
-use crate::support::times::measure_until;
-use crate::support::{
+use gnatsd_support::background::{while_flooding, while_reading};
+use gnatsd_support::load::publication;
+use gnatsd_support::soak::long_time;
+use gnatsd_support::times::measure_until;
+use gnatsd_support::{
     Driver, RawClient, Server, Times, heavy, is_soak_run, long, on_shards, process, wait_until,
 };
+
+use super::{LIMIT, server_with};
 
 /// Number of short clients that connect in a second.
 const CLIENTS_PER_SECOND: f64 = 5000.0;

@@ -3,9 +3,10 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::Publisher;
+use gnatsd_support::{Case, Checker, RawClient, Report, heavy, long, on_shards_with_moves};
+
 use super::{run_id, server};
-use crate::support::load::Publisher;
-use crate::support::{Case, Checker, RawClient, Report, heavy, long, on_shards_with_moves};
 
 const CONNECTIONS: usize = 100;
 

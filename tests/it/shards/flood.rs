@@ -14,12 +14,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, run_id, server_with};
-use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::soak::long_time;
-use crate::support::{
+use gnatsd_support::load::{Publisher, StopOnDrop};
+use gnatsd_support::soak::long_time;
+use gnatsd_support::{
     Case, Checker, RawClient, Report, heavy, is_soak_run, on_shards_with_moves, wait_until,
 };
+
+use super::{LIMIT, run_id, server_with};
 
 /// Number of consumer connections per flooding shard.
 const CONSUMERS: usize = 3;

@@ -1,7 +1,8 @@
 //! Messages of many MiB, which the receivers on all shards share.
 
+use gnatsd_support::{Server, heavy, on_shards, process, wait_until};
+
 use super::LIMIT;
-use crate::support::{Server, heavy, on_shards, process, wait_until};
 
 const BYTES: usize = 32 * 1024 * 1024;
 

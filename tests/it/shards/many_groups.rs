@@ -4,8 +4,9 @@
 use std::collections::HashSet;
 use std::ops::Range;
 
+use gnatsd_support::{Driver, RawClient, Server, heavy, is_soak_run, long, on_shards, wait_until};
+
 use super::{LIMIT, server, server_with};
-use crate::support::{Driver, RawClient, Server, heavy, is_soak_run, long, on_shards, wait_until};
 
 /// Number of deliveries in one round of L10.
 const DELIVERIES: usize = 1000;

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use gnatsd_support::background::while_flooding;
+use gnatsd_support::certs::tls_builder;
+use gnatsd_support::{
+    Authority, Driver, RawClient, Server, TlsClient, both_drivers, heavy, wait_until,
+};
 use rustix::process::Signal;
 
 use super::LIMIT;
-use crate::support::background::while_flooding;
-use crate::support::certs::tls_builder;
-use crate::support::{
-    Authority, Driver, RawClient, Server, TlsClient, both_drivers, heavy, wait_until,
-};
 
 /// Time in which a pair would have come together several times over.
 const LONG_ENOUGH: Duration = Duration::from_millis(1500);

@@ -5,11 +5,12 @@
 
 use std::thread;
 
+use gnatsd_support::background::{while_flooding, while_reading};
+use gnatsd_support::load::publication;
+use gnatsd_support::shards::ordered_pairs;
+use gnatsd_support::{Driver, RawClient, Server, heavy, long, on_shards_with_moves};
+
 use super::server_with;
-use crate::support::background::{while_flooding, while_reading};
-use crate::support::load::publication;
-use crate::support::shards::ordered_pairs;
-use crate::support::{Driver, RawClient, Server, heavy, long, on_shards_with_moves};
 
 /// Number of subjects of a responder. Half of its subscriptions are in a queue group.
 const SUBJECTS: usize = 10;

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::{Publisher, StopOnDrop};
+use gnatsd_support::soak::long_time;
+use gnatsd_support::{Body, Case, Checker, RawClient, Report, Server, heavy, on_shards};
 use gnatsd_tiers::by_tier;
 
 use super::{LIMIT, run_id, server};
-use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::soak::long_time;
-use crate::support::{Body, Case, Checker, RawClient, Report, Server, heavy, on_shards};
 
 /// Number of messages that a publisher sends before waiting for the server.
 const BATCH: u64 = 200;

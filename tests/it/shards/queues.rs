@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::Publisher;
+use gnatsd_support::{Body, Case, Checker, Message, RawClient, long, on_shards_with_moves};
+
 use super::{LIMIT, run_id, server};
-use crate::support::load::Publisher;
-use crate::support::{Body, Case, Checker, Message, RawClient, long, on_shards_with_moves};
 
 /// Number of members per queue group in test case L4. Each accepts one message, so this is also the
 /// message count.

@@ -4,14 +4,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, run_id, server_with};
-use crate::slow::{ATTEMPTS, PacedResult, read_paced};
-use crate::support::load::{Publisher, TINY_RCVBUF, closed_entry};
-use crate::support::message::Message;
-use crate::support::{
+use gnatsd_support::load::{Publisher, TINY_RCVBUF, closed_entry};
+use gnatsd_support::message::Message;
+use gnatsd_support::{
     Body, Case, Checker, Driver, RawClient, Report, Server, heavy, long, on_shards, process,
     wait_until,
 };
+
+use super::{LIMIT, run_id, server_with};
+use crate::slow::{ATTEMPTS, PacedResult, read_paced};
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * 1024;

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, SLACK_BYTES, server};
-use crate::support::load::StopOnDrop;
-use crate::support::times::probe_until;
-use crate::support::{
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::times::probe_until;
+use gnatsd_support::{
     Case, Driver, RawClient, Report, Server, Times, heavy, is_soak_run, long, on_shards, process,
     wait_until,
 };
+
+use super::{LIMIT, SLACK_BYTES, server};
 
 /// Time allowed in a soak run for removing all of a closed connection's subscriptions.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(2);

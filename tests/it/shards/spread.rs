@@ -3,8 +3,9 @@
 use std::net::TcpStream;
 use std::time::Instant;
 
+use gnatsd_support::{Case, RawClient, Report, Server, on_shards, wait_until};
+
 use super::LIMIT;
-use crate::support::{Case, RawClient, Report, Server, on_shards, wait_until};
 
 const CONNECTIONS: usize = 1000;
 

@@ -10,12 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, SLACK_BYTES};
-use crate::support::load::{StopOnDrop, TINY_RCVBUF, flood, publication};
-use crate::support::soak::long_time;
-use crate::support::{
+use gnatsd_support::load::{StopOnDrop, TINY_RCVBUF, flood, publication};
+use gnatsd_support::soak::long_time;
+use gnatsd_support::{
     Builder, Case, Driver, RawClient, Report, Server, heavy, long, on_shards, process, wait_until,
 };
+
+use super::{LIMIT, SLACK_BYTES};
 
 const MIB: usize = 1024 * 1024;
 

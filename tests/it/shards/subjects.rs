@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::sink::sink;
+use gnatsd_support::times::probe_until;
+use gnatsd_support::{
+    Case, RawClient, Report, Times, heavy, is_soak_run, long, on_shards, process, wait_until,
+};
 use gnatsd_tiers::by_tier;
 
 use super::{LIMIT, SLACK_BYTES, server};
-use crate::support::load::StopOnDrop;
-use crate::support::sink::sink;
-use crate::support::times::probe_until;
-use crate::support::{
-    Case, RawClient, Report, Times, heavy, is_soak_run, long, on_shards, process, wait_until,
-};
 
 /// Number of bytes that the publisher writes to its socket at once.
 const BATCH_BYTES: usize = 64 * 1024;

@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{LIMIT, run_id, server};
-use crate::support::load::{Publisher, StopOnDrop, publication};
-use crate::support::sink::sink;
-use crate::support::{
+use gnatsd_support::load::{Publisher, StopOnDrop, publication};
+use gnatsd_support::sink::sink;
+use gnatsd_support::{
     Case, Checker, Driver, RawClient, Report, Server, heavy, is_soak_run, long, on_shards,
     wait_until,
 };
+
+use super::{LIMIT, run_id, server};
 
 /// Number of publishers. [`check_delivery`] uses the same number of subscribers.
 const PUBLISHERS: usize = 4;

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::{Publisher, StopOnDrop};
+use gnatsd_support::{Case, Checker, heavy, long, on_shards_with_moves, wait_until};
+
 use super::{LIMIT, run_id, server};
-use crate::support::load::{Publisher, StopOnDrop};
-use crate::support::{Case, Checker, heavy, long, on_shards_with_moves, wait_until};
 
 /// Number of publisher connections.
 const PUBLISHERS: usize = 8;

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::load::StopOnDrop;
+use gnatsd_support::shards::ordered_pairs;
+use gnatsd_support::{Body, Case, Checker, RawClient, Report, Server, long, on_shards_with_moves};
+
 use super::{LIMIT, run_id, server};
-use crate::support::load::StopOnDrop;
-use crate::support::shards::ordered_pairs;
-use crate::support::{Body, Case, Checker, RawClient, Report, Server, long, on_shards_with_moves};
 
 /// CONNECT options that enable "no responders" replies.
 const CONNECT_WITH_NO_RESPONDERS: &str =

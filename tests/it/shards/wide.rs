@@ -11,14 +11,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::LIMIT;
-use crate::support::load::{StopOnDrop, flood, publication};
-use crate::support::sink::sink;
-use crate::support::soak::long_time;
-use crate::support::times::probe_until;
-use crate::support::{
+use gnatsd_support::load::{StopOnDrop, flood, publication};
+use gnatsd_support::sink::sink;
+use gnatsd_support::soak::long_time;
+use gnatsd_support::times::probe_until;
+use gnatsd_support::{
     Case, Driver, Report, Server, Times, heavy, is_soak_run, long, on_shards, process, wait_until,
 };
+
+use super::LIMIT;
 
 /// Number of subscriptions that receive every message.
 const SUBSCRIPTIONS: usize = 1000;

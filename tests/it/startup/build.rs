@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Driver, Server};
+use gnatsd_support::{Driver, Server};
 
 /// Runs a command in `folder` and returns its output.
 #[track_caller]

@@ -4,13 +4,13 @@ use std::fs;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
+use gnatsd_support::soak::long;
+use gnatsd_support::{
+    Authority, RawClient, Server, TlsClient, both_drivers, builder, http, wait_until,
+};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
-use crate::support::soak::long;
-use crate::support::{
-    Authority, RawClient, Server, TlsClient, both_drivers, builder, http, wait_until,
-};
 
 /// Python script that installs a seccomp filter and then executes a command. It needs no
 /// privileges.

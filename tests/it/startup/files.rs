@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use gnatsd_support::{Driver, Server, both_drivers, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log, run_gnatsd};
-use crate::support::{Driver, Server, both_drivers, wait_until};
 
 /// Server that writes its log to a file.
 ///

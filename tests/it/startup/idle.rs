@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Server, both_drivers, process};
+use gnatsd_support::{Server, both_drivers, process};
 
 /// Duration of each CPU usage measurement.
 const MEASURED_TIME: Duration = Duration::from_secs(3);

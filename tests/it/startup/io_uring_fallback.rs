@@ -2,9 +2,10 @@
 
 use std::process::{Command, Stdio};
 
+use gnatsd_support::{Builder, Driver, Server, builder};
+
 use super::call_filter::{Answer, reason_without_filter, refuse};
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log};
-use crate::support::{Builder, Driver, Server, builder};
 
 /// System call number of `io_uring_setup`, which container engines block by default.
 const IO_URING_SETUP: &str = "425";

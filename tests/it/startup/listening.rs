@@ -4,8 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{Driver, FailedStart, RawClient, Server, both_drivers, http, reserve_port};
+
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
-use crate::support::{Driver, FailedStart, RawClient, Server, both_drivers, http, reserve_port};
 
 /// Checks that a server did not start because its port is in use.
 #[track_caller]

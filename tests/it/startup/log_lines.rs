@@ -4,10 +4,10 @@ use std::fs;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{Builder, Server, both_drivers, repeat_if_delayed, reserve_port};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log};
-use crate::support::{Builder, Server, both_drivers, repeat_if_delayed, reserve_port};
 
 /// Waits until the server is ready and returns its `[INF]` log messages.
 #[track_caller]

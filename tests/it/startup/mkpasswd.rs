@@ -4,9 +4,8 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::process::{Command, Output, Stdio};
 
+use gnatsd_support::{Driver, Server};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-
-use crate::support::{Driver, Server};
 
 fn mkpasswd(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mkpasswd"));

@@ -5,10 +5,9 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
+use gnatsd_support::{Authority, Builder, Driver, FailedStart, Server, TIMEOUT, process};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use tempfile::TempDir;
-
-use crate::support::{Authority, Builder, Driver, FailedStart, Server, TIMEOUT, process};
 
 /// Timeout for startup to succeed or fail. On an idle machine, the server gives up within 1 s.
 const LIMIT: Duration = TIMEOUT;

@@ -6,11 +6,11 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command};
 
+use gnatsd_support::wait::wait_until;
+use gnatsd_support::{Driver, Server, reserve_port};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
-use crate::support::wait::wait_until;
-use crate::support::{Driver, Server, reserve_port};
 
 /// Process that is killed on drop.
 struct Running(Child);

@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use gnatsd_support::{Builder, Driver, Server};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
-use crate::support::{Builder, Driver, Server};
 
 fn with_pid_file(path: &Path) -> Builder {
     let path = path.to_str().expect("a path in UTF-8");

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::{fs, thread};
 
+use gnatsd_support::builder::Builder;
+use gnatsd_support::{Driver, Server, both_drivers};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::call_filter::{Answer, reason_without_filter, refuse};
-use crate::support::builder::Builder;
-use crate::support::{Driver, Server, both_drivers};
 
 /// Returns two CPUs that this test may use, or one if there is only one.
 fn two_cpus() -> CpuSet {

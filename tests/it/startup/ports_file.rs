@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Driver, Server};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
-use crate::support::cluster::cluster_conf;
-use crate::support::{Driver, Server};
 
 #[test]
 fn lists_the_ports_until_the_server_stops() {

@@ -4,8 +4,9 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use gnatsd_support::{Driver, Server};
+
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, run_gnatsd};
-use crate::support::{Driver, Server};
 
 /// Runs `gnatsd -sl` with `request` and returns the first line of error output.
 ///

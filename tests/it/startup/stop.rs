@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{Driver, Server, both_drivers, wait_until};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT, parse_log};
-use crate::support::{Driver, Server, both_drivers, wait_until};
 
 /// Sends `signal` and checks that the server stops with exit code 0.
 #[track_caller]

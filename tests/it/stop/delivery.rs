@@ -4,14 +4,14 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-
-use super::LIMIT;
-use crate::support::load::{StopOnDrop, dead_reader, publication, read_slowly};
-use crate::support::{
+use gnatsd_support::load::{StopOnDrop, dead_reader, publication, read_slowly};
+use gnatsd_support::{
     Authority, Driver, RawClient, Server, TlsClient, heavy, on_shards, on_shards_with_moves,
     wait_until,
 };
+use rustix::process::Signal;
+
+use super::LIMIT;
 
 /// Number of messages that the server confirms before it is told to stop.
 const MESSAGES: usize = 20_001;

@@ -3,10 +3,10 @@
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{Driver, RawClient, Server, both_drivers, on_shards, wait_until};
 use rustix::process::Signal;
 
 use super::LIMIT;
-use crate::support::{Driver, RawClient, Server, both_drivers, on_shards, wait_until};
 
 fn start(driver: Driver, cores: usize, duration: &str, grace: &str) -> Server {
     let conf = format!("lame_duck_duration: \"{duration}\", lame_duck_grace_period: \"{grace}\"");

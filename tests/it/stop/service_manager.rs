@@ -2,10 +2,10 @@
 
 use std::os::unix::net::UnixDatagram;
 
+use gnatsd_support::{Server, both_drivers};
 use rustix::process::Signal;
 
 use super::LIMIT;
-use crate::support::{Server, both_drivers};
 
 /// Waits for a service manager notification containing `text` and returns it. Only watchdog
 /// notifications may precede it.

@@ -1,11 +1,11 @@
 //! The system account in a cluster.
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Driver, Server, TIMEOUT, both_drivers, wait_until};
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::{ACCOUNTS, User, assert_has, json_of};
-use crate::support::cluster::cluster_conf;
-use crate::support::{Driver, Server, TIMEOUT, both_drivers, wait_until};
 
 fn member(driver: Driver, name: &str, seed: Option<&Server>) -> Server {
     let urls = Vec::from_iter(seed.map(|seed| format!("nats://{}", seed.route_address())));

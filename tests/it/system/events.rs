@@ -1,10 +1,10 @@
 //! Events of one server.
 
+use gnatsd_support::{both_drivers, on_shards};
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::{ACCOUNTS, User, assert_has, json_of, messages_in, with_accounts};
-use crate::support::{both_drivers, on_shards};
 
 #[test]
 fn client_is_announced_from_its_login_to_its_end() {
@@ -102,7 +102,7 @@ fn account_can_import_the_events_about_itself() {
         let conf = ACCOUNTS
             .replace("SYS {", "SYS { exports: [{ stream: \"$SYS.ACCOUNT.A.CONNECT\" }],")
             .replace("A {", "A { imports: [{ stream: { account: SYS, subject: \"$SYS.ACCOUNT.A.CONNECT\" }, to: hello }],");
-        let server = crate::support::Server::with(driver).conf(&conf).start();
+        let server = gnatsd_support::Server::with(driver).conf(&conf).start();
         let mut watcher = User::listen(&server, "a", "hello");
         let cid = User::log_in(&server, "a").client.cid();
         watcher.find(|event| json_of(event)["client"]["id"] == cid);

@@ -2,6 +2,7 @@
 
 use std::thread;
 
+use gnatsd_support::{TIMEOUT, both_drivers, heavy, wait_until};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree;
@@ -9,7 +10,6 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
 
 use super::{User, with_accounts};
-use crate::support::{TIMEOUT, both_drivers, heavy, wait_until};
 
 const NAMES: [&str; 16] = [
     "sort",

@@ -1,5 +1,7 @@
 //! Events and requests about leaf connections, and the limit of an account for them.
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Driver, Server, TIMEOUT, both_drivers, reserve_port, wait_until};
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -8,8 +10,6 @@ use super::{ACCOUNTS, User, assert_has, column, with_accounts};
 use crate::jetstream::{fill, login, request};
 use crate::monitoring::leaves::{hub_conf, leaf_conf, wait_leaves};
 use crate::reload::reload;
-use crate::support::cluster::cluster_conf;
-use crate::support::{Driver, Server, TIMEOUT, both_drivers, reserve_port, wait_until};
 
 const REFUSAL: &str = "maximum account active connections exceeded";
 

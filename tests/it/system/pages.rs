@@ -1,9 +1,9 @@
 //! What the monitoring pages show about accounts.
 
+use gnatsd_support::{Server, TIMEOUT, both_drivers, on_shards, wait_until};
 use serde_json::json;
 
 use super::{ACCOUNTS, User, assert_has, column, with_accounts};
-use crate::support::{Server, TIMEOUT, both_drivers, on_shards, wait_until};
 
 #[test]
 fn totals_of_an_account_outlast_its_connections() {

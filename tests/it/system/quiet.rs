@@ -1,9 +1,9 @@
 //! The internal client is not counted, and the limits for clients do not apply to it.
 
+use gnatsd_support::{Server, both_drivers, on_shards};
 use serde_json::json;
 
 use super::{User, assert_has, column, with_accounts};
-use crate::support::{Server, both_drivers, on_shards};
 
 #[test]
 fn monitoring_counts_only_what_clients_do() {
@@ -56,7 +56,7 @@ fn limits_for_clients_do_not_apply() {
         let mut admin = User::log_in(&server, "sys");
         assert_eq!(admin.ask("SERVER.PING.VARZ", "")["data"]["max_payload"], 10);
         // The internal client is older, so it would be stale first.
-        server.wait_log("Stale Client Connection", crate::support::TIMEOUT);
+        server.wait_log("Stale Client Connection", gnatsd_support::TIMEOUT);
         admin.client.read_to_end();
         let mut admin = User::log_in(&server, "sys");
         assert_eq!(
@@ -84,7 +84,7 @@ fn lone_server_sleeps_while_nobody_listens() {
             own.filter_map(|state| Some(state.split_once("\nvoluntary_ctxt")?.1.to_owned()))
                 .collect()
         };
-        crate::support::wait_until(crate::support::TIMEOUT, "a sleeping thread", || {
+        gnatsd_support::wait_until(gnatsd_support::TIMEOUT, "a sleeping thread", || {
             switches().len() == 1
         });
         let before = switches();

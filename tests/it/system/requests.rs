@@ -1,10 +1,10 @@
 //! Requests of system users and of ordinary users to one server.
 
+use gnatsd_support::{Server, TIMEOUT, both_drivers, on_shards};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{ACCOUNTS, User, assert_has, column, with_accounts};
-use crate::support::{Server, TIMEOUT, both_drivers, on_shards};
 
 #[test]
 fn pages_are_answered_without_a_monitoring_port() {

@@ -3,12 +3,13 @@
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
-use super::client::{DEFLATE, WebClient, compressed, dial, frame, publish, read_head, request};
-use super::{TLS, address, builder, with_certificates};
-use crate::support::{
+use gnatsd_support::{
     Authority, Server, TIMEOUT, TlsClient, assert_has_lasted, both_drivers, on_shards, process,
     wait_until,
 };
+
+use super::client::{DEFLATE, WebClient, compressed, dial, frame, publish, read_head, request};
+use super::{TLS, address, builder, with_certificates};
 
 /// Sends `bytes` without TLS, and returns all that arrives until the server closes the socket in
 /// order.

@@ -5,14 +5,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress};
+use gnatsd_support::message::{Piece, parse_piece};
+use gnatsd_support::wire::MaybeTlsStream;
+use gnatsd_support::{Message, Server, TIMEOUT};
 use rustls::ClientConfig;
 use serde_json::Value;
 use tungstenite::protocol::frame::coding::OpCode;
 use tungstenite::protocol::frame::{Frame, FrameHeader, FrameSocket};
-
-use crate::support::message::{Piece, parse_piece};
-use crate::support::wire::MaybeTlsStream;
-use crate::support::{Message, Server, TIMEOUT};
 
 /// Header field with which a browser offers compression.
 pub(super) const DEFLATE: &str =

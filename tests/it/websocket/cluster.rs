@@ -1,13 +1,13 @@
 //! WebSocket clients in a cluster, and the addresses that they learn.
 
+use gnatsd_support::cluster::cluster_conf;
+use gnatsd_support::{Server, TIMEOUT, both_drivers, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::client::{WebClient, publish};
 use super::{address, builder, conf};
 use crate::reload::reload;
-use crate::support::cluster::cluster_conf;
-use crate::support::{Server, TIMEOUT, both_drivers, wait_until};
 
 /// Returns a `cluster` block with a route to `seed`.
 fn joining(seed: &Server, more: &str) -> String {

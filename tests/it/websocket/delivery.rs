@@ -3,15 +3,15 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
+use gnatsd_support::{
+    Authority, Driver, Server, TIMEOUT, TlsClient, both_drivers, on_shards, on_shards_with_moves,
+    process, wait_until,
+};
 use rustix::process::Signal;
 use socket2::SockRef;
 
 use super::client::{DEFLATE, WebClient, compressed, frame, publish};
 use super::{TLS, address, builder, with_certificates};
-use crate::support::{
-    Authority, Driver, Server, TIMEOUT, TlsClient, both_drivers, on_shards, on_shards_with_moves,
-    process, wait_until,
-};
 
 /// Returns a payload that is different for each `number`. Only every second one can be compressed.
 fn payload(number: usize, len: usize) -> Vec<u8> {

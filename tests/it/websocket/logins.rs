@@ -1,9 +1,10 @@
 //! Logins and permissions of WebSocket clients.
 
+use gnatsd_support::certs::Subject;
+use gnatsd_support::{Authority, Nkey, Server, TIMEOUT, TlsClient, both_drivers};
+
 use super::client::{WebClient, publish};
 use super::{TLS, address, builder, with_certificates};
-use crate::support::certs::Subject;
-use crate::support::{Authority, Nkey, Server, TIMEOUT, TlsClient, both_drivers};
 
 /// Answer to a wrong login.
 pub(super) const REFUSED: &str = "-ERR 'Authorization Violation'";
@@ -186,7 +187,7 @@ fn an_unknown_or_misplaced_key_about_logins_refuses_the_start() {
         "verify: true",
         "jwt_cookie: j",
     ] {
-        let failed = builder(crate::support::Driver::Epoll, keys, "").run_to_exit(TIMEOUT);
+        let failed = builder(gnatsd_support::Driver::Epoll, keys, "").run_to_exit(TIMEOUT);
         assert!(
             failed.code == Some(1) && failed.log.contains(".conf:4:"),
             "{keys}: {}",

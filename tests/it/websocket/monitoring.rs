@@ -1,11 +1,11 @@
 //! What the monitoring pages show about the WebSocket port and its clients.
 
+use gnatsd_support::both_drivers;
 use serde_json::json;
 
 use super::client::WebClient;
 use super::{address, builder};
 use crate::monitoring::metrics;
-use crate::support::both_drivers;
 
 #[test]
 fn pages_show_the_port_and_the_type_of_each_client() {

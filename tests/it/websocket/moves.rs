@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use gnatsd_support::{Authority, TIMEOUT, TlsClient, both_drivers};
+
 use super::client::{DEFLATE, WebClient, compressed, publish};
 use super::{TLS, address, builder, with_certificates};
-use crate::support::{Authority, TIMEOUT, TlsClient, both_drivers};
 
 #[test]
 fn two_clients_that_talk_come_together_and_lose_nothing() {

@@ -4,15 +4,15 @@ use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{
+    Authority, RawClient, Server, TIMEOUT, TlsClient, assert_has_lasted, both_drivers, on_shards,
+    wait_until,
+};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use super::client::{WebClient, dial, read_head, request};
 use super::{TLS, address, builder, conf, with_certificates};
-use crate::support::{
-    Authority, RawClient, Server, TIMEOUT, TlsClient, assert_has_lasted, both_drivers, on_shards,
-    wait_until,
-};
 
 const ON: &str = "proxy_protocol: true";
 

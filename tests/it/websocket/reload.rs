@@ -3,12 +3,13 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use gnatsd_support::certs::Subject;
+use gnatsd_support::{Authority, Server, TlsClient, both_drivers, on_shards, reserve_port};
+
 use super::client::{WebClient, dial, publish, read_head, request};
 use super::logins::REFUSED;
 use super::{TLS, address, builder, conf, with_certificates};
 use crate::reload::{reload, reload_fails};
-use crate::support::certs::Subject;
-use crate::support::{Authority, Server, TlsClient, both_drivers, on_shards, reserve_port};
 
 #[test]
 fn open_connections_get_the_new_users_and_permissions() {

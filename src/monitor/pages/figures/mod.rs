@@ -5,15 +5,15 @@
 
 mod table;
 
+use gnatsd_config::Options;
 use gnatsd_core::engine::Limits;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
+use gnatsd_edge::shard::control::ShardReport;
 use serde_json::{Value, json};
 
 use super::Request;
-use crate::config::Options;
 use crate::monitor::shards::{ShardUnavailable, sum};
-use crate::shard::control::ShardReport;
 
 /// Definition of a figure.
 #[derive(Clone, Copy)]

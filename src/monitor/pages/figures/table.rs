@@ -3,22 +3,22 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use gnatsd_access::auth::jwt::unverified_claims;
+use gnatsd_access::tls::TlsServer;
+use gnatsd_config::{Options, RemoteOptions};
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
+use gnatsd_host::text::host_port;
 use serde_json::{Value, json};
 
 use super::Source::{
     EachShard, EachShardText, Server, Sum, SumAndEachShard, SumByKind, SumOfClients,
 };
 use super::{ByKind, Figure, Varz, field};
-use crate::auth::jwt::unverified_claims;
-use crate::config::{Options, RemoteOptions};
 use crate::monitor::pages::jsz;
 use crate::monitor::shards::sum;
 use crate::monitor::{format, process};
-use crate::text::host_port;
-use crate::tls::TlsServer;
 
 /// TLS handshake timeout reported by `/varz` when TLS is not configured, in seconds. Source: the
 /// nats-server 2.x default.

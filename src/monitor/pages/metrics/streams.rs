@@ -5,11 +5,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use gnatsd_config::MonitoringOptions;
 use gnatsd_streams::interface::{AccountReport, ConsumerReport, Nanos, Report, StreamReport};
 
 use super::exporter::FIELD_HELP;
 use super::exposition::{Exposition, Type};
-use crate::config::MonitoringOptions;
 use crate::jetstream::{SYNC_LIMITS, StreamsHandle, SyncStats};
 use crate::monitor::pages::figures::Varz;
 use crate::monitor::pages::watched::{self, WATCHED_MAX};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 
 use gnatsd_core::engine::snapshot::{OwnerTotals, ShardStats, Traffic};
+use gnatsd_edge::shard::control::ShardReport;
+use gnatsd_host::published::Published;
 
 use super::*;
 use crate::monitor::pages::figures::field;
 use crate::monitor::query::Query;
 use crate::monitor::tests::{FakeShards, config, get, page, pages, reported, serve, serve_config};
-use crate::published::Published;
-use crate::shard::control::ShardReport;
 
 /// Returns the value of each series, without the prefix and the label of the server. Checks that
 /// each one is unique and follows the header of its metric.

@@ -4,10 +4,10 @@
 
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::ConnSnapshot;
+use gnatsd_host::text::host_port;
 
 use super::rows::shown_type;
 use crate::monitor::pages::metrics::NO_USER;
-use crate::text::host_port;
 
 /// Text to search for.
 pub(super) struct Search {

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use async_nats::{Client, ConnectOptions, Event, RequestErrorKind};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use rustix::process::Signal;
-use tokio::runtime::Runtime;
-
-use crate::support::{
+use gnatsd_support::{
     Body, Case, Checker, Driver, Server, TIMEOUT, WatchId, both_drivers, heavy, long, wait_until,
 };
+use rustix::process::Signal;
+use tokio::runtime::Runtime;
 
 /// Delay between a client's reconnect attempts.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);

@@ -4,9 +4,6 @@
 //! one that `GNATSD_UNDER_TEST` names.
 #![cfg(test)]
 
-#[path = "../../../support/mod.rs"]
-mod support;
-
 mod lame_duck;
 mod logins;
 mod messaging;

@@ -2,12 +2,12 @@
 
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event};
 use futures_util::StreamExt;
+use gnatsd_support::certs::{Subject, tls_builder};
+use gnatsd_support::{Authority, Nkey, Server, TIMEOUT, both_drivers};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::block_on;
-use crate::support::certs::{Subject, tls_builder};
-use crate::support::{Authority, Nkey, Server, TIMEOUT, both_drivers};
 
 /// bcrypt hash of `s3cret` with the minimum cost of 4.
 const HASH: &str = "$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG";

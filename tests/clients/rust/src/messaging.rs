@@ -13,15 +13,15 @@ use std::time::{Duration, Instant};
 use async_nats::{Client, ConnectOptions, HeaderMap, Message, RequestErrorKind, Subscriber};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
+use gnatsd_support::{
+    Body, Checker, Driver, Server, TIMEOUT, WatchId, both_drivers, heavy, long, on_shards,
+    reserve_port,
+};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::block_on;
-use crate::support::{
-    Body, Checker, Driver, Server, TIMEOUT, WatchId, both_drivers, heavy, long, on_shards,
-    reserve_port,
-};
 
 /// Timeout for any expected event.
 const LIMIT: Duration = TIMEOUT;

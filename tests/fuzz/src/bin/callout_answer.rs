@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
-    gnatsd::auth::fuzzing::answer(input);
+    gnatsd_access::auth::fuzzing::answer(input);
 });

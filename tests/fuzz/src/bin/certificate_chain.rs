@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
-    gnatsd::tls::fuzzing::certificate_chain(input);
+    gnatsd_access::tls::fuzzing::certificate_chain(input);
 });

@@ -1,7 +1,7 @@
 //! Fuzz target for the head of an HTTP request.
 #![no_main]
 
-use gnatsd::http::{Request, Response, ResponseFormat, credentials, find_head_end};
+use gnatsd_access::http::{Request, Response, ResponseFormat, credentials, find_head_end};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

@@ -1,7 +1,7 @@
 //! Fuzz target for the header of the PROXY protocol.
 #![no_main]
 
-use gnatsd::proxy::{PARSED_BYTES_MAX, Parsed, parse, signature_start};
+use gnatsd_access::proxy::{PARSED_BYTES_MAX, Parsed, parse, signature_start};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

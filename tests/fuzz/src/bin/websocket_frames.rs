@@ -4,5 +4,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
-    gnatsd::websocket::fuzzing::frames(input);
+    gnatsd_access::websocket::fuzzing::frames(input);
 });

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
 
-use crate::support::Server;
+use gnatsd_support::Server;
 
 /// Program that holds the threads in its arguments with `ptrace` until its input ends. The call
 /// would need `unsafe` code in Rust.

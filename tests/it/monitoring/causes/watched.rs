@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use gnatsd_support::{Builder, Response, Server, TIMEOUT, http, reserve_port, wait_until};
 use serde_json::Value;
-
-use crate::support::{Builder, Response, Server, TIMEOUT, http, reserve_port, wait_until};
 
 /// Path of the alert rules.
 const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/prometheus-alerts.yml");

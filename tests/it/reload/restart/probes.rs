@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
+use gnatsd_support::{RawClient, http};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::options::{PASSWORDS, USERS};
 use super::server::{Files, Subject};
-use crate::support::{RawClient, http};
 
 /// INFO and monitoring fields that vary even between identically configured servers.
 const VOLATILE: &str = "server_id id server_name client_id client_ip port http_port https_port now start \

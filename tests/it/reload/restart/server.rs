@@ -11,13 +11,13 @@ use std::thread;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use gnatsd_support::certs;
+use gnatsd_support::{Authority, Driver, Identity, Nkey, Server, TlsClient, wait_until};
 use rustix::process::Signal;
 use rustls::ClientConfig;
 
 use super::options::{Config, USERS};
 use crate::reload::RELOAD_TIMEOUT;
-use crate::support::certs;
-use crate::support::{Authority, Driver, Identity, Nkey, Server, TlsClient, wait_until};
 
 /// Polling interval while waiting for the server.
 const POLL_TIME: Duration = Duration::from_millis(20);

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use gnatsd_core::accounts::{AccountSpec, ExportSpec, ImportSpec};
+use gnatsd_counts::{Case, Measured, measure};
 
 use crate::subjects::{publish, reading, site, subscribe};
 use crate::test_server::TestServer;
 use crate::turns::{WARM_UP, flood, flood_from, flood_of, message, single, subjects, varied};
-use gnatsd_counts::{Case, Measured, measure};
 
 const INBOX: &str = "_INBOX.NUID00000000000047110815";
 

@@ -8,9 +8,9 @@ use gnatsd_core::client::outbox::SLICES_MAX;
 use gnatsd_core::client::{ChunkPool, Outbox};
 use gnatsd_core::interest::{AccountId, ConnKey, ConnSubs, Inserted, Interest};
 use gnatsd_core::proto::encode;
+use gnatsd_counts::{Case, Measured, measure};
 
 use crate::test_server;
-use gnatsd_counts::{Case, Measured, measure};
 
 /// Number of pending bytes at which the benchmark drains the output buffer. Matches the server's
 /// flush threshold.

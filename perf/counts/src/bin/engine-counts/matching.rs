@@ -6,7 +6,6 @@
 use std::hint::black_box;
 
 use gnatsd_core::interest::{AccountId, ConnKey, ConnSubs, Inserted, Interest, MatchHint, SubId};
-
 use gnatsd_counts::{Case, Measured, measure};
 
 const MANY: usize = 100_000;

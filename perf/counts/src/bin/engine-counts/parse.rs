@@ -3,7 +3,6 @@
 use std::hint::black_box;
 
 use gnatsd_core::proto::{ParseLimits, Parsed, parse, parse_publish, parse_repeat};
-
 use gnatsd_counts::{Case, Measured, measure};
 
 const LIMITS: ParseLimits = ParseLimits {

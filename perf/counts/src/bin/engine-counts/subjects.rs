@@ -5,9 +5,10 @@
 
 use std::ops::RangeInclusive;
 
+use gnatsd_counts::{Case, Measured};
+
 use crate::test_server::{Client, TestServer};
 use crate::turns::{FLOOD_BYTES, FLOODS, WARM_UP, flood, flooded, message};
-use gnatsd_counts::{Case, Measured};
 
 pub(crate) const CASES: [Case; 12] = [
     flood("turn/subjects/1k", "delivery", |n| devices(n, 100)),

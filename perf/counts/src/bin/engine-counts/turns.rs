@@ -5,8 +5,9 @@
 //! one connection. All messages are equal. In the cases named `varied`, each message has another
 //! length than the one before. In the cases named `single`, one message arrives in each turn.
 
-use crate::test_server::{Client, TestServer};
 use gnatsd_counts::{Case, Measured, measure};
+
+use crate::test_server::{Client, TestServer};
 
 /// Number of bytes that a busy publisher sends per event loop iteration.
 pub(crate) const FLOOD_BYTES: usize = 232 * 1024;

@@ -5,6 +5,7 @@
 mod test_server;
 
 use gnatsd_counts::{Case, Measured, measure};
+
 use test_server::TestServer;
 
 /// Number of messages that arrive together, or that one pull request asks for.

@@ -1,0 +1,425 @@
+//! Takes a valid chain of operator, accounts, activation and user, and breaks each field in turn.
+
+use gnatsd_core::auth::Notice;
+use serde_json::{Value, json};
+
+use crate::auth::fuzzing::chain::{self, Admitted, NONCE, key, log_in, sign_all, signed};
+use crate::auth::fuzzing::{NOW, circumstances};
+use crate::auth::jwt::{AccountJwt, Denial, Operator, Trust, check_again};
+
+const SEEDS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/fuzz/seeds/jwt_chain"
+);
+const PARTS: [&str; 5] = ["operator", "exporter", "activation", "account", "user"];
+
+/// The claims of the [`PARTS`].
+#[derive(Clone)]
+struct Chain([Value; 5]);
+
+impl Chain {
+    fn named(seed: &str) -> Self {
+        let text = std::fs::read_to_string(format!("{SEEDS}/{seed}")).unwrap();
+        let mut lines = text.lines();
+        Chain(PARTS.map(|_| lines.next().unwrap().parse().unwrap()))
+    }
+
+    /// Sets the value at a path such as `account.nats.imports.0.type`.
+    fn with(mut self, path: &str, value: impl Into<Value>) -> Self {
+        let (part, path) = path.split_once('.').unwrap();
+        let claims = &mut self.0[PARTS.iter().position(|it| *it == part).unwrap()];
+        *path
+            .split('.')
+            .fold(claims, |it, name| match name.parse::<usize>() {
+                Ok(index) => &mut it[index],
+                Err(_) => &mut it[name],
+            }) = value.into();
+        self
+    }
+
+    fn tokens(&self) -> [String; 4] {
+        sign_all(
+            self.0
+                .each_ref()
+                .map(Value::to_string)
+                .each_ref()
+                .map(String::as_str),
+        )
+    }
+
+    fn log_in(&self) -> Result<Admitted, Denial> {
+        log_in_with(&self.tokens(), &key("$USER").sign(NONCE))
+    }
+
+    fn trust(&self) -> Trust {
+        Trust {
+            operators: vec![Operator::read(&self.tokens()[0]).unwrap()],
+            default_sentinel: None,
+        }
+    }
+
+    /// Applies each row of a table, which has a path below `prefix`, a value and a text. `observe`
+    /// must return something with that text.
+    fn check_rows(&self, prefix: &str, table: &Value, observe: impl Fn(Chain) -> String) {
+        for row in table.as_array().unwrap() {
+            let path = format!("{prefix}.{}", row[0].as_str().unwrap());
+            let seen = observe(self.clone().with(&path, row[1].clone()));
+            assert!(
+                seen.contains(row[2].as_str().unwrap()),
+                "{prefix} {row}: {seen}"
+            );
+        }
+    }
+}
+
+fn log_in_with(tokens: &[String; 4], signature: &str) -> Result<Admitted, Denial> {
+    log_in(tokens.each_ref().map(String::as_str), signature)
+}
+
+fn refusal(chain: Chain) -> String {
+    chain
+        .log_in()
+        .map_or_else(|it| it.to_string(), |_| "admitted".into())
+}
+
+fn assert_refusals(prefix: &str, table: &Value) {
+    Chain::named("plain").check_rows(prefix, table, refusal);
+}
+
+#[test]
+fn seeds_of_the_fuzz_target_are_valid() {
+    for entry in std::fs::read_dir(SEEDS).unwrap() {
+        assert!(chain::check(&std::fs::read(entry.unwrap().path()).unwrap()));
+    }
+    assert_eq!(
+        Chain::named("plain")
+            .log_in()
+            .unwrap()
+            .account
+            .streams()
+            .len(),
+        1
+    );
+}
+
+#[test]
+fn each_broken_common_field_refuses_in_each_token() {
+    let table = json!([
+        ["iss", null, "iss is invalid"],
+        ["iss", "$OTHER", "iss is invalid"],
+        ["sub", null, "sub is"],
+        ["sub", "../../x", "sub is"],
+        ["Sub", "$USER", "sub is given twice"],
+        ["exp", "never", "exp has the wrong type"],
+        ["type", "account", "only version 2"],
+        ["nats", null, "only version 2"],
+        ["nats.version", 1, "only version 2"],
+        ["nats.version", 3, "only version 2"],
+        ["nats.type", null, "type is not"],
+        ["nats.type", "authorization_response", "type is not"],
+    ]);
+    PARTS.iter().for_each(|part| assert_refusals(part, &table));
+}
+
+#[test]
+fn each_signature_must_hold() {
+    let chain = Chain::named("plain");
+    let forge = |jwt: &str| {
+        format!(
+            "{}.{}",
+            jwt.rsplit_once('.').unwrap().0,
+            key("$USER").sign(b"")
+        )
+    };
+    for at in 0..4 {
+        let mut tokens = chain.tokens();
+        tokens[at] = forge(&tokens[at]);
+        let denial = log_in_with(&tokens, &key("$USER").sign(NONCE)).unwrap_err();
+        assert!(
+            denial.to_string().contains("the signature is not"),
+            "{denial}"
+        );
+    }
+    let token = forge(&signed(&chain.0[2].to_string()));
+    assert_refusals(
+        "account.nats.imports.0",
+        &json!([["token", token, "the signature is not"]]),
+    );
+    let bearer = chain.clone().with("user.nats.bearer_token", true);
+    for signature in ["", "!", &key("$OTHER").sign(NONCE), &key("$USER").sign(b"")] {
+        assert!(
+            log_in_with(&chain.tokens(), signature)
+                .unwrap_err()
+                .to_string()
+                .starts_with("sig is")
+        );
+        assert!(log_in_with(&bearer.tokens(), signature).is_ok());
+    }
+    assert!(
+        refusal(bearer.with("account.nats.limits.disallow_bearer", true))
+            .contains("disallow_bearer")
+    );
+}
+
+#[test]
+fn only_the_keys_of_the_operator_count() {
+    let table = json!([
+        ["sub", "$RIVAL", "may not sign for the operator"],
+        ["nats.signing_keys", [], "may not sign for the operator"],
+        ["nats.signing_keys", ["$SIGNER"], "signing_keys is invalid"],
+        ["nats.strict_signing_key_usage", true, "may not sign"],
+        ["nats.system_account", "SYS", "system_account is invalid"],
+    ]);
+    assert_refusals("operator", &table);
+    let strict = Chain::named("plain")
+        .with("operator.nats.strict_signing_key_usage", true)
+        .with("account.iss", "$DEPUTY");
+    assert_eq!(refusal(strict.clone()), "admitted");
+    assert!(refusal(strict.with("user.iss", "$ACCOUNT")).contains("may not sign for the account"));
+}
+
+#[test]
+fn each_broken_field_of_the_account_refuses() {
+    let table = json!([
+        ["iss", "$RIVAL", "may not sign for the operator"],
+        ["iss", "$ACCOUNT", "iss is invalid"],
+        ["exp", NOW, "the account has expired"],
+        ["nbf", NOW + 1, "nbf is 1 s ahead"],
+        ["nats.signing_keys.0", "$STRANGER", "may not sign"],
+        ["nats.signing_keys.0", null, "a signing key is invalid"],
+        ["nats.signing_keys.1.kind", "later", "not user_scope"],
+        ["nats.revocations.$USER", 100, "it is revoked"],
+        ["nats.revocations.*", 100, "it is revoked"],
+        ["nats.revocations.*", 99, "admitted"],
+        ["nats.revocations.*", "now", "wrong type"],
+        ["nats.limits.conn", -2, "conn is below -1"],
+        ["nats.limits.data", 1, "data is not supported"],
+        ["nats.limits.imports", 1, "more than 1 imports"],
+        ["nats.limits.tiered_limits.R1", {}, "excludes"],
+        ["nats.default_permissions.pub.deny", ["a..b"], "invalid"],
+        ["nats.mappings.old.0.weight", 356, "total weight"],
+        ["nats.mappings.old.0.subject", "a b", "mapping"],
+        ["nats.authorization.auth_users", ["$SIGNER"], "invalid"],
+        ["nats.authorization.allowed_accounts", ["*"], "needs"],
+        ["nats.authorization.xkey", "$USER", "xkey is invalid"],
+        ["nats.imports.0", null, "imports has the wrong type"],
+        ["nats.imports.0.type", "queue", "neither stream nor"],
+        ["nats.imports.0.account", "$G", "account is invalid"],
+        ["nats.imports.0.account", "$STRANGER", "not from the"],
+        ["nats.imports.0.subject", "data.*.b", "does not include"],
+        ["nats.imports.0.local_subject", "in.$2", "local subject"],
+        ["nats.imports.0.to", "x", "both local_subject and to"],
+        ["nats.imports.0.share", true, "only a service"],
+    ]);
+    assert_refusals("account", &table);
+}
+
+#[test]
+fn each_broken_field_of_an_export_refuses() {
+    let table = json!([
+        ["limits.exports", 2, "forbid wildcards"],
+        ["exports.0.subject", "", "invalid subject"],
+        ["exports.0.response_type", "Stream", "no responses"],
+        ["exports.0", {"type": "service", "subject": "own.x"}, "contains another"],
+        ["exports.1.response_type", "Many", "unknown"],
+        ["exports.1.response_threshold", -1, "negative"],
+        ["exports.1.account_token_position", 1, "not at a *"],
+        ["exports.1.service_latency.sampling", 101, "sampling"],
+        ["exports.1.service_latency.results", "*", "latency subject"],
+    ]);
+    assert_refusals("exporter.nats", &table);
+}
+
+#[test]
+fn activation_is_bound_to_exporter_importer_kind_and_subject() {
+    let table = json!([
+        ["sub", "$STRANGER", "sub is not the importer"],
+        ["nats.issuer_account", null, "not from the exporter"],
+        ["nats.issuer_account", "$ACCOUNT", "not from the exporter"],
+        ["nats.kind", "service", "kind is not"],
+        ["nats.subject", "data.a.b", "does not include"],
+        ["nats.subject", null, "does not include"],
+    ]);
+    assert_refusals("activation", &table);
+}
+
+#[test]
+fn import_without_a_valid_activation_is_off_alone() {
+    let warning = |chain: Chain| {
+        let Admitted {
+            account, warnings, ..
+        } = chain.log_in().unwrap();
+        assert!(account.streams().is_empty() && account.answers_imports());
+        warnings.concat()
+    };
+    let chain = Chain::named("plain");
+    let table = json!([
+        ["iss", "$STRANGER", "no key of the exporter"],
+        ["iss", "$ACCOUNT", "no key of the exporter"],
+        ["exp", NOW, "has expired"],
+        ["nbf", NOW + 1, "not valid yet"],
+    ]);
+    chain.check_rows("activation", &table, warning);
+    let table = json!([
+        ["revocations.$ACCOUNT", 100, "is revoked"],
+        ["revocations.*", 100, "is revoked"],
+        ["subject", "data.a.b", "no export includes it"],
+        ["type", "service", "no export includes it"],
+    ]);
+    chain.check_rows("exporter.nats.exports.0", &table, warning);
+    assert!(
+        warning(chain.clone().with("account.nats.imports.0.token", ""))
+            .contains("needs an activation")
+    );
+    for subject in ["own.$STRANGER", "own.*"] {
+        let admitted = chain
+            .clone()
+            .with("account.nats.imports.1.subject", subject)
+            .log_in()
+            .unwrap();
+        assert!(!admitted.account.answers_imports(), "{subject}");
+    }
+}
+
+#[test]
+fn each_broken_field_of_the_user_refuses() {
+    let table = json!([
+        ["iss", "$STRANGER", "may not sign for the account"],
+        ["iss", "$EXPORTER", "may not sign for the account"],
+        ["iss", "$OPERATOR", "iss is invalid"],
+        ["sub", "$OTHER", "sig is not"],
+        ["exp", NOW - 1, "exp was 1 s ago"],
+        ["nbf", NOW + 1, "nbf is 1 s ahead"],
+        ["iat", "x", "iat has the wrong type"],
+        ["nats.issuer_account", null, "unknown account"],
+        ["nats.issuer_account", "$G", "issuer_account is invalid"],
+        ["nats.sub.deny", ["a..b"], "invalid subject"],
+        ["nats.src", ["10.0.0.0/8"], "src does not include"],
+        ["nats.times", [{"start": "09:00:00", "end": "10:00:00"}], "times does not"],
+        ["nats.allowed_connection_types", ["MQTT"], "STANDARD"],
+        ["nats.proxy_required", true, "not supported"],
+    ]);
+    assert_refusals("user", &table);
+}
+
+#[test]
+fn user_of_a_scope_has_only_the_rights_of_its_template() {
+    let chain = Chain::named("scoped");
+    let own = json!({"pub": {"allow": [">"]}, "resp": {}, "subs": -1, "src": "0.0.0.0/0", "bearer_token": true});
+    for (name, value) in own.as_object().unwrap() {
+        chain.check_rows(
+            "user.nats",
+            &json!([[name, value, "of a scope cannot"]]),
+            refusal,
+        );
+    }
+    let table = json!([
+        ["src", ["10.0.0.0/8"], "src does not include"],
+        ["sub.allow", ["{{later()}}"], "unknown function"],
+        ["sub.deny", ["{{tag(missing)}}"], "lacks a plain value"],
+        ["sub.deny", ["a..{{name()}}"], "invalid subject"],
+        ["sub.deny", ["{{ Tag(TEAM) }} {{name()}}"], "admitted"],
+    ]);
+    chain.check_rows("account.nats.signing_keys.1.template", &table, refusal);
+    let many = |key| Vec::from_iter((0..65).map(|number| format!("{key}:{number}")));
+    let long = chain.clone().with("user.nats.tags", many("team")).with(
+        "account.nats.tags",
+        json!(["site:".to_owned() + &"a.".repeat(600) + "a"]),
+    );
+    assert!(refusal(long.clone()).contains("too many tokens"));
+    assert!(refusal(long.with("account.nats.revocations.*", 100)).contains("revoked"));
+    let wide = chain
+        .with("user.nats.tags", many("team"))
+        .with("account.nats.tags", many("site"));
+    assert!(refusal(wide).contains("too many subjects"));
+}
+
+#[test]
+fn names_and_tags_cannot_widen_a_template() {
+    let allowed = |chain: &Chain| {
+        let rules = chain.log_in().unwrap().user.permissions.clone().unwrap();
+        Vec::from_iter(
+            rules
+                .rules()
+                .publish
+                .allow
+                .as_ref()
+                .unwrap()
+                .iter()
+                .map(|it| it.subject.to_string()),
+        )
+    };
+    let chain = Chain::named("scoped");
+    assert_eq!(
+        allowed(&chain),
+        ["shop.ann", "team.red.oslo", "team.blue.oslo"]
+    );
+    for value in ["", "*", "a.>", "a b", "a.", "{{tag(team)}}", "a\r\n"] {
+        let chain = chain
+            .clone()
+            .with("user.name", value)
+            .with("user.nats.tags", json!([format!("team:{value}")]));
+        assert_eq!(allowed(&chain), [""; 0], "{value:?}");
+        let denying = chain.with(
+            "account.nats.signing_keys.1.template.sub.deny",
+            json!(["{{name()}}"]),
+        );
+        assert!(denying.log_in().is_err(), "{value:?}");
+    }
+}
+
+#[test]
+fn new_jwt_of_the_account_decides_about_connected_users() {
+    let chain = Chain::named("scoped");
+    let user = chain.log_in().unwrap().user;
+    let table = json!([
+        ["nats.revocations.$USER", 100, "Revoked"],
+        ["nats.signing_keys.1", "$SCOPED", "Silence"],
+        ["nats.signing_keys.1.key", "$STRANGER", "Silence"],
+        ["nats.signing_keys.1.template.subs", 1, "Silence"],
+        ["nats.tags", ["site:rome"], "Silence"],
+        ["nats.authorization.auth_users", ["$OTHER"], "Silence"],
+        ["nats.authorization.auth_users", ["$USER"], "None"],
+        ["nats.signing_keys.1.role", "renamed", "None"],
+        ["nats.limits.disallow_bearer", true, "None"],
+    ]);
+    chain.check_rows("account", &table, |chain| {
+        let new = AccountJwt::read(
+            &chain.tokens()[2],
+            &chain.trust(),
+            circumstances().now.timestamp(),
+        );
+        format!(
+            "{:?}",
+            check_again(&user, Some(new.unwrap().terms()))
+                .err()
+                .map(|it| it.notice)
+        )
+    });
+    assert_eq!(
+        check_again(&user, None).unwrap_err().notice,
+        Notice::AccountExpired
+    );
+}
+
+#[test]
+fn only_the_operator_deletes_accounts() {
+    let trust = Chain::named("plain").trust();
+    let deletes = |iss: &str, sub: &str, account: &str, exp: i64| {
+        let claims = json!({"iss": iss, "sub": sub, "exp": exp, "nats": {"version": 2, "accounts": [account]}});
+        trust
+            .check_deletion(
+                signed(&claims.to_string()).as_bytes(),
+                circumstances().now.timestamp(),
+            )
+            .ok()
+    };
+    assert_eq!(
+        deletes("$DEPUTY", "$DEPUTY", "$ACCOUNT", 0).unwrap(),
+        [key("$ACCOUNT").public()]
+    );
+    assert_eq!(deletes("$DEPUTY", "$OPERATOR", "$ACCOUNT", 0), None);
+    assert_eq!(deletes("$RIVAL", "$RIVAL", "$ACCOUNT", 0), None);
+    assert_eq!(deletes("$DEPUTY", "$DEPUTY", "../x", 0), None);
+    assert_eq!(deletes("$DEPUTY", "$DEPUTY", "$ACCOUNT", NOW - 1), None);
+}

@@ -1,0 +1,20 @@
+//! What a connection passes before it may publish or subscribe. This crate opens no sockets.
+//!
+//! - [`proxy`] parses the header of a load balancer.
+//! - [`tls`] encrypts connections, and checks certificates.
+//! - [`websocket`] has the handshake and the frames of WebSocket. [`http`] parses requests and
+//!   encodes responses, also for the monitoring port.
+//! - [`auth`] checks credentials and JWTs.
+//!
+//! A module imports only modules of lower layers:
+//!
+//! ```text
+//!   auth, websocket > tls > http, proxy
+//! ```
+#![forbid(unsafe_code)]
+
+pub mod auth;
+pub mod http;
+pub mod proxy;
+pub mod tls;
+pub mod websocket;

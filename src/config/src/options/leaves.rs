@@ -1,0 +1,323 @@
+//! Options for leaf nodes: the block `leafnodes`, and its checks against the rest of the file.
+
+mod login;
+pub(crate) mod remotes;
+
+use std::time::Duration;
+
+use gnatsd_access::auth::nkey::{self, KeyKind};
+use gnatsd_core::accounts::DEFAULT_ACCOUNT;
+use gnatsd_core::conf::Entry;
+
+use super::tls;
+use crate::block::{self, Change, Effect, Opt};
+use crate::draft::Draft;
+use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS, NOT_COMPRESSED};
+use crate::entries::{self, STRICT};
+use crate::error::{LoginError, Reason};
+use crate::findings::Findings;
+use crate::settings::{Advertise, HOST_DEFAULT};
+#[cfg(test)]
+use crate::test_support::{fails, reads, warns};
+use crate::values::{self, bool, int, listen, port, text};
+
+/// Default time between two attempts to reach a hub. Source: nats-server 2.x.
+const RECONNECT_DEFAULT: Duration = Duration::from_secs(1);
+
+/// Top-level option for leaf nodes.
+pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
+    keys: &["leafnodes", "leaf"],
+    about: "Accepts leaves, and dials hubs.",
+    inside: Some(|key| block::option_name(&[BLOCK], key)),
+    is_unset: |value| values::is_zero_value(value) || values::is_disabled(value),
+    effect: Effect::Read(read_block),
+    #[cfg(test)]
+    tests: &[
+        warns("leaf {}", "neither a port nor remotes"),
+        fails("leaf { colour: 1 }", "1:8: unknown field \"colour\""),
+    ],
+    ..Opt::NEW
+}];
+
+/// Options in the `leafnodes` block.
+pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
+    Opt {
+        keys: &["listen"],
+        about: "Host and port.",
+        effect: Effect::Set(|draft, value| {
+            let (host, number) = listen(value)?;
+            draft.options.port = port(number)?;
+            if let Some(host) = host {
+                draft.options.host = host;
+            }
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("leaf { port: 1, listen: 'h:2' }", |o| {
+            o.leaves.iter().any(|it| it.host == "h" && it.port == 2)
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["host", "net"],
+        about: "Listening address.",
+        default: "\"0.0.0.0\"",
+        effect: Effect::Set(|draft, value| {
+            draft.options.host = text(value)?.trim_matches(['[', ']']).to_owned();
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("leaf { port: 1, net: '[::1]' }", |o| {
+            o.leaves.iter().any(|it| it.host == "::1")
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["port"],
+        about: "Port for leaves.",
+        example: "7422",
+        effect: Effect::Set(|draft, value| {
+            draft.options.port = port(int(value)?)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "leaf { port: 70000 }",
+            "1:14: port: 70000 is not a port from -1 to 65535",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["advertise", "leafnode_advertise"],
+        about: "Address that leaves are told.",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.options.advertise = Advertise::parse(text(value)?)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("leaf { port: 1, advertise: h }", |o| {
+            o.leaves.iter().any(|it| it.advertise.is_some())
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["no_advertise"],
+        about: "Tells leaves no addresses.",
+        default: "false",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.options.no_advertise = bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("leaf { port: 1, no_advertise: true }", |o| {
+            o.leaves.iter().any(|it| it.no_advertise)
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["authorization"],
+        about: "Replaces the logins of clients: `user` and `password`, or `nkey`, with `account`; or `users` with these. Also `timeout`.",
+        inside: Some(|key| block::option_name(login::TABLES, key)),
+        change: Change::Live,
+        effect: Effect::Read(login::read),
+        #[cfg(test)]
+        tests: &[
+            reads("leaf { port: 1, authorization { users: [] } }", |o| {
+                o.leaves.iter().any(|it| !it.authorization.is_open())
+            }),
+            fails(
+                "leaf { authorization { token: t } }",
+                "1:24: unknown field \"token\"",
+            ),
+            fails(
+                "leaf { authorization { password: p } }",
+                "1:22: a password needs a user name, otherwise nobody has to log in",
+            ),
+            fails(
+                "leaf { authorization { users: [{user: a, pass: b}, {user: a, pass: c}] } }",
+                "1:52: Duplicate user \"a\" detected",
+            ),
+            fails(
+                "leaf { port: 1, authorization { account: X } }",
+                "1:42: leafnodes names the unknown account \"X\"",
+            ),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["tls"],
+        about: "Like `tls`.",
+        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
+        change: Change::NewConnections,
+        effect: Effect::Read(|draft, entry, findings| {
+            draft.options.tls = tls::read_block(entry, tls::Port::Clients, findings);
+        }),
+        #[cfg(test)]
+        tests: &[reads(
+            "leaf { port: 1, tls { verify_and_map: true } }",
+            |o| o.leaves.iter().any(|it| it.maps_certificates()),
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["reconnect", "reconnect_delay", "reconnect_interval"],
+        about: "Time between dials.",
+        default: "\"1s\"",
+        is_duration: true,
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.options.reconnect_delay = values::seconds_or_duration(value, RECONNECT_DEFAULT)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("leaf { port: 1, reconnect: 3 }", |o| {
+            o.leaves.iter().any(|it| it.reconnect_delay.as_secs() == 3)
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["remotes"],
+        about: "List of hubs.",
+        example: "[{url: \"tls://edge:s3cret@hub.example.com\"}]",
+        change: Change::Live,
+        effect: Effect::Read(remotes::read),
+        #[cfg(test)]
+        tests: &[
+            fails(
+                "leaf { remotes: [{url: 'nats://h'}, {url: 'nats://h:7422'}] }",
+                "1:37: duplicate remote: an earlier one has the same URLs, account and credentials",
+            ),
+            fails("leaf { remotes: [{}] }", "1:18: a remote needs a url"),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["dial_timeout"],
+        effect: Effect::Missing(NO_TIMEOUTS),
+        #[cfg(test)]
+        tests: &[warns("leaf { port: 1, dial_timeout: 1 }", NO_TIMEOUTS)],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["ping_interval"],
+        effect: Effect::Missing(NO_TIMEOUTS),
+        #[cfg(test)]
+        tests: &[warns("leaf { port: 1, ping_interval: 1 }", NO_TIMEOUTS)],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["ping_max"],
+        effect: Effect::Missing(NO_TIMEOUTS),
+        #[cfg(test)]
+        tests: &[warns("leaf { port: 1, ping_max: 1 }", NO_TIMEOUTS)],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["write_deadline"],
+        effect: Effect::Missing(NO_TIMEOUTS),
+        #[cfg(test)]
+        tests: &[warns("leaf { port: 1, write_deadline: 1 }", NO_TIMEOUTS)],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["write_timeout"],
+        effect: Effect::Missing(NO_TIMEOUTS),
+        #[cfg(test)]
+        tests: &[warns("leaf { port: 1, write_timeout: 1 }", NO_TIMEOUTS)],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["compression"],
+        effect: Effect::Missing(NOT_COMPRESSED),
+        #[cfg(test)]
+        tests: &[warns("leaf { port: 1, compression: 1 }", NOT_COMPRESSED)],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["min_version", "minimum_version"],
+        #[cfg(test)]
+        tests: &[fails(
+            "leaf { port: 1, min_version: true }",
+            "1:17: \"min_version\" is not supported: remove it, or use nats-server",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["isolate", "isolate_leafnode_interest"],
+        #[cfg(test)]
+        tests: &[fails(
+            "leaf { port: 1, isolate: true }",
+            "1:17: \"isolate\" is not supported: remove it, or use nats-server",
+        )],
+        ..Opt::NEW
+    },
+];
+
+fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
+    let Some(map) = findings.take(&entry.value.position, values::map(&entry.value.value)) else {
+        return;
+    };
+    let mut block = LeafDraft::default();
+    block.options.reconnect_delay = RECONNECT_DEFAULT;
+    let errors = findings.errors.len();
+    let positions = entries::apply(&[BLOCK], STRICT, map, &mut block, findings);
+    // After an error, an option may still have its default value.
+    if findings.errors.len() > errors {
+        return;
+    }
+    let mut options = block.options;
+    if options.port == 0 {
+        if !positions.contains_key("remotes") {
+            return findings.ignore(
+                &entry.key_position,
+                "leafnodes has neither a port nor remotes",
+            );
+        }
+        for key in ["tls", "authorization"] {
+            if let Some(at) = positions.get(key) {
+                findings.ignore(
+                    at,
+                    &format!("{key:?} needs a port, and does not apply to remotes"),
+                );
+            }
+        }
+    }
+    if !options.maps_certificates() {
+        for (name, at) in block.without_password {
+            findings.refuse(&at, Reason::Login(LoginError::UserWithoutPassword(name)));
+        }
+    }
+    if options.host.is_empty() {
+        options.host = HOST_DEFAULT.to_owned();
+    }
+    draft.options.leaves = Some(options);
+    draft.leaf_accounts = block.accounts;
+}
+
+/// Checks the accounts that the block names, when those of the file are known.
+pub(crate) fn check_accounts(draft: &Draft, findings: &mut Findings) {
+    let spec = &draft.options.accounts;
+    let is_system = |name: &str| spec.system.as_deref() == Some(name);
+    for (name, at) in &draft.leaf_accounts {
+        let is_listed = spec.accounts.iter().any(|it| *it.name == **name);
+        let text = match spec.has_resolver {
+            true if nkey::decode(KeyKind::Account, name).is_err() => {
+                "with an operator, leafnodes needs a public key as account".to_owned()
+            }
+            false if !is_listed && name != DEFAULT_ACCOUNT && !is_system(name) => {
+                format!("leafnodes names the unknown account {name:?}")
+            }
+            _ => continue,
+        };
+        findings.refuse(at, Reason::Leaf(text));
+    }
+    let mut remotes = draft.options.remotes().iter();
+    if let Some(at) = &draft.jetstream.extension
+        && remotes.any(|it| is_system(&it.remote.account))
+    {
+        let text = "will_extend is not supported: give this server its own JetStream domain";
+        findings.refuse(at, Reason::Leaf(text.into()));
+    }
+}

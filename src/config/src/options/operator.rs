@@ -1,0 +1,323 @@
+//! Options of operator mode: the operators, and the resolver of their accounts.
+//!
+//! Files also have variables with names such as `root`, so a variable sets none of these options.
+//! Errors never repeat a value, because it could be a seed or a bearer token.
+
+mod checks;
+
+use std::path::Path;
+
+use gnatsd_access::auth::jwt::{Operator, Outline, TOKEN_BYTES_MAX, check_sentinel};
+use gnatsd_core::auth::Secret;
+use gnatsd_core::conf::{Entry, Value};
+use gnatsd_host::files;
+
+use crate::block::{Change, Effect, Opt};
+use crate::draft::Draft;
+use crate::entries::{self, STRICT};
+use crate::error::Reason;
+use crate::findings::Findings;
+use crate::settings::{ResolverOptions, VERSION};
+#[cfg(test)]
+use crate::test_support::fails;
+use crate::values::{self, text};
+
+/// Start of each JWT.
+const JWT_START: &str = "eyJ";
+
+/// Top-level options of operator mode.
+pub(crate) const OPTIONS: &[Opt<Draft>] = &[
+    Opt {
+        keys: &[
+            "operator",
+            "operators",
+            "roots",
+            "root",
+            "root_operators",
+            "root_operator",
+        ],
+        about: "JWT of the trusted operator, its file, or a list of these.",
+        is_unset: values::is_zero_value,
+        effect: Effect::Read(read_operators),
+        #[cfg(test)]
+        tests: &[fails(
+            "operator eyJ0",
+            "1:10: the JWT of the operator is invalid: it does not have the three parts of a JWT",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["resolver", "account_resolver", "accounts_resolver"],
+        about: "Source of its accounts: `MEMORY`, or a block.",
+        is_unset: values::is_zero_value,
+        effect: Effect::Read(read_resolver),
+        #[cfg(test)]
+        tests: &[fails("resolver MEMORY", "1:10: resolver needs an operator")],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["resolver_preload"],
+        about: "JWTs of accounts, by their public keys.",
+        change: Change::Live,
+        is_unset: values::is_zero_value,
+        effect: Effect::Read(read_preload),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver_preload { A: b }",
+            "1:23: resolver_preload needs the JWT of the account that the key names, in version 2",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["default_sentinel"],
+        about: "Bearer JWT for clients that have no JWT.",
+        change: Change::NewConnections,
+        is_unset: values::is_zero_value,
+        effect: Effect::Read(|draft, entry, findings| {
+            if !entry.is_variable {
+                draft.operator.trust.default_sentinel =
+                    findings.take(&entry.value.position, sentinel(&entry.value.value));
+            }
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "default_sentinel x",
+            "1:18: default_sentinel is invalid: it does not have the three parts of a JWT",
+        )],
+        ..Opt::NEW
+    },
+];
+
+/// Options in the `resolver` block.
+pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
+    Opt {
+        keys: &["type"],
+        about: "`full` or `memory`.",
+        effect: Effect::Set(|_, value| is_memory(text(value)?).map(drop)),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { type: cache }",
+            "1:18: the resolver cache is not supported: use full, or nats-server",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["dir"],
+        about: "Directory of the JWTs.",
+        effect: Effect::Set(|resolver, value| {
+            resolver.directory = values::path(text(value)?);
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { type: full, dir: '' }",
+            "1:10: the resolver full needs a dir",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["limit"],
+        about: "Most JWTs.",
+        change: Change::Live,
+        effect: Effect::Set(|resolver, value| {
+            resolver.limit = values::positive_or(values::int(value)?, usize::MAX)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { limit: x }",
+            "1:19: limit must be a whole number, not the string \"x\"",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["allow_delete"],
+        about: "Whether the operator may delete accounts.",
+        change: Change::Live,
+        effect: Effect::Set(|resolver, value| {
+            resolver.allows_deletion = values::bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { allow_delete: x }",
+            "1:26: allow_delete must be true or false, not the string \"x\"",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["hard_delete"],
+        about: "Whether a deletion keeps no copy.",
+        change: Change::Live,
+        effect: Effect::Set(|resolver, value| {
+            resolver.deletes_files = values::bool(value)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { hard_delete: x }",
+            "1:25: hard_delete must be true or false, not the string \"x\"",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["interval"],
+        about: "Time between comparisons with members and hubs, or else a minute.",
+        is_duration: true,
+        change: Change::Live,
+        effect: Effect::Set(|resolver, value| {
+            resolver.interval =
+                values::seconds_or_duration(value, ResolverOptions::default().interval)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { interval: x }",
+            "1:22: interval: invalid duration \"x\"; write it like \"10s\" or \"1m30s\"",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["timeout"],
+        about: "Wait for their answers about an unknown account, or else 1.9 s.",
+        is_duration: true,
+        change: Change::Live,
+        effect: Effect::Set(|resolver, value| {
+            resolver.timeout =
+                values::seconds_or_duration(value, ResolverOptions::default().timeout)?;
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver { timeout: x }",
+            "1:21: timeout: invalid duration \"x\"; write it like \"10s\" or \"1m30s\"",
+        )],
+        ..Opt::NEW
+    },
+];
+
+fn mistake(text: impl Into<String>) -> Reason {
+    Reason::Account(text.into())
+}
+
+fn read_operators(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
+    let items = match &entry.value.value {
+        _ if entry.is_variable => return,
+        Value::Array(items) if !items.is_empty() => items,
+        _ => std::slice::from_ref(&entry.value),
+    };
+    let read = items
+        .iter()
+        .filter_map(|it| findings.take(&it.position, operator(&it.value)));
+    draft.operator.trust.operators = read.collect();
+}
+
+fn operator(value: &Value) -> Result<Operator, Reason> {
+    let given = text(value)?;
+    let content = match given.starts_with(JWT_START) || given.contains('\n') {
+        true => given.into(),
+        false => files::read(Path::new(given), TOKEN_BYTES_MAX).map_err(|error| {
+            let error = error.rsplit(": ").next().unwrap_or_default();
+            mistake(format!("the file of the operator cannot be read: {error}"))
+        })?,
+    };
+    // A file may have a frame around the JWT.
+    let content = String::from_utf8_lossy(&content);
+    let jwt = content
+        .split(|c: char| c.is_whitespace() || c == '\u{feff}')
+        .find(|word| word.starts_with(JWT_START));
+    let operator = Operator::read(jwt.unwrap_or_default());
+    let operator =
+        operator.map_err(|it| mistake(format!("the JWT of the operator is invalid: {it}")))?;
+    let numbers = |text: &str| {
+        text.split('.')
+            .map(|it| it.parse().ok())
+            .collect::<Option<Vec<u32>>>()
+    };
+    let needed = &operator.server_version_min;
+    if !needed.is_empty() && numbers(needed).is_none_or(|it| Some(it) > numbers(VERSION)) {
+        return Err(mistake(format!(
+            "the operator needs the version {needed:?}, and this server is {VERSION}"
+        )));
+    }
+    Ok(operator)
+}
+
+/// Returns whether the resolver with this name is `MEMORY`, as opposed to `full`.
+fn is_memory(name: &str) -> Result<bool, Reason> {
+    let unsupported = |name| {
+        mistake(format!(
+            "the resolver {name} is not supported: use full, or nats-server"
+        ))
+    };
+    match name.trim().to_lowercase().as_str() {
+        "mem" | "memory" => Ok(true),
+        "full" => Ok(false),
+        "cache" => Err(unsupported("cache")),
+        name if name.starts_with("url") => Err(unsupported("URL")),
+        _ => Err(mistake(
+            "the resolver must be MEMORY, or a block with the type full",
+        )),
+    }
+}
+
+fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
+    let (mut options, errors) = (ResolverOptions::default(), findings.errors.len());
+    let name = match &entry.value.value {
+        _ if entry.is_variable => return,
+        Value::Map(map) => {
+            entries::apply(&[RESOLVER], STRICT, map, &mut options, findings);
+            let named = map
+                .iter()
+                .filter(|it| it.key.eq_ignore_ascii_case("type"))
+                .last();
+            let named = named
+                .map(|it| &it.value.value)
+                .filter(|it| !values::is_zero_value(it));
+            named.map_or(Ok("full"), text)
+        }
+        Value::String(name) => Ok(name.as_str()),
+        other => Err(values::wrong_type(other, "a string or a block")),
+    };
+    let result = name
+        .and_then(is_memory)
+        .and_then(|is_memory| match &options.directory {
+            None if !is_memory => Err(mistake("the resolver full needs a dir")),
+            Some(_) if is_memory => Err(mistake("the resolver MEMORY has no dir")),
+            _ => Ok(options),
+        });
+    if findings.errors.len() == errors {
+        draft.operator.resolver = findings.take(&entry.value.position, result);
+    }
+}
+
+fn read_preload(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
+    if entry.is_variable {
+        return;
+    }
+    let map = findings.take(&entry.value.position, values::map(&entry.value.value));
+    for item in map
+        .iter()
+        .flat_map(|map| map.iter())
+        .filter(|it| !it.is_variable)
+    {
+        let jwt = text(&item.value.value).unwrap_or_default().trim();
+        let outline = Outline::of(jwt);
+        if outline.is_account && outline.key.as_ref() == Some(&item.key) {
+            draft
+                .operator
+                .preload
+                .insert(item.key.clone(), jwt.to_owned());
+        } else {
+            let text =
+                "resolver_preload needs the JWT of the account that the key names, in version 2";
+            findings.refuse(&item.value.position, mistake(text));
+        }
+    }
+}
+
+fn sentinel(value: &Value) -> Result<Secret, Reason> {
+    let jwt = Secret::from(text(value)?.trim());
+    check_sentinel(&jwt).map_err(|it| mistake(format!("default_sentinel is invalid: {it}")))?;
+    Ok(jwt)
+}

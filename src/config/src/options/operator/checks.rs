@@ -1,0 +1,149 @@
+//! Checks the options of operator mode together, and against the options that it excludes.
+
+use std::sync::Arc;
+
+use gnatsd_access::auth::jwt::{AccountJwt, Trust};
+use gnatsd_access::auth::nkey::{self, KeyKind};
+use gnatsd_core::conf::Position;
+use jiff::Timestamp;
+
+use crate::draft::Draft;
+use crate::draft::operator::OperatorDraft;
+use crate::error::{ConfigError, Reason};
+use crate::findings::Findings;
+use crate::settings::ResolverOptions;
+
+impl Draft {
+    /// Turns operator mode on if the file has an operator. The accounts are checked afterwards.
+    pub(crate) fn finish_operator(&mut self, findings: &mut Findings) {
+        let OperatorDraft {
+            trust,
+            resolver,
+            preload,
+            cookie,
+        } = std::mem::take(&mut self.operator);
+        let Some(position) = self.positions.get("operator").cloned() else {
+            let keys = ["resolver", "resolver_preload", "default_sentinel"]
+                .map(|key| (key, self.positions.get(key)));
+            for (key, position) in keys.into_iter().chain([("jwt_cookie", cookie.as_ref())]) {
+                if let Some(position) = position.filter(|_| findings.errors.is_empty()) {
+                    findings.refuse(
+                        position,
+                        Reason::Account(format!("{key} needs an operator")),
+                    );
+                }
+            }
+            return;
+        };
+        let resolver = resolver.map(|options| Arc::new(ResolverOptions { preload, ..options }));
+        // After an error, a part may be missing that the file does have.
+        if findings.errors.is_empty() {
+            let result = self.choose_system_account(&trust, resolver.as_deref(), &position);
+            findings.take(
+                &position,
+                result.map_err(|text| Reason::Account(text.into())),
+            );
+        }
+        if let Some(resolver) = resolver.as_ref().filter(|_| findings.errors.is_empty()) {
+            self.check_preload(&trust, resolver, findings);
+        }
+        self.accounts.has_resolver = true;
+        self.options.resolver = resolver;
+        self.logins.authorization.trust = Some(Arc::new(trust));
+    }
+
+    /// Reports the preloaded JWTs that cannot be used. One tenant must not keep the others from
+    /// starting, so only the system account of the resolver `MEMORY` is an error.
+    fn check_preload(&self, trust: &Trust, resolver: &ResolverOptions, findings: &mut Findings) {
+        let Some(position) = self.positions.get("resolver_preload") else {
+            return;
+        };
+        for (key, jwt) in &resolver.preload {
+            let text = match AccountJwt::read(jwt, trust, Timestamp::now()) {
+                Ok(jwt) if jwt.terms().limits_data => "a limit in data is not supported".to_owned(),
+                Ok(_) => continue,
+                Err(denial) => denial.to_string(),
+            };
+            let text = format!("the JWT of account {key} admits nobody: {text}");
+            let is_system = self
+                .accounts
+                .system
+                .as_ref()
+                .is_some_and(|it| *it.0 == **key);
+            match is_system && resolver.directory.is_none() {
+                true => findings.refuse(position, Reason::Account(text)),
+                false => findings.ignore(position, &text),
+            }
+        }
+    }
+
+    fn choose_system_account(
+        &mut self,
+        trust: &Trust,
+        resolver: Option<&ResolverOptions>,
+        position: &Position,
+    ) -> Result<(), &'static str> {
+        let resolver = resolver
+            .ok_or("an operator needs a resolver: MEMORY, or a block with the type full")?;
+        let claimed = trust.operators.iter().map(|it| &*it.system_account);
+        let claimed = Vec::from_iter(claimed.filter(|it| !it.is_empty()));
+        let system = &mut self.accounts.system;
+        if system.is_none() {
+            *system = claimed.first().map(|&key| (key.into(), position.clone()));
+        }
+        Err(match system.as_ref().map(|it| &*it.0) {
+            None if resolver.directory.is_some() => "the resolver full needs a system_account",
+            Some(key) if nkey::decode(KeyKind::Account, key).is_err() => {
+                "with an operator, system_account must be the public key of an account"
+            }
+            Some(key) if !claimed.is_empty() && !claimed.contains(&key) => {
+                "system_account differs from that in the JWT of the operator"
+            }
+            Some(key) if resolver.directory.is_none() && !resolver.preload.contains_key(key) => {
+                "resolver_preload lacks the system account"
+            }
+            _ => return Ok(()),
+        })
+    }
+
+    /// Returns an error for each option or flag that cannot stand beside an operator.
+    pub(crate) fn operator_conflicts(&self) -> Vec<ConfigError> {
+        let error = |position: Option<&Position>, text| ConfigError {
+            position: position.cloned(),
+            reason: Reason::Account(text),
+        };
+        let (own, websocket) = (&self.logins.authorization, self.options.websocket.as_ref());
+        if own.trust.is_none() {
+            return Vec::new();
+        }
+        let mut logins = websocket
+            .map(|it| &it.authorization)
+            .into_iter()
+            .chain([own]);
+        let conflicts = [
+            (
+                "accounts and mappings",
+                !self.options.accounts.accounts.is_empty(),
+            ),
+            ("users", own.users.as_ref().is_some_and(|it| !it.is_empty())),
+            ("auth_callout", own.callout.is_some()),
+            (
+                "a login in leafnodes",
+                self.options
+                    .leaves
+                    .iter()
+                    .any(|it| it.authorization.users.is_some()),
+            ),
+            (
+                "a user or token",
+                logins.any(|it| !it.user.is_empty() || !it.token.is_empty()),
+            ),
+        ];
+        let found = conflicts.into_iter().filter(|(_, is_set)| *is_set);
+        let text =
+            |name| format!("{name} cannot be configured beside an operator, whose JWTs decide");
+        found
+            .map(|(name, _)| error(self.positions.get("operator"), text(name)))
+            .collect()
+    }
+}

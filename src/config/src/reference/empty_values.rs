@@ -1,0 +1,85 @@
+//! Test of all keys with the empty values that templates write.
+
+use gnatsd_access::auth::fuzzing::chain::{key, signed};
+
+use super::tables;
+use crate::entries::empty::needs_value;
+use crate::test_support::{errors, read_options};
+
+/// Returns a valid file in which `@` marks the inside of the block at `path`.
+fn file_around(path: &str) -> String {
+    let user = |inside| format!("authorization {{ users: [{{user: a, password: b, {inside} }}] }}");
+    let account =
+        |inside| format!("accounts {{ B {{ exports: [{{stream: a}}] }}, A {{ {inside} }} }}");
+    match path {
+        "" => "@".into(),
+        "http_authorization" => "http: 1, http_authorization { token: t, @ }".into(),
+        "authorization.users" => user("@"),
+        "permissions" => user("permissions { @ }"),
+        "permissions.publish" => user("permissions { publish { @ } }"),
+        "permissions.allow_responses" => user("permissions { allow_responses { @ } }"),
+        "resolver" => {
+            let claims =
+                r#"{"iss":"$OPERATOR","sub":"$OPERATOR","nats":{"type":"operator","version":2}}"#;
+            format!(
+                "operator: {}, system_account: {}, resolver {{ dir: d, @ }}",
+                signed(claims),
+                key("$ACCOUNT").public()
+            )
+        }
+        "leafnodes.remotes" => "leaf { remotes: [{url: 'nats://h', @ }] }".into(),
+        "cluster" => "cluster { port: 1, @ }".into(),
+        "websocket" => "websocket { port: 1, no_tls: true, @ }".into(),
+        "accounts.NAME" => account("@"),
+        "accounts.NAME.limits" => account("limits { @ }"),
+        "accounts.NAME.jetstream" => account("jetstream { @ }") + ", jetstream {}",
+        "accounts.NAME.exports" => account("exports: [{service: a, @ }]"),
+        "accounts.NAME.exports.latency" => {
+            account("exports: [{service: a, latency { subject: b, @ } }]")
+        }
+        "accounts.NAME.imports" => account("imports: [{stream: {account: B, subject: a}, @ }]"),
+        "accounts.NAME.imports.stream" => {
+            account("imports: [{stream: {account: B, subject: a, @ } }]")
+        }
+        "mappings.SOURCE" => "mappings { a: [{destination: b, weight: 100, @ }] }".into(),
+        _ => (path.rsplit('.')).fold("@".into(), |inside, key| format!("{key} {{ {inside} }}")),
+    }
+}
+
+#[test]
+fn every_key_without_an_exemption_accepts_empty_values() {
+    let mut refused = Vec::new();
+    for table in tables() {
+        let rows = table.rows.iter();
+        let rows = rows.filter(|row| row.keys.first().is_some_and(|key| !needs_value(key)));
+        for key in rows.flat_map(|row| row.keys) {
+            for value in ["''", "false", "0"] {
+                let text = file_around(table.path).replace('@', &format!("{key}: {value}"));
+                refused.extend(
+                    errors(&text)
+                        .iter()
+                        .map(|error| format!("{text} => {error}")),
+                );
+            }
+        }
+    }
+    assert!(refused.is_empty(), "{}", refused.join("\n"));
+}
+
+#[test]
+fn empty_string_keeps_the_default_and_zero_switches_off() {
+    for (value, expected) in [("''", None), ("0", Some(false))] {
+        let text = format!(
+            "proxy_protocol: {value}, ws {{ port: 1, no_tls: true, proxy_protocol: {value} }}"
+        );
+        let options = read_options(&text);
+        assert!(!options.proxy_protocol);
+        assert_eq!(options.websocket.unwrap().proxy_protocol, expected);
+    }
+    assert!(
+        read_options("jetstream { limits: '', strict: '' }")
+            .jetstream
+            .is_some()
+    );
+    assert!(read_options("jetstream { enabled: 0 }").jetstream.is_none());
+}

@@ -1,0 +1,273 @@
+//! Values of the options, with all defaults filled in. The server reads them from [`Options`].
+//!
+//! This module does not depend on the definitions of the options.
+
+mod address;
+mod advertise;
+mod cluster;
+mod jetstream;
+mod leaves;
+pub(super) mod monitoring;
+mod resolver;
+mod websocket;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gnatsd_access::auth::ConnectionType;
+pub use gnatsd_access::auth::{Authorization, UserEntry};
+pub use gnatsd_access::tls::{HandshakeFirst, TlsOptions};
+use gnatsd_core::accounts::{AccountsSpec, DEFAULT_SYSTEM_ACCOUNT};
+use gnatsd_core::engine::{ErrorReports, Limits};
+use gnatsd_core::port::PortKind;
+use gnatsd_shards::DriverChoice;
+
+pub use address::PortAddress;
+pub use advertise::Advertise;
+pub use cluster::ClusterOptions;
+pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
+pub use leaves::{LeafOptions, RemoteOptions};
+pub use monitoring::MonitoringOptions;
+pub use resolver::ResolverOptions;
+pub use websocket::WebSocketOptions;
+
+/// Version of the server, as sent in INFO.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Default address for client connections: all IPv4 and IPv6 addresses of the machine. Source:
+/// gnatsd 1.2.0.
+pub const HOST_DEFAULT: &str = "0.0.0.0";
+
+/// Default port for client connections. Source: gnatsd 1.2.0.
+pub const PORT_DEFAULT: i32 = 4222;
+
+/// Port number that lets the system choose a free port.
+pub const PORT_RANDOM: i32 = -1;
+
+/// Default maximum number of client connections. Source: gnatsd 1.2.0.
+pub const CONNECTIONS_MAX_DEFAULT: i64 = 64 * 1024;
+
+/// Default time in which a client must accept pending data. Source: nats-server 2.x.
+pub(super) const WRITE_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Defines a struct whose fields can have a default value. Other fields use the default of their
+/// type.
+macro_rules! with_defaults {
+    (
+        $(#[$attribute:meta])*
+        pub struct $name:ident {
+            $($(#[$doc:meta])* pub $field:ident: $type:ty $(= $default:expr)?,)*
+        }
+    ) => {
+        $(#[$attribute])*
+        pub struct $name {
+            $($(#[$doc])* pub $field: $type,)*
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                $name {
+                    $($field: with_defaults!(@value $($default)?),)*
+                }
+            }
+        }
+    };
+    (@value) => { Default::default() };
+    (@value $default:expr) => { $default };
+}
+
+with_defaults! {
+    /// Options of a server, with all defaults filled in.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Options {
+        /// Address or host name for client connections, without brackets.
+        pub host: String = HOST_DEFAULT.to_owned(),
+        /// Port for client connections: 1 to 65535, or [`PORT_RANDOM`].
+        pub port: i32 = PORT_DEFAULT,
+        /// Address to advertise to clients in INFO instead of the listen address.
+        pub client_advertise: Option<Advertise>,
+        /// IP address or host name of the monitoring listener.
+        pub http_host: String = HOST_DEFAULT.to_owned(),
+        /// Port for monitoring over HTTP: 1 to 65535, [`PORT_RANDOM`], or 0 for none.
+        pub http_port: i32,
+        /// Port for monitoring over HTTPS: 1 to 65535, [`PORT_RANDOM`], or 0 for none. It cannot be
+        /// combined with `http_port`.
+        pub https_port: i32,
+        /// Settings for the monitoring pages.
+        pub monitoring: MonitoringOptions,
+        /// File to write the process id to.
+        pub pid_file: Option<PathBuf>,
+        /// File to append the log to. `None` means standard error.
+        pub log_file: Option<PathBuf>,
+        /// Whether to log to the local syslog daemon.
+        pub syslog: bool,
+        /// Address of a remote syslog server, such as `udp://host:514`, to use instead of the local
+        /// daemon.
+        pub remote_syslog: Option<String>,
+        /// Size in bytes at which the log file is rotated. 0 means no limit.
+        pub log_size_limit: u64,
+        /// Maximum number of log files that rotation keeps. 0 means no limit.
+        pub log_files_max: usize,
+        /// Maximum length in bytes of a payload or protocol line in the trace log. 0 means no
+        /// limit.
+        pub traced_bytes_max: usize,
+        /// Which failed attempts to reach another server are logged as errors.
+        pub error_reports: ErrorReports,
+        /// Directory in which to write a file listing the server's ports.
+        pub ports_file_dir: Option<PathBuf>,
+        /// Whether debug logging is enabled.
+        pub debug: bool,
+        /// Log every protocol line.
+        pub trace: bool,
+        /// Whether to prefix log lines with a timestamp.
+        pub logtime: bool = true,
+        /// Log the time in UTC instead of local time.
+        pub logtime_utc: bool,
+        /// Server name reported in INFO and monitoring. Defaults to the server ID.
+        pub server_name: Option<String>,
+        /// Number of shards, 1 to 64. `None` means one for each CPU that the process may use.
+        pub cores: Option<usize>,
+        /// I/O driver to use for network connections.
+        pub driver: DriverChoice,
+        /// Whether each shard is pinned to a CPU.
+        pub pin: Pin,
+        /// Whether connections move to the shard where their traffic is.
+        pub moves_connections: bool = true,
+        /// Path of the configuration file, if any.
+        pub config_file: Option<PathBuf>,
+        /// Names of the configuration file and the included files that set nothing.
+        pub empty_files: Vec<String>,
+        /// Maximum number of client connections. A negative number means no limit. The value is
+        /// never 0.
+        pub max_connections: i64 = CONNECTIONS_MAX_DEFAULT,
+        /// Total memory limit for all clients, in bytes. 0 derives the limit from the available
+        /// memory, and a negative value disables it.
+        pub max_client_memory: i64,
+        /// Time from entering lame duck mode until all clients have been disconnected.
+        pub lame_duck_duration: Duration = Duration::from_secs(120),
+        /// Delay between entering lame duck mode and disconnecting the first client.
+        pub lame_duck_grace_period: Duration = Duration::from_secs(10),
+        /// Limits for each connection.
+        pub limits: Limits = Limits {
+            write_deadline: WRITE_DEADLINE_DEFAULT,
+            ..Limits::default()
+        },
+        /// Whether the server tells clients and other servers that it does not support headers.
+        pub no_header_support: bool,
+        /// Users, their credentials and permissions.
+        pub authorization: Authorization,
+        /// Accounts with their imports, exports and mappings. Their users are in `authorization`,
+        /// and the name of the cluster is only in `cluster`.
+        pub accounts: Arc<AccountsSpec> = Arc::new(AccountsSpec {
+            system: Some(DEFAULT_SYSTEM_ACCOUNT.into()),
+            ..AccountsSpec::default()
+        }),
+        /// Source of the accounts, or `None` if the server has no operator.
+        pub resolver: Option<Arc<ResolverOptions>>,
+        /// TLS settings for client connections. `None` disables TLS.
+        pub tls: Option<TlsOptions>,
+        /// Whether to accept plaintext clients even when TLS is enabled.
+        pub allow_non_tls: bool,
+        /// Whether clients may begin with the header of the PROXY protocol.
+        pub proxy_protocol: bool,
+        /// Port for WebSocket clients, or `None` if there is none.
+        pub websocket: Option<WebSocketOptions>,
+        /// Cluster settings, or `None` for a standalone server.
+        pub cluster: Option<ClusterOptions>,
+        /// Options for leaf nodes, or `None` if there is neither a port nor a list of remotes.
+        pub leaves: Option<LeafOptions>,
+        /// Options of the streams, or `None` if this server stores none.
+        pub jetstream: Option<JetStreamOptions>,
+        /// Why this server stores no streams although its configuration enables JetStream.
+        pub unserved_streams: Option<UnservedStreams>,
+    }
+}
+
+impl Options {
+    /// Returns the address of a port, or `None` if the server has no port of this kind.
+    pub fn address(&self, kind: PortKind) -> Option<PortAddress<'_>> {
+        let (host, port, advertise) = match kind {
+            PortKind::Monitor => {
+                let port = [self.http_port, self.https_port]
+                    .into_iter()
+                    .find(|&port| port != 0)?;
+                (&*self.http_host, port, None)
+            }
+            PortKind::Client => (&*self.host, self.port, self.client_advertise.as_ref()),
+            PortKind::WebSocket => {
+                let block = self.websocket.as_ref()?;
+                (&*block.host, block.port, block.advertise.as_ref())
+            }
+            PortKind::Leaf => {
+                let block = self.leaves.as_ref().filter(|it| it.port != 0)?;
+                (&*block.host, block.port, block.advertise.as_ref())
+            }
+            PortKind::Route => {
+                let block = self.cluster.as_ref()?;
+                let host = Some(&*block.host).filter(|host| !host.is_empty());
+                (
+                    host.unwrap_or(HOST_DEFAULT),
+                    block.port,
+                    block.advertise.as_ref(),
+                )
+            }
+        };
+        Some(PortAddress {
+            host,
+            port,
+            advertise,
+        })
+    }
+
+    /// Returns whether the server can have routes or leaf connections.
+    pub fn connects_servers(&self) -> bool {
+        self.cluster.is_some() || self.leaves.is_some()
+    }
+
+    /// Returns the remotes that are not disabled.
+    pub fn remotes(&self) -> &[RemoteOptions] {
+        self.leaves.as_ref().map_or(&[], |it| &it.remotes)
+    }
+
+    /// Returns whether a remote joins the system account to a hub.
+    pub fn has_system_remote(&self) -> bool {
+        let system = self.accounts.system.as_ref();
+        self.remotes()
+            .iter()
+            .any(|it| Some(&it.remote.account) == system)
+    }
+
+    /// Returns whether the server has the ports for connections of this `kind`.
+    pub(super) fn accepts(&self, kind: ConnectionType) -> bool {
+        self.address(kind.port()).is_some()
+            && (kind != ConnectionType::WebSocketLeaf || self.websocket.is_some())
+    }
+
+    /// Replaces the passwords and tokens of clients, of leaves and of monitoring with fingerprints.
+    pub(super) fn forget_secrets(&mut self) {
+        let websocket = self.websocket.as_mut().map(|port| &mut port.authorization);
+        let all = [
+            Some(&mut self.authorization),
+            websocket,
+            self.monitoring.login.as_mut(),
+            self.leaves.as_mut().map(|it| &mut it.authorization),
+        ];
+        all.into_iter()
+            .flatten()
+            .for_each(Authorization::forget_secrets);
+    }
+}
+
+/// Whether each shard is pinned to a CPU of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pin {
+    /// Pin shards only if they use every available CPU and no CPU quota applies. This avoids
+    /// pinning several servers to one CPU while other CPUs are idle.
+    #[default]
+    Auto,
+    /// Shards are always pinned.
+    On,
+    /// Shards are never pinned.
+    Off,
+}

@@ -1,0 +1,94 @@
+//! Options of the streams that this server stores.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use gnatsd_core::stream_limits::{AccountLimits, Durability, ServerLimits};
+use rustix::fs::Access;
+
+/// Level of the JetStream API that the server announces.
+pub const JETSTREAM_API_LEVEL: u8 = 2;
+
+/// Reason why a server cannot serve the JetStream that its configuration enables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnservedStreams {
+    /// The server is a member of a cluster.
+    InCluster,
+    /// The configuration asks for encrypted files.
+    Encrypted,
+}
+
+/// Options of JetStream. Its domain and the accounts that have it are part of the accounts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JetStreamOptions {
+    /// Configured store directory.
+    pub store_dir: Option<PathBuf>,
+    /// Limit for all streams in memory, in bytes. `None` derives it from the memory.
+    pub max_memory: Option<u64>,
+    /// Limit for all streams in files, in bytes. `None` derives it from the free space.
+    pub max_storage: Option<u64>,
+    /// What an answer waits for.
+    pub durability: Durability,
+    /// Whether unknown fields of requests are refused.
+    pub is_strict: bool,
+    /// Limits for each stream and consumer.
+    pub limits: ServerLimits,
+    /// Limits of the accounts that have some.
+    pub accounts: BTreeMap<Arc<str>, AccountLimits>,
+}
+
+impl Default for JetStreamOptions {
+    fn default() -> Self {
+        JetStreamOptions {
+            store_dir: None,
+            max_memory: None,
+            max_storage: None,
+            durability: Durability::Always,
+            is_strict: true,
+            limits: ServerLimits::default(),
+            accounts: BTreeMap::new(),
+        }
+    }
+}
+
+impl JetStreamOptions {
+    /// Returns the configured store directory, or else the one that a service manager provides.
+    pub fn lasting_directory(&self) -> Option<PathBuf> {
+        let of_service = || env::split_paths(&env::var_os("STATE_DIRECTORY")?).next();
+        self.store_dir
+            .clone()
+            .or_else(of_service)
+            .filter(|it| !it.as_os_str().is_empty())
+    }
+
+    /// Returns the store directory. The last resort is the default of nats-server.
+    pub fn directory(&self) -> PathBuf {
+        self.lasting_directory()
+            .unwrap_or_else(|| env::temp_dir().join("nats"))
+    }
+
+    /// Returns a warning if this user cannot create the store directory. It changes no file.
+    pub(crate) fn directory_warning(&self) -> Option<String> {
+        let directory = std::path::absolute(self.directory()).ok()?;
+        let inner = directory.join("jetstream");
+        let existing = inner.ancestors().find(|it| it.symlink_metadata().is_ok())?;
+        let is_writable = |path: &Path| {
+            path.is_dir() && rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok()
+        };
+        // An existing store is in a directory below these, and needs no rights for them.
+        let lists = [&directory, &inner].map(|it| it.read_dir().into_iter().flatten());
+        let mut below = lists.into_iter().flatten().flatten();
+        if is_writable(existing) || below.any(|entry| is_writable(&entry.path())) {
+            return None;
+        }
+        let fault = match existing.is_dir() {
+            true => "this user cannot write to",
+            false => "there is no directory at",
+        };
+        Some(format!(
+            "the store in store_dir {directory:?} cannot be created: {fault} {existing:?}"
+        ))
+    }
+}

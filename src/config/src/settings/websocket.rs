@@ -1,0 +1,81 @@
+//! Options of the port for WebSocket clients.
+
+use std::time::Duration;
+
+use gnatsd_access::auth::Authorization;
+use gnatsd_access::tls::TlsOptions;
+use gnatsd_access::websocket::UpgradeRules;
+
+use super::advertise::Advertise;
+
+/// Time for the handshake of a WebSocket client if none is configured.
+const HANDSHAKE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Content of the `websocket` block.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WebSocketOptions {
+    /// Address or host name to listen on, without brackets.
+    pub host: String,
+    /// Port to listen on: 1 to 65535, or -1 for a free one.
+    pub port: i32,
+    /// Address to tell clients instead of the one that the server listens on.
+    pub advertise: Option<Advertise>,
+    /// TLS settings of the port. They take precedence over `no_tls`.
+    pub tls: Option<TlsOptions>,
+    /// Whether the port may be without TLS.
+    pub no_tls: bool,
+    /// Configured time for TLS and the HTTP request together.
+    pub handshake_timeout: Option<Duration>,
+    /// Whether clients may begin with a PROXY header. `None` selects the option of the server.
+    pub proxy_protocol: Option<bool>,
+    /// Origins, compression, cookies and header fields.
+    pub upgrade: UpgradeRules,
+    /// User, password, token and `no_auth_user` of the block. Its other fields are not used.
+    pub authorization: Authorization,
+    /// Time for the login. `None` selects that of the server.
+    pub auth_timeout: Option<Duration>,
+    /// Time between two PINGs. `None` selects that of the server.
+    pub ping_interval: Option<Duration>,
+}
+
+impl WebSocketOptions {
+    /// Returns the time in which a client must finish its handshake.
+    pub fn handshake_time(&self) -> Duration {
+        self.handshake_timeout.unwrap_or(HANDSHAKE_TIMEOUT_DEFAULT)
+    }
+
+    /// Returns whether certificates identify the users of this port.
+    pub fn maps_certificates(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.verify_and_map)
+    }
+
+    /// Returns the logins of this port, given those of the server.
+    ///
+    /// A user, a token or a `no_auth_user` in the block replaces all three of the server. The list
+    /// of users, the operators and the auth callout still count. Source: nats-server 2.15.
+    pub fn logins(&self, server: &Authorization) -> Authorization {
+        let own = &self.authorization;
+        let has_own = !own.user.is_empty() || !own.token.is_empty() || own.no_auth_user.is_some();
+        Authorization {
+            users: server.users.clone(),
+            callout: server.callout.clone(),
+            trust: server.trust.clone(),
+            timeout: self.auth_timeout.unwrap_or(server.timeout),
+            ..(if has_own { own } else { server }).clone()
+        }
+    }
+
+    /// Returns the logins of leaf nodes on this port, given those of the server. Without
+    /// credentials, a leaf gets no further than a client of this port.
+    pub fn logins_of_leaves(&self, server: &Authorization) -> Authorization {
+        let mut logins = match server.is_open() || self.authorization.no_auth_user.is_some() {
+            true => self.logins(server),
+            false => server.clone(),
+        };
+        if self.maps_certificates() {
+            logins.no_auth_user = None;
+            logins.admits_anonymous = false;
+        }
+        logins
+    }
+}

@@ -1,0 +1,213 @@
+//! Options that the shards use.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use gnatsd_config::{Options, PortSettings, PortTls, Prepared, RemoteOptions};
+use gnatsd_core::auth::AuthRules;
+use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
+use gnatsd_core::leaf::LeafConfig;
+use gnatsd_core::port::{PortKind, Ports};
+use gnatsd_core::proto::info::ServerInfo;
+
+use super::sockets::Socket;
+
+/// Shortest write deadline for another server, unless `cluster` sets one. As in nats-server.
+const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
+
+/// Runtime configuration for the shards, derived from the server options.
+///
+/// All shards share one immutable instance, which is replaced as a whole. Clients therefore never
+/// see a mix of old and new options.
+#[derive(Clone, Debug)]
+pub struct ShardConfig {
+    /// Configuration for each shard's engine.
+    pub engine: Arc<EngineConfig>,
+    /// Logins and TLS of each port.
+    pub ports: Ports<PortSettings>,
+    /// Options for the connections to hubs.
+    pub remotes: Arc<[RemoteOptions]>,
+}
+
+impl ShardConfig {
+    /// Builds the shard configuration, except for [`EngineConfig::cluster`] and the commit in
+    /// INFO. `bound` has the addresses that the server listens on.
+    ///
+    /// # Panics
+    /// Panics if `bound` has no address for the client port.
+    pub fn new(prepared: &Prepared, server_id: &str, bound: &Ports<SocketAddr>) -> Self {
+        let options = &*prepared.options;
+        let server = server_info(options, server_id);
+        let mut ports =
+            Ports::from_fn(|kind| port_rules(kind, prepared, bound.get(kind)?.port(), &server));
+        let client = ports.slot(PortKind::Client).take().expect("a client port");
+        if options.leaves.is_some() {
+            // The connections to hubs need the timeouts even without a port.
+            adapt_to_leaves(
+                ports
+                    .slot(PortKind::Leaf)
+                    .get_or_insert_with(|| client.clone()),
+            );
+        }
+        ShardConfig {
+            engine: Arc::new(EngineConfig {
+                limits: options.limits.clone(),
+                info: client.info,
+                auth: client.auth,
+                other_ports: ports,
+                cluster: None,
+                error_reports: options.error_reports,
+                leaves: options.leaves.as_ref().map(|block| LeafConfig {
+                    remotes: block
+                        .remotes
+                        .iter()
+                        .map(|it| Arc::clone(&it.remote))
+                        .collect(),
+                    reconnect_delay: block.reconnect_delay,
+                }),
+                debug: options.debug,
+                trace: options.trace,
+                traced_bytes_max: options.traced_bytes_max,
+                samples_subjects: options.monitoring.samples_subjects,
+                moves_connections: options.moves_connections,
+                accounts: Arc::clone(&prepared.accounts),
+            }),
+            ports: prepared.ports.clone(),
+            remotes: options.remotes().into(),
+        }
+    }
+
+    /// Calls `change` for the INFO of each port.
+    pub fn change_info(&mut self, change: impl Fn(&mut ServerInfo, PortKind)) {
+        let engine = Arc::make_mut(&mut self.engine);
+        change(&mut engine.info, PortKind::Client);
+        for kind in PortKind::ALL {
+            if let Some(port) = engine.other_ports.slot(kind) {
+                change(&mut port.info, kind);
+            }
+        }
+    }
+
+    /// Returns the settings of a port, or `None` if the server has no port of this kind.
+    pub fn port(&self, kind: PortKind) -> Option<&PortSettings> {
+        self.ports.get(kind)
+    }
+
+    /// Returns the settings for an accepted connection, or `None` if its port is gone.
+    pub(super) fn port_of(&self, socket: &Socket) -> Option<&PortSettings> {
+        match socket.kind {
+            PortKind::Leaf if socket.layers.has_websocket() => self.websocket_leaves(),
+            kind => self.port(kind),
+        }
+    }
+
+    /// Returns the TLS settings for an accepted connection, or `None` if its port has none.
+    pub(super) fn tls_of(&self, socket: &Socket) -> Option<&PortTls> {
+        self.port_of(socket)?.tls.as_ref()
+    }
+
+    /// Returns the settings for leaf nodes on the WebSocket port, if that admits them.
+    pub(super) fn websocket_leaves(&self) -> Option<&PortSettings> {
+        self.port(PortKind::WebSocket)?.leaves.as_deref()
+    }
+
+    /// Returns the TLS settings of a port, or `None` if there is no such port with TLS.
+    pub fn tls(&self, kind: PortKind) -> Option<&PortTls> {
+        self.port(kind)?.tls.as_ref()
+    }
+}
+
+/// Returns the engine's rules for the port with the number `bound`, or `None` if its connections do
+/// not reach an engine.
+fn port_rules(
+    kind: PortKind,
+    prepared: &Prepared,
+    bound: u16,
+    server: &ServerInfo,
+) -> Option<PortRules> {
+    let (options, settings) = (&prepared.options, prepared.ports.get(kind)?);
+    let (host, port) = options.address(kind)?.advertised(bound);
+    let mut auth = settings.authenticator.rules();
+    let tls = settings.tls.as_ref();
+    let mut info = ServerInfo {
+        host: host.to_owned(),
+        port,
+        auth_required: asks_for_credentials(&auth),
+        tls_required: settings.requires_tls(),
+        tls_available: tls.is_some_and(|tls| tls.is_optional),
+        tls_verify: tls.is_some_and(|tls| tls.options.verify || tls.options.verify_and_map),
+        ..server.clone()
+    };
+    let mut timeouts = Timeouts::of(&options.limits);
+    match kind {
+        PortKind::Monitor => return None,
+        PortKind::Client => {}
+        // Leaves on the WebSocket port have their own authenticator, so the engine must ask. That
+        // also closes them when a reload removes their port.
+        PortKind::Leaf => {
+            auth.is_required = true;
+            auth.anonymous = None;
+        }
+        PortKind::WebSocket => {
+            let block = options.websocket.as_ref()?;
+            timeouts.ping_interval = block.ping_interval.unwrap_or(timeouts.ping_interval);
+            // As in nats-server, a `no_auth_user` does not hide the login on this port.
+            (info.auth_required, info.tls_available) = (auth.is_required, tls.is_some());
+        }
+        PortKind::Route => {
+            let block = options.cluster.as_ref()?;
+            let write_deadline = timeouts.write_deadline.max(ROUTE_WRITE_DEADLINE);
+            timeouts = Timeouts {
+                ping_interval: block.ping_interval.unwrap_or(timeouts.ping_interval),
+                ping_max: block.ping_max.unwrap_or(timeouts.ping_max),
+                write_deadline: block.write_deadline.unwrap_or(write_deadline),
+            };
+        }
+    }
+    Some(PortRules {
+        info,
+        auth,
+        timeouts,
+    })
+}
+
+/// Changes the rules of a port for clients into those for leaf connections.
+fn adapt_to_leaves(rules: &mut PortRules) {
+    rules.info.auth_required = true;
+    rules.info.info_on_connect = true;
+    rules.timeouts.write_deadline = rules.timeouts.write_deadline.max(ROUTE_WRITE_DEADLINE);
+}
+
+/// Builds the fields of INFO that are the same on all ports.
+fn server_info(options: &Options, server_id: &str) -> ServerInfo {
+    let server_name = options.server_name.as_deref().unwrap_or(server_id);
+    let cluster = options.cluster.as_ref();
+    ServerInfo {
+        server_id: server_id.to_owned(),
+        server_name: server_name.to_owned(),
+        version: gnatsd_config::VERSION.to_owned(),
+        proto: 1,
+        go: concat!("rust", env!("CARGO_PKG_RUST_VERSION")).to_owned(),
+        headers: !options.no_header_support,
+        max_payload: options.limits.payload_bytes_max,
+        cluster: cluster.and_then(|c| c.name.clone()).unwrap_or_default(),
+        jetstream: options.jetstream.is_some(),
+        api_lvl: options
+            .jetstream
+            .as_ref()
+            .map(|_| gnatsd_config::JETSTREAM_API_LEVEL),
+        domain: options
+            .accounts
+            .jetstream_domain
+            .clone()
+            .unwrap_or_default(),
+        ..ServerInfo::default()
+    }
+}
+
+/// Returns `auth_required` for INFO. As in nats-server, only `no_auth_user` turns it off, and the
+/// unnamed user beside a system account does not. Some clients send credentials only if it is set.
+fn asks_for_credentials(auth: &AuthRules) -> bool {
+    auth.is_required && (auth.anonymous.as_ref()).is_none_or(|user| user.name.is_empty())
+}
