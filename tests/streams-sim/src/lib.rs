@@ -22,7 +22,7 @@ mod server;
 mod tests;
 
 pub use client::time_text;
-pub use history::{MUTANTS, Tally, run};
+pub use history::{MUTANTS, Summary, Tally, run, run_many};
 pub use message::{Delivery, Message, text_of};
 pub use router::Inbox;
 pub use server::{MILLISECOND, SECOND, Server, Settings};

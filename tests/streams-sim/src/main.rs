@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use gnatsd_streams::interface::Mutant;
-use gnatsd_streams_sim::{MUTANTS, Tally, run, sample};
+use gnatsd_streams_sim::{MUTANTS, Summary, run_many, sample};
 
 const USAGE: &str = "\
 usage: gnatsd-streams-sim [--seeds N] [--from N] [--failures N] [--mutant NAME]
@@ -80,15 +80,17 @@ fn simulate(args: &Args) -> ExitCode {
     } else {
         std::panic::set_hook(Box::new(|_| {}));
     }
-    let (start, mut tally, mut seeds, mut failures) = (Instant::now(), Tally::new(), 0, 0);
-    while seeds < args.seeds && failures < args.failures_max.max(1) {
-        let seed = args.from.wrapping_add(seeds);
-        seeds += 1;
-        if let Err(text) = run(seed, args.mutant, args.is_traced, &mut tally) {
-            println!("seed {seed}: {text}");
-            failures += 1;
-        }
+    let start = Instant::now();
+    let seeds = (0..args.seeds).map(|step| args.from.wrapping_add(step));
+    let Summary {
+        seeds,
+        tally,
+        failures,
+    } = run_many(seeds, args.mutant, args.is_traced, args.failures_max.max(1));
+    for (seed, text) in &failures {
+        println!("seed {seed}: {text}");
     }
+    let failures = failures.len();
     let counts = Vec::from_iter(
         tally
             .iter()

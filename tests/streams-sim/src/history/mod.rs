@@ -11,6 +11,8 @@ mod trials;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::thread;
 
 use gnatsd_streams::interface::Mutant;
 
@@ -67,4 +69,54 @@ pub fn run(
             .unwrap_or("panic")
             .to_owned(),
     })
+}
+
+/// Results of the histories of many seeds.
+#[derive(Debug, Default)]
+pub struct Summary {
+    /// Number of seeds that were run.
+    pub seeds: u64,
+    /// Events of all histories.
+    pub tally: Tally,
+    /// The failed seeds in ascending order, each with its broken promise.
+    pub failures: Vec<(u64, String)>,
+}
+
+/// Works like [`run`] for all `seeds`, on all CPUs unless it traces them. It starts no further
+/// seed after `failures_max` failures.
+pub fn run_many(
+    seeds: impl Iterator<Item = u64> + Send,
+    mutant: Option<Mutant>,
+    is_traced: bool,
+    failures_max: u64,
+) -> Summary {
+    let seeds = Mutex::new(seeds);
+    let summary = Mutex::new(Summary::default());
+    let next = || {
+        let is_open = (summary.lock().unwrap().failures.len() as u64) < failures_max;
+        seeds.lock().unwrap().next().filter(|_| is_open)
+    };
+    let work = || {
+        while let Some(seed) = next() {
+            let mut tally = Tally::new();
+            let result = run(seed, mutant, is_traced, &mut tally);
+            let mut summary = summary.lock().unwrap();
+            summary.seeds += 1;
+            summary
+                .failures
+                .extend(result.err().map(|text| (seed, text)));
+            for (event, count) in tally {
+                *summary.tally.entry(event).or_default() += count;
+            }
+        }
+    };
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        for _ in 0..if is_traced { 1 } else { cpus } {
+            scope.spawn(work);
+        }
+    });
+    let mut summary = summary.into_inner().unwrap();
+    summary.failures.sort();
+    summary
 }

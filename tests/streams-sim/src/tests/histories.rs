@@ -1,21 +1,22 @@
-//! Random histories, and the planted faults that they must find.
+//! Random histories.
 
 use gnatsd_tiers::by_tier;
 
-use crate::{MUTANTS, Tally, run};
+use crate::{Summary, Tally, run, run_many};
 
 #[test]
 fn histories_keep_all_promises() {
-    let mut tally = Tally::new();
     // In seed 6292, the power fails during an update that lets messages expire. In 5218, a source
     // delivers during an interrupted start. In 15230, a crash keeps a message but not its consumer.
     // In 704, a purged mirror skips messages of an interest stream. In 1646, it starts behind the
     // end of one. In 7356, both copies of a dictionary are damaged in turn. In 19076, a
     // source copies a run of a schedule that its origin loses. In 29774, an origin fails to purge.
     let rare = [704, 1646, 5218, 6292, 7356, 15230, 19076, 29774];
-    for seed in (1..=by_tier(50, 1000)).chain(rare) {
-        assert_eq!(run(seed, None, false, &mut tally), Ok(()), "seed {seed}");
-    }
+    let seeds = (1..=by_tier(50, 1000)).chain(rare);
+    let Summary {
+        tally, failures, ..
+    } = run_many(seeds, None, false, 3);
+    assert_eq!(failures, []);
     for event in [
         "changed bytes",
         "compared copies",
@@ -41,15 +42,6 @@ fn histories_keep_all_promises() {
         "zeroed sectors and pages",
     ] {
         assert!(tally.get(event) >= Some(&2), "few {event}: {tally:?}");
-    }
-}
-
-#[test]
-fn each_mutant_is_found() {
-    let fails = |seed, mutant| run(seed, mutant, false, &mut Tally::new()).is_err();
-    for mutant in MUTANTS {
-        let is_found = (1..=2000).any(|seed| fails(seed, Some(mutant)) && !fails(seed, None));
-        assert!(is_found, "{mutant:?}");
     }
 }
 

@@ -20,6 +20,7 @@ mod histories;
 mod isolation;
 mod lifetimes;
 mod limits;
+mod mutants;
 mod origins;
 mod positions;
 mod priorities;
