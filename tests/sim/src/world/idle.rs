@@ -191,6 +191,7 @@ impl World {
         let asked = self.shards.iter().filter_map(|s| match s.pause {
             // Without `black_box`, rustc 1.95 reads the time before it has checked the variant, at
             // an offset that it computes from `asked`. For other variants, that read can crash.
+            // `bin/wrong-read.rs` shows this fault of the compiler.
             Some(Pause::Sleep { asked, heartbeat }) => {
                 Some(std::hint::black_box(asked).unwrap_or(heartbeat))
             }
