@@ -1,5 +1,6 @@
 """Installs the programs and npm packages that a script needs, if they are missing."""
 
+import fcntl
 import os
 import pathlib
 import shutil
@@ -19,8 +20,11 @@ def debian_program(program: str, package: str | None = None) -> str:
         as_root = [] if os.geteuid() == 0 else ["sudo", "-n"]
         apt = [*as_root, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "--quiet", "--yes"]
         if shutil.which(apt[0]):
-            subprocess.run([*apt, "update"], check=False, stdout=sys.stderr)
-            subprocess.run([*apt, "install", "--no-install-recommends", package], check=False, stdout=sys.stderr)
+            # apt-get fails if another script runs it at the same time.
+            with open(__file__) as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)
+                subprocess.run([*apt, "update"], check=False, stdout=sys.stderr)
+                subprocess.run([*apt, "install", "--no-install-recommends", package], check=False, stdout=sys.stderr)
     if path := shutil.which(program):
         return path
     sys.exit(f"{program} is missing and could not be installed: apt-get install {package}")

@@ -30,7 +30,7 @@
 //!
 //! # Environment variables
 //! - `GNATSD_TEST_ALL=1` selects the second tier, which runs each test with all its combinations
-//!   of driver and shard count.
+//!   of driver and shard count. The value `rest` leaves out what the first tier has run.
 //! - `GNATSD_TEST_ONLY=epoll` or `GNATSD_TEST_ONLY=two,uring` runs exactly the combinations with
 //!   this driver and shard count. A test without such a combination passes without running.
 //!   The word `forced-moves` selects the runs in which the servers move connections at random.

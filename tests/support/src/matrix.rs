@@ -8,7 +8,7 @@ use std::any::type_name_of_val;
 use std::cell::Cell;
 use std::env;
 
-use gnatsd_tiers::is_second_tier;
+use gnatsd_tiers::{Tier, is_sized_by_tier, tier};
 
 use super::builder::SERVER_VARIABLE;
 use super::crc32c::crc32c;
@@ -56,7 +56,7 @@ pub fn on_shards_with_moves(counts: &[usize], body: impl Fn(Driver, usize)) {
     run(name, counts, &body);
     // Only a debug build can force moves.
     let is_possible = cfg!(debug_assertions) && env::var_os(SERVER_VARIABLE).is_none();
-    if is_possible && (is_second_tier() || only().is_some()) {
+    if is_possible && (tier() != Tier::First || only().is_some()) {
         HAS_FORCED_MOVES.set(true);
         run(name, &counts[counts.len() - 1..], &body);
         HAS_FORCED_MOVES.set(false);
@@ -91,10 +91,10 @@ fn run(name: &str, counts: &[usize], body: &dyn Fn(Driver, Option<usize>)) {
         if chosen.is_empty() {
             println!("skipped: no combination matches {ONLY_VARIABLE}={only}");
         }
-    } else if !is_second_tier() && !is_soak_run() {
-        chosen = vec![first_tier_choice(name, &chosen)];
     }
-    for (driver, cores) in chosen {
+    let runs_all = only().is_some() || is_soak_run() || has_forced_moves();
+    let tier = if runs_all { Tier::Second } else { tier() };
+    run_tier(tier, name, &chosen, &mut |(driver, cores)| {
         let cores_text = cores.map_or(String::new(), |cores| format!(" x{cores}"));
         let moves = has_forced_moves().then(|| format!(" {FORCED_MOVES_WORD}"));
         println!(
@@ -103,6 +103,25 @@ fn run(name: &str, counts: &[usize], body: &dyn Fn(Driver, Option<usize>)) {
             moves.unwrap_or_default()
         );
         body(driver, cores);
+    });
+}
+
+/// Calls `body` with those of `all` combinations that `tier` has for the test `name`.
+fn run_tier(tier: Tier, name: &str, all: &[Combination], body: &mut dyn FnMut(Combination)) {
+    match tier {
+        Tier::First => body(first_tier_choice(name, all)),
+        Tier::Second => all.iter().copied().for_each(body),
+        Tier::Rest => {
+            let first = first_tier_choice(name, all);
+            all.iter()
+                .copied()
+                .filter(|it| *it != first)
+                .for_each(&mut *body);
+            // Only a run shows whether the first tier has had a smaller form of the test.
+            if is_sized_by_tier() || all.len() == 1 {
+                body(first);
+            }
+        }
     }
 }
 
@@ -158,6 +177,21 @@ mod tests {
             let count = (0..600).filter(|n| choice(*n) == *combination).count();
             assert!(count > 60, "{combination:?} is chosen {count} times");
         }
+    }
+
+    #[test]
+    fn rest_completes_the_first_tier_and_repeats_it_only_at_another_size() {
+        let all = combinations(&[1, 2, 4]);
+        let mut runs = Vec::new();
+        for tier in [Tier::First, Tier::Rest] {
+            run_tier(tier, "test", &all, &mut |it| runs.push(it));
+        }
+        assert!(runs.len() == all.len() && all.iter().all(|it| runs.contains(it)));
+        runs.clear();
+        run_tier(Tier::Rest, "test", &all, &mut |it| {
+            runs.push(gnatsd_tiers::by_tier(it, it))
+        });
+        assert!(runs.len() == all.len() && all.iter().all(|it| runs.contains(it)));
     }
 
     #[test]

@@ -3,16 +3,78 @@
 //! The first tier is the default. It runs a server test with one driver and shard count, and keeps
 //! searches short. `GNATSD_TEST_ALL=1` selects the second tier, which runs all combinations and
 //! the full searches.
+//!
+//! A run of both tiers repeats nothing. With `GNATSD_TEST_LIST=FILE`, the first tier appends the
+//! names of the tests that ask for the tier to that file. Only these run again, with
+//! `GNATSD_TEST_ALL=rest`. A test must therefore ask on its own thread.
 #![forbid(unsafe_code)]
 
-use std::env;
+use std::cell::Cell;
+use std::fs::File;
+use std::io::Write;
+use std::{env, thread};
 
 /// Environment variable that selects the second tier, unless it is empty or `0`.
 const VARIABLE: &str = "GNATSD_TEST_ALL";
 
-/// Returns whether the second tier is selected.
+/// Environment variable with the path of the list of tests that depend on the tier.
+const LIST_VARIABLE: &str = "GNATSD_TEST_LIST";
+
+thread_local! {
+    /// Whether the test on this thread has asked for the tier.
+    static HAS_ASKED: Cell<bool> = const { Cell::new(false) };
+    /// Whether the test on this thread has called [`is_second_tier`].
+    static IS_SIZED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// How much the tests try.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tier {
+    /// One combination of each server test, and short searches.
+    First,
+    /// All combinations, and the full searches.
+    Second,
+    /// The second tier without the runs that are the same as in the first.
+    Rest,
+}
+
+/// Returns the selected tier, for the choice of combinations. For a size, use [`by_tier`].
+pub fn tier() -> Tier {
+    if !HAS_ASKED.replace(true) {
+        list_test();
+    }
+    match env::var(VARIABLE).as_deref() {
+        Err(_) | Ok("" | "0") => Tier::First,
+        Ok("rest") => Tier::Rest,
+        Ok(_) => Tier::Second,
+    }
+}
+
+/// Appends the program and the name of the current test to the list, if there is one.
+fn list_test() {
+    let Some(path) = env::var_os(LIST_VARIABLE) else {
+        return;
+    };
+    let thread = thread::current();
+    let name = thread.name().filter(|name| *name != "main");
+    let name = name.expect("a test asks for the tier on its own thread, of at least two");
+    let program = env::current_exe().expect("the path of the test program");
+    let program = program.file_name().unwrap_or_default().display();
+    let list = File::options().create(true).append(true).open(path);
+    // A single write keeps the lines of several threads apart.
+    list.and_then(|mut list| list.write_all(format!("{program} {name}\n").as_bytes()))
+        .expect("a list that can be written");
+}
+
+/// Returns whether the current test must run at its full size.
 pub fn is_second_tier() -> bool {
-    env::var_os(VARIABLE).is_some_and(|value| !value.is_empty() && value != "0")
+    IS_SIZED.set(true);
+    tier() != Tier::First
+}
+
+/// Returns whether the current test has made its size depend on the tier so far.
+pub fn is_sized_by_tier() -> bool {
+    IS_SIZED.get()
 }
 
 /// Selects a test parameter: `first` in the first tier and `second` in the second.

@@ -1,0 +1,138 @@
+"""Usage: scripts/check [NAME...]
+
+Runs all checks that a change must pass, or only the named jobs with those that they need. The jobs install their tools.
+Their logs are in target/gate.
+"""
+
+import os
+import pathlib
+import sys
+
+from jobs import PLACES, Job, Queue, Runner, with_needs
+
+WAITS, COMPUTES = Queue.WAITS, Queue.COMPUTES
+LOGS = pathlib.Path("target/gate")
+SERVER = '"$PWD/target/release/gnatsd"'
+# Tests that depend on the tier. The first tier writes this list, see tests/tiers.
+TIERED = f'"$PWD/{LOGS}/tiered-tests"'
+# Packages outside of the workspace. They share its target folder, and with it some builds.
+ASYNC_NATS = "--manifest-path tests/clients/rust/Cargo.toml --target-dir target --locked"
+FUZZ = "--manifest-path tests/fuzz/Cargo.toml --target-dir target --locked"
+# Folder of the suites that judge a server from outside. Their jobs are skipped without it.
+SUITES = "../shared"
+# Each driver runs once, one of them with a single shard.
+BOTH = ("--driver uring --cores 4", "--driver epoll --cores 1")
+
+
+def second_tier(programs: str, targets: str) -> str:
+    """Returns the commands that run the listed tests of some programs again, and check that each of them has run."""
+    return f"""
+        set +x
+        names=$(awk '$1 {programs} {{ print $2 }}' {TIERED} | sort -u)
+        output=$(mktemp)
+        trap 'rm "$output"' EXIT
+        GNATSD_TEST_ALL=rest cargo test --workspace --locked --no-fail-fast {targets} -- --exact $names | tee "$output"
+        for name in ${{names:?}}; do
+            grep -qF "test $name " "$output" || {{ echo "$name has not run"; exit 1; }}
+        done"""
+
+
+def script(name: str, *scripts: str) -> Job:
+    """Returns a job that tests the release build with scripts."""
+    return Job(name, WAITS, "\n".join(f"scripts/{it} {SERVER}" for it in scripts), needs=("release", "tools"))
+
+
+def suite(name: str, *runs: str, places: int = 1) -> Job:
+    """Returns a job that tests the release build from outside. Each run is a program in SUITES with its arguments."""
+    programs = [run.split(" ", 1) for run in runs]
+    lines = [f"python3 {SUITES}/{program} --server {SERVER} {arguments}" for program, arguments in programs]
+    commands = "\n".join(["source target/tools/peers", *lines])
+    return Job(name, WAITS, commands, ("release", "tools"), places, only_with=f"{SUITES}/{programs[0][0]}")
+
+
+JOBS = [
+    Job("format", COMPUTES, """
+        cargo fmt --all -- --check
+        cargo fmt --manifest-path tests/clients/rust/Cargo.toml -- --check
+        cargo fmt --manifest-path tests/fuzz/Cargo.toml -- --check"""),
+    Job("release", COMPUTES, "cargo build --release --locked -p gnatsd"),
+    # Without curl, jq, openssl, nats or nats-server, scripts/pages would skip the pages that use them, and succeed.
+    # Jobs that install further Debian packages need this one, because the installer of the peers takes no lock.
+    Job("tools", COMPUTES, f"""
+        mkdir -p target/tools
+        for program in curl jq openssl valgrind chromium haproxy prometheus; do
+            PYTHONPATH=scripts python3 -B -c "import installs; installs.debian_program('$program')"
+        done
+        PYTHONPATH=scripts python3 -B -c "import installs; installs.debian_program('ip', 'iproute2')"
+        if [ -x {SUITES}/peers/install ]; then {SUITES}/peers/install; fi >target/tools/peers
+        for tool in natscli/nats@v0.5.0 nats-server/v2@v2.15.3; do
+            GOBIN="$PWD/target/tools" go install "github.com/nats-io/$tool" || echo "$tool cannot be installed"
+        done"""),
+    # This is the command of the README. The tests of the server put load on the machine, so they run alone.
+    Job("tests", WAITS, f"""
+        cargo tree --locked --depth 0  # fails if the next command would change Cargo.lock
+        export GNATSD_TEST_LIST={TIERED}
+        rm -f {TIERED}
+        cargo test --workspace""", places=PLACES),
+    Job("combinations", WAITS, second_tier("~ /^(it|process)-/", "--test it --test process"), ("tests",), PLACES),
+    Job("searches", COMPUTES, second_tier("!~ /^(it|process)-/", "--tests"), ("tests",)),
+    Job("one-build", COMPUTES, """
+        for package in $(cargo tree --workspace --depth 0 --prefix none | cut -d ' ' -f 1); do
+            units=$(cargo test --locked --no-run -p "$package" 2>&1)
+            if grep Compiling <<<"$units"; then echo "$package is built again: see tests/features"; exit 1; fi
+        done""", ("tests",)),
+    Job("async-nats-build", COMPUTES, f"cargo test --no-run {ASYNC_NATS}", ("tests",)),
+    Job("async-nats", WAITS, f"GNATSD_TEST_ALL=1 cargo test {ASYNC_NATS}", ("async-nats-build",), PLACES),
+    Job("instructions", COMPUTES, "scripts/instructions", ("release", "tools")),
+    Job("loom", COMPUTES, """
+        export RUSTFLAGS="--cfg loom" CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=false
+        cargo test -p gnatsd-shards --lib --release --locked --target-dir target/loom models"""),
+    Job("python", COMPUTES, "scripts/lint-python\npython3 -B .ci/test_jobs.py"),
+    Job("lints", COMPUTES, f"""
+        cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
+        scripts/dependencies
+        cargo clippy {ASYNC_NATS} --all-targets -- -D warnings
+        cargo clippy {FUZZ} -- -D warnings"""),
+    Job("documentation", COMPUTES, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet'),
+    # Two scenarios are left out, because this server differs from gnatsd 1.2.0 on purpose. It can reload more
+    # options (reload/unsupported), and it names the place of a mistake in the file (reload/syntax-error).
+    suite("conformance", *(
+        f"conformance/conform.py --extra '{extra}' --only '^(?!reload/(unsupported|syntax-error)$)' "
+        "--area protocol,limits,auth,config,cli,logging,tls,reload,cluster,monitor"
+        for extra in BOTH), places=PLACES),
+    suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
+    # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
+    suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
+    script("browsers", "check-page", "websocket-browser"),
+    # The pages need the newest nats-server, and not that of Debian.
+    Job("pages", WAITS, f'PATH="$PWD/target/tools:$PATH" scripts/pages {SERVER}', ("release", "tools")),
+    suite("leaves", "scenarios/leafnodes/run.py --jobs 4 -- --cores 4"),
+    # The other scenarios need resolvers that this server refuses.
+    suite("jwt", *(f"scenarios/jwt/run.py --only '^(?!.*/(cache|url)-)' --jobs 4 -- {extra}" for extra in BOTH)),
+    suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",
+          "scenarios/accounts/run.py --only ^callout/ --jobs 4 -- --cores 1"),
+    suite("websocket", f"scenarios/websocket/run.py -- {BOTH[0]}"),
+    suite("histories", *(f"scenarios/jetstream/histories.py --count 15 -- {extra}" for extra in BOTH)),
+    # The server does not promise the order in a queue group with a denied member, or the place of a 503 for a
+    # request whose responder is denied the subject.
+    suite("transcripts", *(
+        f"review/transcripts/transcripts.py --cases 150 --without filter-order late-503 -- {extra}" for extra in BOTH)),
+    script("interop", "interop"),
+    script("metrics", "check-metrics"),
+    script("image", "check-image"),
+    script("proxy", "check-proxy"),
+]
+
+
+def main() -> None:
+    names = [job.name for job in JOBS]
+    wanted = set(sys.argv[1:] or names)
+    if not wanted <= set(names):
+        sys.exit(f"{__doc__}\nThe jobs are: {', '.join(names)}")
+    os.chdir(pathlib.Path(__file__).resolve().parent.parent)
+    os.environ["CARGO_TERM_COLOR"] = "never"
+    os.environ["PATH"] += f":{os.getcwd()}/target/tools"
+    sys.exit(0 if Runner(with_needs(JOBS, wanted), LOGS).run() else 1)
+
+
+main()
