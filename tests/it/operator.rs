@@ -1,4 +1,5 @@
-//! Tests of operator mode together with other features. `src/access/src/auth/tests/chains.rs` has the checks.
+//! Tests of operator mode together with other features.
+//! `src/access/src/auth/tests/chains.rs` has the checks.
 
 mod logins;
 mod resolver;

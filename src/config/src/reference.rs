@@ -1,7 +1,7 @@
 //! Pages for operators that are generated from the definitions of the options, and tests of all
 //! definitions.
 //!
-//! `UPDATE_PAGES=1 cargo test -p gnatsd --lib pages` writes `configs/full.conf`, the pages
+//! `UPDATE_PAGES=1 cargo test -p gnatsd-config pages` writes `configs/full.conf`, the pages
 //! about options in `configs/manual/reference`, and files in `configs/package`.
 
 use std::collections::HashSet;
@@ -276,7 +276,7 @@ fn check_page(path: &str, expected: &str) {
     assert!(
         actual == expected,
         "{path} is out of date: {differing:?}\n\
-         run: UPDATE_PAGES=1 cargo test -p gnatsd --lib pages"
+         run: UPDATE_PAGES=1 cargo test -p gnatsd-config pages"
     );
 }
 

@@ -103,6 +103,19 @@ fn every_page_is_reached_from_the_readme() {
 }
 
 #[test]
+fn architecture_names_each_crate() {
+    let page = TextFile::read("ARCHITECTURE.md".to_owned());
+    let mut findings = Vec::new();
+    for manifest in files_with_extension("toml") {
+        let package = manifest.text.split_once("[package]\nname = \"");
+        let name = package.and_then(|(_, rest)| rest.split('"').next());
+        let missing = name.filter(|name| !page.text.contains(&format!("`{name}`")));
+        findings.extend(missing.map(str::to_owned));
+    }
+    assert_no_findings(&findings);
+}
+
+#[test]
 fn links_of_the_manual_work_in_the_package() {
     let mut findings = Vec::new();
     for page in files_with_extension("md") {

@@ -3,7 +3,7 @@
 //! Run it on a quiet machine. It takes about a minute:
 //!
 //! ```text
-//!   cargo test --release --lib -- --ignored --nocapture auth::timing
+//!   cargo test --release -p gnatsd-access -- --ignored --nocapture auth::timing
 //! ```
 
 use std::hint::black_box;

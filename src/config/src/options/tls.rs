@@ -1,6 +1,7 @@
 //! Options for TLS.
 //!
-//! This module loads no certificates. `gnatsd_access::tls` defines the names of cipher suites and curves.
+//! This module loads no certificates. `gnatsd_access::tls` defines the names of cipher suites and
+//! curves.
 
 use gnatsd_access::tls::{
     HANDSHAKE_FIRST_AUTO, HandshakeFirst, TlsOptions, TlsVersion, check_names,

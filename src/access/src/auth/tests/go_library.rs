@@ -18,7 +18,7 @@ use crate::auth::fuzzing::{NOW, PARTIES, check};
 fn recorded(name: &str) -> Vec<u8> {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/src/access/src/auth/tests/go_library.json"
+        "/src/auth/tests/go_library.json"
     );
     let all: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     BASE64

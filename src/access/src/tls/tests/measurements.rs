@@ -1,7 +1,7 @@
 //! Measures the cost of records, handshakes and idle sessions. The results are only printed.
 //!
 //! ```text
-//!   cargo test --release --lib tls::tests::measurements -- --ignored --nocapture --test-threads 1
+//!   cargo test --release -p gnatsd-access measurements -- --ignored --nocapture --test-threads 1
 //! ```
 
 use std::fs;

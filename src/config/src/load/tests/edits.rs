@@ -4,7 +4,7 @@
 //! editor. Then either the file is refused, or the users, permissions and TLS settings are those
 //! that it had before.
 //!
-//! `PROPTEST_CASES=100000 cargo test -p gnatsd --lib no_edit` tries that number of changes.
+//! `PROPTEST_CASES=100000 cargo test -p gnatsd-config no_edit` tries that number of changes.
 
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
 //! Limits for the certificates that strangers can send, and the time that they cost.
 //!
 //! ```text
-//!   cargo test --release --lib trust::costs -- --ignored --nocapture
+//!   cargo test --release -p gnatsd-access trust::costs -- --ignored --nocapture
 //! ```
 
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! That crate can judge only DNS names and IP addresses, so the clients have no other names. Apart
 //! from their names and constraints, all chains are valid.
 //!
-//! `PROPTEST_CASES=100000 cargo test -p gnatsd --lib webpki` tries that number of chains.
+//! `PROPTEST_CASES=100000 cargo test -p gnatsd-access webpki` tries that number of chains.
 
 use std::cell::Cell;
 use std::sync::Arc;
