@@ -1,5 +1,6 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
+mod dead_letters;
 mod isolation;
 mod lifecycle;
 mod links;

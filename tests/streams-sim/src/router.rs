@@ -133,7 +133,13 @@ impl Router {
             copies.extend(self.route(other, &imported));
         }
         if account != SYSTEM_ACCOUNT && is_imported(subject) {
-            let info = format!(r#"{{"acc":"{account}"}}"#);
+            let mut info = serde_json::json!({"acc": account});
+            // Simulated clients may publish to all subjects.
+            if let Some(subject) =
+                gnatsd_core::link::dead_letter::requested_subject(&message.payload)
+            {
+                info["may_publish"] = subject.into();
+            }
             let mut request = message.clone().with("Nats-Request-Info", info);
             if !reply.is_empty() {
                 request.reply = format!("_R_.{account}.{reply}");

@@ -11,6 +11,7 @@
 //! mapped. It may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a
 //! message is routed by its published subject, but its receivers see `subject`.
 
+pub mod dead_letter;
 pub mod protocol;
 
 /// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be reported at once.

@@ -173,7 +173,7 @@ impl Advisory<'_> {
 /// Returns the fields of `Nats-Request-Info` that an advisory shows of a client.
 fn who(client: &[u8]) -> Value {
     let mut fields: serde_json::Map<_, _> = serde_json::from_slice(client).unwrap_or_default();
-    fields.retain(|key, _| !matches!(&**key, "jwt" | "alts" | "reply"));
+    fields.retain(|key, _| !matches!(&**key, "jwt" | "alts" | "reply" | "may_publish"));
     fields.into()
 }
 

@@ -2,6 +2,8 @@
 
 use std::slice;
 
+use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
+
 use super::json::{choices, objects};
 use super::level::{self, Metadata};
 use super::stream::Retention;
@@ -13,9 +15,6 @@ const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
 
 /// Key in the metadata for the creation time of the origin of a source or mirror.
 const CREATED_KEY: &str = "_nats.origin.created";
-
-/// Key in the metadata for the subject of the dead letters.
-pub(super) const DEAD_LETTER_KEY: &str = "gnatsd.dead_letter";
 
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
 pub(crate) const FEEDING_CONSUMERS: usize = 1024;

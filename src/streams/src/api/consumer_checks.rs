@@ -2,7 +2,9 @@
 
 use gnatsd_core::subject::has_wildcard;
 
-use super::consumer::{AckPolicy, ConsumerConfig, DEAD_LETTER_KEY, DeliverPolicy, PriorityPolicy};
+use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
+
+use super::consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy};
 use super::error::{ApiError, refuse};
 use super::level;
 use super::names::{

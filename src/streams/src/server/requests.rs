@@ -23,13 +23,15 @@ use crate::stream::{Command, Stream};
 /// Length up to which the body of a request or an answer does not count as work.
 const SMALL_BODY_BYTES: usize = 4096;
 
-/// The accounts in the header `Nats-Request-Info`.
+/// The needed fields of the header `Nats-Request-Info`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Requester {
     acc: String,
     /// The account whose API the requester has imported.
     svc: Option<String>,
+    /// A subject in `acc` that the requester may publish to.
+    may_publish: Option<String>,
 }
 
 /// The part of the server that answers a request.
@@ -47,7 +49,12 @@ enum Handler {
 impl Streams {
     pub(super) fn handle_request(&mut self, message: Message) {
         let fields = PublishHeaders::parse(message.headers);
-        let Ok(Requester { acc, svc }) = serde_json::from_slice(fields.request_info) else {
+        let Ok(Requester {
+            acc,
+            svc,
+            may_publish,
+        }) = serde_json::from_slice(fields.request_info)
+        else {
             return;
         };
         if self.services.links().is_congested() {
@@ -55,7 +62,7 @@ impl Streams {
         }
         let account = self
             .accounts
-            .find_or_add(&svc.unwrap_or(acc), &self.services);
+            .find_or_add(svc.as_ref().unwrap_or(&acc), &self.services);
         let call = api::subjects::api_call(message.subject).unwrap_or_default();
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
@@ -65,6 +72,7 @@ impl Streams {
             reply: message.reply.into(),
             subject: message.subject.into(),
             client: fields.request_info.into(),
+            may_publish: may_publish.filter(|_| acc == account.name()),
             body: message.payload.into(),
             known_identity: nats_field(message.headers, "Stream-Identity")
                 .unwrap_or_default()

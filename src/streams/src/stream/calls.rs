@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::consumer_calls::ConsumerCalls;
+use super::dead_letters;
 use super::failure::{Failure, refuse_if};
 use super::sources::Sources;
 use crate::api::{
@@ -70,6 +71,7 @@ pub(super) async fn answer(
             return Ok(Reply::new(caller, &info));
         }
         StreamCall::ConsumerCreate(request) => {
+            dead_letters::check_right(&request.config, caller, account, consumers.contents)?;
             let identity = match request.config.feeds_external_copy() {
                 true => consumers.check_identity(&caller.known_identity)?,
                 false => String::new(),

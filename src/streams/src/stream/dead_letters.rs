@@ -1,13 +1,49 @@
-//! Storing the dead letters that the consumers of other streams send.
+//! Who may send dead letters to a stream, and storing them.
+
+use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
 
 use super::failure::{Failure, refuse_if};
 use super::publish::Intake;
-use crate::api::ApiError;
+use crate::api::{ApiError, ConsumerConfig};
 use crate::commit::Committer;
 use crate::contents::Contents;
 use crate::interface::Mutant;
-use crate::services::{Letters, Outcome, Parcel};
+use crate::services::{Account, Caller, Letters, Outcome, Parcel};
 use crate::store::Fault;
+
+/// Key in the metadata of a stream. It names the streams whose dead letters anybody may send to it.
+const CONSENT_KEY: &str = "gnatsd.dead_letters_from";
+
+/// Checks that `caller` may give a consumer of `origin` the subject for dead letters in `config`.
+pub(super) fn check_right(
+    config: &ConsumerConfig,
+    caller: &Caller,
+    account: &Account,
+    origin: &Contents,
+) -> Result<(), ApiError> {
+    let Some(subject) = config.dead_letter_subject() else {
+        return Ok(());
+    };
+    config.check_dead_letters(origin.config())?;
+    let consumers = origin.consumers();
+    let existing = consumers.find(&config.name).map(|id| consumers.get(id));
+    let current = existing.and_then(|it| it.config().dead_letter_subject());
+    let name = &origin.config().name;
+    let consents = |target: String| {
+        let streams = account.streams();
+        let names = streams[&target].config.metadata.get(CONSENT_KEY);
+        names.is_some_and(|names| names.split(' ').any(|it| it == name))
+    };
+    let is_allowed = [current, caller.may_publish.as_deref()].contains(&Some(subject))
+        || account.owner_of(subject).is_some_and(consents);
+    refuse_if(
+        !is_allowed,
+        ApiError::consumer_create(format!(
+            "{DEAD_LETTER_KEY} needs a client that may publish to its subject in this account, or \
+             a stream for that subject with {name} in its metadata {CONSENT_KEY}"
+        )),
+    )
+}
 
 /// Stores the letters up to the first refused one, and answers when they are synced. A stream that
 /// is not ready for messages passes no `intake`.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::latency::{Status, Tracking};
 use super::measurements::{asks_for_measurement, push_mark};
 use super::replies::Request;
-use super::request_info::{RequestInfo, write_headers};
+use super::request_info::{RequestInfo, permitted_letters, write_headers};
 use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard};
 use crate::accounts::{Account, AccountId, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
@@ -19,6 +19,7 @@ use crate::engine::peers::{Detour, Envelope};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::IMPORT_WORK;
 use crate::interest::{ConnKey, Receivers};
+use crate::link::dead_letter::CONSUMER_REQUESTS;
 use crate::meter::PATTERN_BYTE_WORK;
 use crate::proto::Publish;
 use crate::proto::encode::push_decimal;
@@ -343,7 +344,11 @@ impl Imports {
             .body
             .split_at(publish.headers.map_or(0, |it| it.len));
         let chain = (hop.depth > 0).then(|| &**hop.importer.name());
-        let info = RequestInfo::new(parts, edge, key, chain, hop.shares);
+        let letters = text
+            .starts_with(CONSUMER_REQUESTS)
+            .then(|| permitted_letters(parts, key, payload));
+        let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
+        info.may_publish = letters.as_ref().and_then(Option::as_deref);
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);

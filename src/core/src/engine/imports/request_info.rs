@@ -11,6 +11,7 @@ use crate::auth::ShownOrigin;
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
+use crate::link::dead_letter;
 
 const NAME: &[u8] = b"Nats-Request-Info";
 const FIRST_LINE: &[u8] = b"NATS/1.0";
@@ -30,6 +31,9 @@ pub(super) struct RequestInfo<'a> {
     server: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     cluster: &'a str,
+    /// Subject in `acc` that the client may publish to. See [`dead_letter`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) may_publish: Option<&'a str>,
     #[serde(flatten)]
     client: Option<ClientDetails<'a>>,
 }
@@ -79,6 +83,7 @@ impl<'a> RequestInfo<'a> {
                 ""
             },
             cluster: &config.info.cluster,
+            may_publish: None,
             client: shares.then(|| ClientDetails {
                 start: edge.timestamp(parts.cx.now.since(connection.start)),
                 host: connection.peer.ip,
@@ -98,6 +103,20 @@ impl<'a> RequestInfo<'a> {
             }),
         }
     }
+}
+
+/// Returns the subject for dead letters that a request asks for, if its client may publish there.
+/// The permissions of a client behind a leaf connection are unknown.
+#[cold]
+pub(super) fn permitted_letters(parts: &mut Parts, key: ConnKey, body: &[u8]) -> Option<String> {
+    parts.cx.quota.charge(body.len());
+    let connection = &parts.connections[key];
+    let is_client = connection.peer.kind.has_clients() && !connection.is_internal();
+    dead_letter::requested_subject(body).filter(|subject| {
+        is_client
+            && subject.len() <= parts.cx.config.limits.control_line_bytes_max
+            && connection.may_always_publish(subject.as_bytes())
+    })
 }
 
 /// Iterates over the lines of a header block that are not empty, without their ends.
@@ -177,7 +196,9 @@ pub(crate) fn bind_to_account(headers: &[u8], account: &str) -> Option<Vec<u8>> 
         .unwrap_or_default();
     let mut info: Map<String, Value> = serde_json::from_slice(value).unwrap_or_default();
     // JetStream acts for `svc` if that is there, and Go ignores the case of these names.
-    info.retain(|name, _| name.is_ascii() && !matches!(&*name.to_ascii_lowercase(), "acc" | "svc"));
+    info.retain(|name, _| {
+        name.is_ascii() && !matches!(&*name.to_ascii_lowercase(), "acc" | "svc" | "may_publish")
+    });
     info.insert("acc".to_owned(), account.into());
     let mut bound = Vec::new();
     write_headers(&mut bound, headers, &info);

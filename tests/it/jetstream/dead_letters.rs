@@ -1,0 +1,94 @@
+//! Who may choose the subject of dead letters.
+
+use gnatsd_support::{TIMEOUT, on_shards, reserve_port, wait_until};
+
+use super::*;
+
+const CREATE: &str = "$JS.API.CONSUMER.CREATE.S";
+
+/// The user `w` must not publish to the stream `D`, and `b` imports the creation of consumers.
+const USERS: &str = "accounts {
+    A { jetstream: enabled, exports: [{service: '$JS.API.CONSUMER.>'}]
+        users: [{user: a, password: p}, {user: w, password: p, permissions: {publish: {deny: D}}}] }
+    B { users: [{user: b, password: p}]
+        imports: [{service: {account: A, subject: '$JS.API.CONSUMER.>'}}] }
+}";
+
+/// Asks for a consumer with a dead letter key for each of `targets`, and claims the right to `D`.
+/// Returns the error code, or 0.
+fn create(client: &mut RawClient, subject: &str, name: &str, targets: &[&str]) -> u64 {
+    let keys = Vec::from_iter(
+        targets
+            .iter()
+            .map(|it| format!(r#""gnatsd.dead_letter":"{it}""#)),
+    )
+    .join(",");
+    let config =
+        format!(r#""durable_name":"{name}","ack_policy":"explicit","metadata":{{{keys}}}"#);
+    let headers = "NATS/1.0\r\nNats-Request-Info: {\"acc\":\"A\",\"may_publish\":\"D\"}\r\n\r\n";
+    let message = format!(r#"{headers}{{"stream_name":"S","config":{{{config}}}}}"#);
+    client.send(format!(
+        "HPUB {subject}.{name} r {} {}\r\n{message}\r\n",
+        headers.len(),
+        message.len()
+    ));
+    let answer: Value = serde_json::from_slice(&client.message().payload).unwrap();
+    answer["error"]["err_code"].as_u64().unwrap_or(0)
+}
+
+fn set_consent(owner: &mut RawClient, names: &str) {
+    let config = json!({"name": "D", "metadata": {"gnatsd.dead_letters_from": names}});
+    let answer = request(owner, "$JS.API.STREAM.UPDATE.D", &config.to_string());
+    assert_eq!(answer["error"], Value::Null);
+}
+
+fn owner_with_streams(server: &Server) -> RawClient {
+    let mut owner = login(server, "a");
+    for name in ["S", "D"] {
+        assert_eq!(try_stream(&mut owner, name), Value::Null);
+    }
+    owner
+}
+
+#[test]
+fn subject_needs_the_right_to_publish_or_the_consent_of_its_stream() {
+    on_shards(&[1, 4], |driver, cores| {
+        let store = Store::new();
+        let server = store.server(driver).cores(cores).conf(USERS).start();
+        let mut owner = owner_with_streams(&server);
+        assert_eq!(create(&mut owner, CREATE, "given", &["D"]), 0);
+        assert_eq!(create(&mut login(&server, "w"), CREATE, "w", &["E"]), 0);
+        for user in ["w", "b"] {
+            let mut client = login(&server, user);
+            set_consent(&mut owner, "SS T");
+            assert_eq!(create(&mut client, CREATE, user, &["D"]), 10012);
+            assert_eq!(create(&mut client, CREATE, user, &["E", "D"]), 10012);
+            assert_eq!(create(&mut client, CREATE, "given", &["D"]), 0);
+            set_consent(&mut owner, "T S");
+            assert_eq!(create(&mut client, CREATE, user, &["D"]), 0);
+        }
+    });
+}
+
+#[test]
+fn client_behind_a_leaf_needs_the_consent() {
+    on_shards(&[2], |driver, cores| {
+        let store = Store::new();
+        let port = reserve_port();
+        let conf = format!(
+            "{USERS}\njetstream {{ domain: hub }}\nleafnodes {{ listen: '127.0.0.1:{port}' }}"
+        );
+        let hub = store.server(driver).cores(cores).conf(&conf).start();
+        let mut owner = owner_with_streams(&hub);
+        let conf = format!("leafnodes {{ remotes: [{{url: 'nats://a:p@127.0.0.1:{port}'}}] }}");
+        let leaf = Server::with(driver).conf(&conf).start();
+        let mut client = login(&leaf, "any");
+        wait_until(TIMEOUT, "the API of the hub", || {
+            !request(&mut client, "$JS.hub.API.CONSUMER.NAMES.S", "").is_null()
+        });
+        let subject = "$JS.hub.API.CONSUMER.CREATE.S";
+        assert_eq!(create(&mut client, subject, "c", &["D"]), 10012);
+        set_consent(&mut owner, "S");
+        assert_eq!(create(&mut client, subject, "c", &["D"]), 0);
+    });
+}
