@@ -92,6 +92,16 @@ impl AckState {
         &self.deaths
     }
 
+    /// See [`Deaths::park`].
+    pub(super) fn park(&mut self, number: u64, runtime: &Runtime) -> Option<u64> {
+        self.deaths.park(number, runtime)
+    }
+
+    /// See [`Deaths::unpark`].
+    pub(super) fn unpark(&mut self, runtime: &Runtime) {
+        self.deaths.unpark(runtime);
+    }
+
     /// Marks an open or given-up message as dead. Returns `false` if it is neither.
     pub(super) fn mark_dead(
         &mut self,
@@ -387,7 +397,9 @@ impl AckState {
     }
 
     pub(super) fn has_unwritten_changes(&self) -> bool {
-        self.written != Some(self.position) || !self.changed.is_empty()
+        self.written != Some(self.position)
+            || !self.changed.is_empty()
+            || self.deaths.has_unwritten_changes()
     }
 
     /// Returns the open and the given-up messages from a sequence on, as the journal has them.

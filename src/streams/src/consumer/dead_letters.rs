@@ -12,7 +12,7 @@ use crate::api::{ApiError, MILLISECOND, SECOND};
 use crate::format::Death;
 use crate::interface::{Mutant, Nanos, StreamFault};
 use crate::runtime::{NEVER, TaskId};
-use crate::services::{Letter, Letters, Receipts, Stall, StreamName, Tracking};
+use crate::services::{Letter, Letters, Obstacle, Receipts, Stall, StreamName, Tracking};
 use crate::store::{Fault, Store};
 
 /// Bytes from which a parcel takes no further letter.
@@ -30,6 +30,17 @@ const DELETION_DELAY_MAX: Nanos = 3 * SECOND;
 /// Series and number of a letter.
 type LetterId = (u64, u64);
 
+/// The `max_msg_size` and `max_bytes` of a target, and the limit of its account.
+type SizeLimits = (i64, i64, u64);
+
+/// The wait of the letters that are too large for their target.
+struct Parking {
+    /// The limits that have refused them.
+    limits: Option<SizeLimits>,
+    check_at: Nanos,
+    stall: Stall,
+}
+
 /// The attempts of a consumer to have its dead letters stored. One parcel travels at a time.
 #[derive(Default)]
 pub(super) struct Sender {
@@ -43,6 +54,11 @@ pub(super) struct Sender {
     is_in_doubt: bool,
     retry_at: Nanos,
     stall: Option<Stall>,
+    /// Whether the letters wait for storage that only further acknowledgements may free.
+    lacks_storage: bool,
+    /// The limits of the target when the last parcel left.
+    limits: Option<SizeLimits>,
+    parking: Option<Box<Parking>>,
     stored: u64,
     /// When a client first asked for the deletion of the consumer.
     deletion_asked_at: Option<Nanos>,
@@ -80,9 +96,18 @@ impl Consumer {
         !self.acks.deaths().by_sequence().is_empty()
     }
 
+    /// Returns the number of dead messages that do not count for `max_ack_pending`, because holding
+    /// back other messages would not help their letters.
+    pub(super) fn uncounted_deaths(&self) -> u64 {
+        match self.sender.lacks_storage {
+            true => self.acks.deaths().by_sequence().len() as u64,
+            false => self.acks.deaths().parked().len() as u64,
+        }
+    }
+
     /// Returns whether a deletion must wait, because a stream is taking the letters.
     pub(crate) fn postpones_deletion(&mut self, now: Nanos) -> bool {
-        self.has_dead_messages()
+        self.acks.deaths().queued_count() > 0
             && self.sender.stall.is_none()
             && now < *self.sender.deletion_asked_at.get_or_insert(now) + DELETION_DELAY_MAX
     }
@@ -105,12 +130,13 @@ impl Consumer {
     pub(super) fn dead_letters_at(&self) -> Nanos {
         match &self.sender.parcel {
             Some((tracking, _)) if tracking.has_ended() => 0,
-            None if self.has_dead_messages() => self
+            None if self.acks.deaths().queued_count() > 0 => self
                 .config()
                 .dead_letter_subject()
                 .map_or(0, |_| self.sender.retry_at),
             None if self.sender.stall.is_some() => 0,
-            _ => NEVER,
+            None => self.sender.parking.as_ref().map_or(NEVER, |it| it.check_at),
+            Some(_) => NEVER,
         }
     }
 
@@ -125,8 +151,10 @@ impl Consumer {
         if let Some((tracking, last)) = self.sender.parcel.take() {
             return Ok(self.end_parcel(tracking, last, context) && health.is_ok());
         }
+        self.check_parking(context);
         let Some((sequence, first)) = self.acks.deaths().next(0) else {
             self.sender.stall = None;
+            self.sender.lacks_storage = false;
             return Ok(false);
         };
         let Some(subject) = self.config().dead_letter_subject() else {
@@ -155,6 +183,7 @@ impl Consumer {
             return Ok(false);
         };
         self.sender.target = letters.target;
+        self.sender.limits = self.size_limits(context);
         let (parcel, tracking) = post.pack(context.runtime().task(), letters);
         context.gate().post(parcel);
         self.sender.parcel = Some((tracking, (first.series, last)));
@@ -233,10 +262,76 @@ impl Consumer {
             self.finish(sequence, context);
         }
         match &outcome.refusal {
-            Some(cause) => self.stall(cause, context),
+            Some((Obstacle::Size(number), _)) => self.park(*number, context),
+            Some((obstacle, cause)) => {
+                self.stall(cause, context);
+                self.sender.lacks_storage |= *obstacle == Obstacle::Storage;
+            }
             None => self.sender.stall = None,
         }
         outcome.last > 0
+    }
+
+    /// Returns the limits of the target, if there is one.
+    fn size_limits(&self, context: &Context) -> Option<SizeLimits> {
+        let account = context.account();
+        let name = account.owner_of(self.config().dead_letter_subject()?)?;
+        let config = &account.streams()[&name].config;
+        Some((
+            config.max_msg_size,
+            config.max_bytes,
+            account.limit(config.storage),
+        ))
+    }
+
+    /// Lets the other letters pass the one with this number.
+    fn park(&mut self, number: u64, context: &Context) {
+        self.sender.stall = None;
+        let Some(sequence) = self.acks.park(number, context.runtime()) else {
+            return;
+        };
+        // The new series must be synced before a later letter leaves.
+        self.sender.synced = LetterId::default();
+        let account = context.account();
+        self.sender.parking.get_or_insert_with(|| {
+            Box::new(Parking {
+                limits: self.sender.limits,
+                check_at: 0,
+                stall: account.services().post().stall(context.runtime().next_id()),
+            })
+        });
+        log::warn!(
+            "{} keeps message {sequence}, because the dead letter of its consumer {} is too large",
+            StreamName::new(account.name(), &context.stream().name),
+            Printable(self.config().name.as_bytes())
+        );
+    }
+
+    /// Reports the parked letters, or gives them another attempt if the limits have changed.
+    fn check_parking(&mut self, context: &Context) {
+        let Some(mut parking) = self.sender.parking.take() else {
+            return;
+        };
+        if parking.limits != self.size_limits(context) {
+            self.acks.unpark(context.runtime());
+        } else if let Some(sequence) = self.acks.deaths().parked().next() {
+            let cause = format!("that of message {sequence} is too large for their stream");
+            let count = self.acks.deaths().parked().len() as u64;
+            parking.stall.set(self.fault(&cause, context), count);
+            parking.check_at = context.now() + RETRY_DELAY;
+            self.sender.parking = Some(parking);
+        }
+    }
+
+    /// Describes why letters wait.
+    fn fault(&self, cause: &str, context: &Context) -> StreamFault {
+        let name = &self.config().name;
+        let subject = self.config().dead_letter_subject().unwrap_or_default();
+        StreamFault {
+            account: context.account().name().to_owned(),
+            stream: context.stream().name.clone(),
+            reason: format!("{name} cannot store them on {subject}, because {cause}"),
+        }
     }
 
     /// Treats a dead message as a consumer without dead letters would have done.
@@ -253,18 +348,11 @@ impl Consumer {
         self.sender.retry_at = context.now() + RETRY_DELAY;
         let account = context.account();
         let stream = &context.stream().name;
-        let subject = self.config().dead_letter_subject().unwrap_or_default();
-        let reason = format!(
-            "{} cannot store them on {subject}, because {cause}",
-            self.config().name
-        );
-        let fault = StreamFault {
-            account: account.name().to_owned(),
-            stream: stream.clone(),
-            reason: reason.clone(),
-        };
+        self.sender.lacks_storage = account.services().is_disk_full();
+        let fault = self.fault(cause, context);
+        let reason = fault.reason.clone();
         let new = || account.services().post().stall(context.runtime().next_id());
-        let waiting = self.acks.deaths().by_sequence().len() as u64;
+        let waiting = self.acks.deaths().queued_count() as u64;
         if self
             .sender
             .stall

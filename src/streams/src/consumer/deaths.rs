@@ -12,8 +12,10 @@ const TERMINATION_CHARS_MAX: usize = 512;
 #[derive(Default)]
 pub(super) struct Deaths {
     by_sequence: BTreeMap<u64, Death>,
-    /// Number and sequence of each message.
+    /// Number and sequence of each message that waits for its turn.
     order: BTreeSet<(u64, u64)>,
+    /// Number and sequence of each *parked* message, whose letter is too large for its target.
+    parked: BTreeSet<(u64, u64)>,
     /// The series of new deaths, from the first one on.
     series: Option<u64>,
     last_number: u64,
@@ -50,7 +52,46 @@ impl Deaths {
     pub(super) fn remove(&mut self, sequence: u64) {
         if let Some(death) = self.by_sequence.remove(&sequence) {
             self.order.remove(&(death.number, sequence));
+            self.parked.remove(&(death.number, sequence));
         }
+    }
+
+    /// Parks the message with this number, and returns its sequence. It gets a series of its own,
+    /// because the receipt for a later letter would otherwise count for it.
+    pub(super) fn park(&mut self, number: u64, runtime: &Runtime) -> Option<u64> {
+        let (sequence, mut death) = self.next(number - 1).filter(|it| it.1.number == number)?;
+        self.remove(sequence);
+        self.last_number += 1;
+        death.number = self.last_number;
+        death.series = runtime.random();
+        self.parked.insert((death.number, sequence));
+        self.by_sequence.insert(sequence, death);
+        Some(sequence)
+    }
+
+    /// Lets the parked messages wait for their turn again, behind all others.
+    pub(super) fn unpark(&mut self, runtime: &Runtime) {
+        for (_, sequence) in std::mem::take(&mut self.parked) {
+            let termination = self.by_sequence[&sequence].termination.clone();
+            self.add(sequence, termination.as_deref(), runtime);
+        }
+    }
+
+    /// Returns the sequences of the parked messages.
+    pub(super) fn parked(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.parked.iter().map(|(_, sequence)| *sequence)
+    }
+
+    /// Returns the number of messages that wait for their turn.
+    #[inline]
+    pub(super) fn queued_count(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Returns whether the journal lacks a death or its new number.
+    #[inline]
+    pub(super) fn has_unwritten_changes(&self) -> bool {
+        self.written != self.last_number
     }
 
     #[inline]
@@ -72,7 +113,9 @@ impl Deaths {
 
     /// Adds the deaths since the last call to a batch of the journal.
     pub(super) fn take_changes(&mut self, name: &str, batch: &mut Batch) {
-        batch.deaths(name, self.after(self.written));
+        let parked = self.parked.range((self.written + 1, 0)..);
+        let parked = parked.map(|(_, sequence)| (sequence, &self.by_sequence[sequence]));
+        batch.deaths(name, self.after(self.written).chain(parked));
         self.written = self.last_number;
     }
 }

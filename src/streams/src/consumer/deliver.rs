@@ -142,7 +142,10 @@ impl Consumer {
                     continue;
                 }
                 Some((sequence, deliveries)) => (store.try_entry(sequence), deliveries + 1),
-                None if limit > 0 && self.acks.open_count() >= limit as u64 => {
+                None if limit > 0
+                    && self.acks.open_count() >= limit as u64
+                    && self.acks.open_count() - self.uncounted_deaths() >= limit as u64 =>
+                {
                     return Ok(Stop::Waiting);
                 }
                 None => (self.cursor.peek(store).await?, 1),

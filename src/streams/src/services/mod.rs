@@ -15,7 +15,7 @@ use std::rc::Rc;
 pub(crate) use self::account::{Account, Listed, Summary};
 pub(crate) use self::caller::{Answer, Caller};
 pub(crate) use self::name::StreamName;
-pub(crate) use self::post::{Letter, Letters, Outcome, Parcel, Post, Stall, Tracking};
+pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
 use self::quotas::Quotas;
 pub(crate) use self::receipts::Receipts;
 use crate::api::{Advisory, Storage};

@@ -37,7 +37,18 @@ pub(crate) struct Outcome {
     /// Number of letters that were new to it.
     pub(crate) stored: u64,
     /// Why it has not taken the next letter.
-    pub(crate) refusal: Option<String>,
+    pub(crate) refusal: Option<(Obstacle, String)>,
+}
+
+/// What a refused letter waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// A higher limit. The letter with this number would not even fit into an empty target.
+    Size(u64),
+    /// Free storage, which the stream of the sender may be using.
+    Storage,
+    /// Any other change of the target.
+    Target,
 }
 
 /// The sender's view of a parcel.

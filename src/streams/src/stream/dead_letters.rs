@@ -8,7 +8,7 @@ use crate::api::{ApiError, ConsumerConfig};
 use crate::commit::Committer;
 use crate::contents::Contents;
 use crate::interface::Mutant;
-use crate::services::{Account, Caller, Letters, Outcome, Parcel};
+use crate::services::{Account, Caller, Letters, Obstacle, Outcome, Parcel};
 use crate::store::Fault;
 
 /// Key in the metadata of a stream. It names the streams whose dead letters anybody may send to it.
@@ -61,7 +61,22 @@ pub(super) async fn take(
     let result = stored.or_else(|failure| {
         let (error, result) = failure.split();
         let name = &contents.config().name;
-        outcome.refusal = Some(format!("{name} refuses them: {}", error.description));
+        let mut letters = parcel.letters().list.iter();
+        let next = letters.find(|it| it.number > outcome.last);
+        let limits = [
+            ApiError::ACCOUNT_RESOURCES_EXCEEDED,
+            ApiError::INSUFFICIENT_RESOURCES,
+        ];
+        let sizes = [ApiError::MESSAGE_TOO_LARGE, ApiError::HEADERS_TOO_LARGE];
+        let obstacle = match next {
+            Some(letter) if sizes.contains(&error) => Obstacle::Size(letter.number),
+            _ if limits.iter().any(|it| it.err_code == error.err_code) => Obstacle::Storage,
+            _ => Obstacle::Target,
+        };
+        outcome.refusal = Some((
+            obstacle,
+            format!("{name} refuses them: {}", error.description),
+        ));
         result
     });
     if !committer.is_writing() {
@@ -105,8 +120,8 @@ async fn store(
                 refusal("it has no consumer for the subject"),
             )?;
             refuse_if(
-                contents.store().size(record.length(), true) > contents.limits().bytes,
-                refusal("a letter alone exceeds its max_bytes"),
+                contents.store().size(record.length(), true) > intake.capacity(contents),
+                ApiError::MESSAGE_TOO_LARGE,
             )?;
             result = intake.accept_copy(contents, committer, record).await;
             // A fault can also follow the append, and the letter then counts.

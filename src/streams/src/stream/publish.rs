@@ -345,6 +345,14 @@ impl Intake {
         committer.health().check_accepting(contents.runtime().now())
     }
 
+    /// Returns the most bytes that the stream could have if its account had no other.
+    pub(super) fn capacity(&self, contents: &Contents) -> u64 {
+        contents
+            .limits()
+            .bytes
+            .min(self.account.limit(contents.config().storage))
+    }
+
     /// Checks that the server is within its limit if this stream has `bytes`.
     #[inline]
     fn check_server_limit(&self, contents: &Contents, bytes: u64) -> Result<(), ApiError> {

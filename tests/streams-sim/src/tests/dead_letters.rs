@@ -313,3 +313,52 @@ fn letter_that_would_displace_itself_waits() {
     assert_eq!(server.payloads("D"), ["1"]);
     assert_eq!(server.state("S")["messages"], 1);
 }
+
+/// Terminates three jobs, of which the first is too large for `D`.
+fn terminate_behind_large_job(server: &mut Server) {
+    server.add_stream("S", json!({"retention": "workqueue"}));
+    server.add_consumer("S", "C", worker("d.x"));
+    server.add_stream("D", json!({"max_msg_size": 1000}));
+    server.store(Message::new("s.a", [b'1'; 1000]));
+    server.fill(2..=3);
+    for job in server.fetch("S.C", 3) {
+        server.send(&Message::new(&job.reply, "+TERM"));
+    }
+}
+
+#[test]
+fn letter_that_is_too_large_lets_others_pass_and_is_stored_once_when_it_fits() {
+    super::crashes::crash_everywhere(terminate_behind_large_job, |server| {
+        answer(server, "S.C", "+TERM");
+        server.advance(3 * SECOND);
+        assert_eq!(server.payloads("D"), ["2", "3"]);
+        let errors = server.report().dead_letter_errors;
+        assert!(errors.first[0].reason.contains("message 1 "), "{errors:?}");
+        server.api("STREAM.UPDATE.D", stream_config("D", json!({})));
+        server.advance(3 * SECOND);
+        assert_eq!(server.state("D")["messages"], 3);
+        assert_eq!(server.state("S")["messages"], 0);
+        assert_eq!(server.report().dead_letter_errors.count, 0);
+    });
+}
+
+#[test]
+fn workers_drain_a_queue_whose_letters_are_too_large_or_find_the_account_full() {
+    for (size_max, letters) in [(-1, 2), (2000, 0)] {
+        let mut server = with_queue("file");
+        server.set_quota(21_000);
+        server.add_stream("D", json!({"max_msg_size": size_max}));
+        let mut config = worker("d.x");
+        config["max_ack_pending"] = json!(1);
+        server.add_consumer("S", "C", config);
+        while server.code(Message::new("s.a", [0; 2000])) == 0 {}
+        for number in 0..10 {
+            let job = server.fetch("S.C", 1).remove(0);
+            server.acknowledge(&job, if number < 2 { "+TERM" } else { "+ACK" });
+            server.settle();
+        }
+        server.advance(2 * SECOND);
+        assert_eq!(server.state("D")["messages"], letters);
+        assert_eq!(server.state("S")["messages"], 2 - letters);
+    }
+}

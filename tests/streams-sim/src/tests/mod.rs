@@ -66,6 +66,15 @@ impl Server {
         self.store(Message::new(subject, payload))
     }
 
+    /// Limits the files and the memory of the account `A` to `bytes` each.
+    fn set_quota(&mut self, bytes: u64) {
+        self.reload(|options| {
+            let limits = options.accounts.get_mut("A").unwrap();
+            limits.max_storage = Some(bytes);
+            limits.max_memory = Some(bytes);
+        });
+    }
+
     /// Stores each number as a message on `s.a`.
     fn fill(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
