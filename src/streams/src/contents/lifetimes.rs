@@ -46,6 +46,8 @@ pub(super) struct Lifetimes {
     pub(super) schedules: Schedules,
     /// The time at which each message in `timed` expires or fires, with its sequence.
     queue: BTreeSet<(Nanos, u64)>,
+    /// The items of `queue` for due schedules, while the stream takes no messages.
+    blocked: BTreeSet<(Nanos, u64)>,
     /// Lower bound for the time at which the next message reaches `max_age`.
     aged_at: Nanos,
     /// Sequence below which `max_age` has nothing to remove.
@@ -82,6 +84,9 @@ impl Lifetimes {
     }
 
     fn next_timer(&self) -> Nanos {
+        if !self.blocked.is_empty() {
+            return self.not_before;
+        }
         self.queue
             .first()
             .map_or(NEVER, |(time, _)| *time)
@@ -139,8 +144,9 @@ impl Lifetimes {
     pub(super) fn remove(&mut self, sequence: u64) {
         self.schedules.remove(sequence);
         if let Some(timed) = self.timed.remove(&sequence) {
-            self.queue
-                .remove(&(timed.expires_at.min(timed.fires_at), sequence));
+            let item = (timed.expires_at.min(timed.fires_at), sequence);
+            self.queue.remove(&item);
+            self.blocked.remove(&item);
         }
     }
 
@@ -157,8 +163,9 @@ impl Lifetimes {
         if let Some(timed) = self.timed.get_mut(&sequence)
             && timed.fires_at != NEVER
         {
-            self.queue
-                .remove(&(timed.expires_at.min(timed.fires_at), sequence));
+            let item = (timed.expires_at.min(timed.fires_at), sequence);
+            self.queue.remove(&item);
+            self.blocked.remove(&item);
             timed.fires_at = time;
             self.queue.insert((timed.expires_at.min(time), sequence));
             self.schedules.set_next_run(sequence, time);
@@ -193,6 +200,7 @@ impl Contents {
         lifetimes.aged_at = 0;
         lifetimes.not_before = 0;
         lifetimes.queue.clear();
+        lifetimes.blocked.clear();
         for (sequence, mut timed) in std::mem::take(&mut lifetimes.timed) {
             let corrected = lifetimes.schedules.corrected_run(sequence, timed.time, now);
             timed.fires_at = corrected.unwrap_or(timed.fires_at);
@@ -214,6 +222,18 @@ impl Contents {
             if self.lifetimes.schedules.is_repeating(sequence) {
                 self.lifetimes.set_next_run(sequence, time);
             }
+        }
+    }
+
+    /// Returns the next times of the schedules that have run or are cancelled, by their sequences.
+    pub(crate) fn next_runs(&self) -> &BTreeMap<u64, Nanos> {
+        self.lifetimes.schedules.next_runs()
+    }
+
+    /// Lets a schedule run no earlier than its backup says.
+    pub(crate) fn restore_next_run(&mut self, sequence: u64, time: Nanos) {
+        if self.next_runs().get(&sequence) < Some(&time) {
+            self.lifetimes.set_next_run(sequence, time);
         }
     }
 
@@ -294,6 +314,9 @@ impl Contents {
         may_append: bool,
     ) -> Result<Option<Successor>, Fault> {
         let now = self.runtime.time_of_day().min(start);
+        if may_append {
+            self.lifetimes.queue.append(&mut self.lifetimes.blocked);
+        }
         while let Some(&(time, sequence)) = self.lifetimes.queue.first()
             && time <= now
         {
@@ -311,7 +334,13 @@ impl Contents {
                 Some(entry) if may_append => {
                     return self.run_schedule(&entry, time).await.map(Some);
                 }
-                Some(_) => break,
+                Some(_) => {
+                    self.lifetimes
+                        .blocked
+                        .extend(self.lifetimes.queue.pop_first());
+                    self.runtime.pace(20).await;
+                    continue;
+                }
                 None => None,
             };
             self.lifetimes.remove(sequence);

@@ -25,12 +25,11 @@ impl Contents {
         entry: &Entry,
         record: Record<'_>,
     ) -> Result<(), Fault> {
-        if self.config.allow_msg_schedules && self.lifetimes.has_timed_messages() {
-            // A schedule is a rollup, so it is the oldest message of its subject.
-            let oldest = Box::pin(self.store.first_of(entry.subject)).await?;
-            if oldest.sequence != entry.sequence {
-                self.lifetimes.cancel_schedule(oldest.sequence);
-            }
+        if self.config.allow_msg_schedules
+            && let Some(sequence) = self.store.predecessor(entry)
+        {
+            // Each message cancels the schedule on its subject, so only the previous one can run.
+            self.lifetimes.cancel_schedule(sequence);
         }
         let before = self.store.messages();
         // A marker or a scheduled message takes the place of its cause, and displaces no other.

@@ -53,6 +53,10 @@ impl Schedules {
         !self.repeating.is_empty()
     }
 
+    pub(super) fn next_runs(&self) -> &BTreeMap<u64, Nanos> {
+        &self.next_runs
+    }
+
     pub(super) fn is_repeating(&self, sequence: u64) -> bool {
         self.repeating.contains_key(&sequence)
     }

@@ -305,7 +305,8 @@ impl Journal {
             .map_or(FILE_HEAD_BYTES, |(place, _)| place.end);
         journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
         let next_runs = &mut journal.notes.next_runs;
-        next_runs.retain(|it, _| journal.expected.overlaps(*it..it.saturating_add(1)));
+        let mut is_expected = journal.expected.tester();
+        next_runs.retain(move |it, _| is_expected(*it));
         // A server that ignores the notes may have removed lost messages since the last one.
         let lost = &mut journal.notes.losses.sequences;
         if !lost.is_empty() {

@@ -3,6 +3,7 @@
 //! An entry of `NATSARC1` has the fields of a message. The entries are `state.json`, each
 //! `consumers/<name>`, the messages, and an empty one. We add the positions of sources to
 //! `state.json`, where nats-server ignores them, because their last copies may have been removed.
+//! The next runs of schedules stand there for the same reason.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -38,6 +39,7 @@ struct Bounds {
     last_seq: u64,
     last_ts: Time,
     consumer_count: u64,
+    next_runs: BTreeMap<u64, Nanos>,
     source_positions: BTreeMap<String, u64>,
 }
 
@@ -48,6 +50,8 @@ struct StateEntry<'a> {
     state: &'a StreamState,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     source_positions: &'a BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    next_runs: &'a BTreeMap<u64, Nanos>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -123,6 +127,10 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
             && positions.keys().map(|key| key.len() + 16).sum::<usize>() <= POSITIONS_BYTES_MAX,
         "invalid positions of sources in state.json",
     )?;
+    ensure(
+        bounds.next_runs.values().all(|time| *time >= 0),
+        "invalid times of schedules in state.json",
+    )?;
     let has_sources = !config.sources.is_empty();
     let mut content = Content {
         sources: Vec::from_iter(
@@ -132,6 +140,7 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
                 .filter(|(key, _)| has_sources || Receipts::is_key(key)),
         ),
         last_sequence,
+        next_runs: bounds.next_runs,
         last_time: bounds.last_ts.0.min(NUMBER_MAX.cast_signed()),
         ..Content::default()
     };
@@ -184,6 +193,7 @@ impl ArchiveWriter {
     pub(crate) fn new(
         state: &StreamState,
         source_positions: &BTreeMap<String, u64>,
+        next_runs: &BTreeMap<u64, Nanos>,
         now: Nanos,
     ) -> Self {
         let mut writer = Self {
@@ -197,6 +207,7 @@ impl ArchiveWriter {
             &StateEntry {
                 state,
                 source_positions,
+                next_runs,
             },
         );
         writer

@@ -12,6 +12,8 @@ use crate::interface::{Disk, Nanos};
 /// The schedules among the messages of a stream.
 #[derive(Default)]
 struct Schedules {
+    /// The sequences of all schedules.
+    all: Vec<u64>,
     /// The sequences of the repeating schedules, by their subjects.
     repeating: BTreeMap<Vec<u8>, u64>,
     /// The times that the last runs have announced, by the sequences of their schedules.
@@ -23,6 +25,8 @@ struct Schedules {
 impl Schedules {
     fn add(&mut self, record: &Record) {
         let fields = PublishHeaders::parse(record.headers);
+        self.all
+            .extend((!fields.schedule.is_empty()).then_some(record.sequence));
         match fields.runnable_schedule() {
             Some(schedule) if schedule.repeats() => {
                 self.repeating
@@ -55,8 +59,11 @@ pub(super) fn build(
     if !schedules.repeating.is_empty() {
         builder.require(Version::Two);
     }
-    for (sequence, time) in schedules.next_runs {
-        builder.add_next_run(sequence, time);
+    for sequence in schedules.all {
+        let announced = schedules.next_runs.remove(&sequence);
+        if let Some(time) = announced.max(content.next_runs.remove(&sequence)) {
+            builder.add_next_run(sequence, time);
+        }
     }
     if schedules.unsupported > 0 {
         content.warnings.push(format!(

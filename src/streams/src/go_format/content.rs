@@ -31,6 +31,8 @@ pub(crate) struct Content {
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
     pub(crate) sources: Vec<(String, u64)>,
+    /// The next times of the schedules that have run or are cancelled, by their sequences.
+    pub(crate) next_runs: BTreeMap<u64, Nanos>,
     /// The messages that were read from blocks.
     pub(super) copied: Runs,
     /// The messages that should exist, but are damaged or missing.

@@ -103,6 +103,8 @@ pub(crate) struct Store {
     /// Lower bound for the sequences of all messages.
     floor: u64,
     last: u64,
+    /// See [`predecessor`](Self::predecessor).
+    predecessor: u64,
     /// Time of the last message. It goes back only if the clock has been set back.
     last_time: Nanos,
     /// Highest time of all messages so far.
@@ -150,6 +152,7 @@ impl Store {
             bytes: 0,
             floor: 1,
             last: 0,
+            predecessor: 0,
             last_time: 0,
             latest_time: 0,
             packing: PackingPlan::default(),
@@ -211,6 +214,12 @@ impl Store {
     /// Returns the highest sequence that has been used.
     pub(crate) fn last(&self) -> u64 {
         self.last
+    }
+
+    /// Returns the sequence that the subject of the newest message had before it, if that subject has
+    /// other messages. The message with this sequence may be removed.
+    pub(crate) fn predecessor(&self, newest: &Entry) -> Option<u64> {
+        (self.subjects.get(newest.subject).count > 1).then_some(self.predecessor)
     }
 
     pub(crate) fn last_time(&self) -> Nanos {
@@ -355,6 +364,7 @@ impl Store {
     fn count_message(&mut self, entry: &Entry) {
         let subject = self.subjects.get_mut(entry.subject);
         let previous = std::mem::replace(&mut subject.last, entry.sequence);
+        self.predecessor = previous;
         subject.count += 1;
         if subject.count == 1 {
             subject.first = entry.sequence;

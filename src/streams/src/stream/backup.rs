@@ -268,7 +268,7 @@ impl Backups {
         }
         let mut positions = contents.positions().reached();
         positions.extend(contents.receipts().numbers());
-        let mut writer = ArchiveWriter::new(&state, &positions, now);
+        let mut writer = ArchiveWriter::new(&state, &positions, contents.next_runs(), now);
         if !request.no_consumers {
             archive_consumers(contents, &mut writer).await;
         }

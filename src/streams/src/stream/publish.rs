@@ -299,6 +299,7 @@ impl Intake {
         committer: &mut Committer,
     ) -> Result<(), Fault> {
         let start = contents.runtime().time_of_day();
+        let mut buffer = Vec::new();
         let may_append = self.check_accepting(contents, committer).is_ok();
         while contents.store().unwritten_bytes() + committer.bytes_in_flight()
             < UNCOMMITTED_BYTES_MAX
@@ -310,10 +311,17 @@ impl Intake {
                 payload,
             } = &successor;
             let fields = PublishHeaders::parse(headers);
-            let record = Record {
+            let mut record = Record {
                 flags: fields.flags(contents.config()),
                 ..contents.next_record(subject, headers, payload)
             };
+            // A marker has the subject of a stored message, which is transformed already.
+            if !fields.scheduler.is_empty() {
+                let subject = self.transformed(subject, &mut buffer);
+                record = Some(Record { subject, ..record })
+                    .filter(Record::fits)
+                    .unwrap_or(record);
+            }
             // A repeating schedule replaces nothing, so it skips its runs while storage is full.
             let size = contents.store().size(record.length(), true);
             if fields.ends_schedule()

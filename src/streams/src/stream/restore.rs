@@ -238,6 +238,9 @@ impl Restore {
         for (key, sequence) in sources {
             contents.positions().advance(&key, sequence);
         }
+        for (sequence, time) in content.next_runs {
+            contents.restore_next_run(sequence, time);
+        }
         contents.skip_to(content.last_sequence, content.last_time);
         contents.trim().await?;
         for saved in content.consumers.into_values() {

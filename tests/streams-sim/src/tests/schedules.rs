@@ -116,3 +116,59 @@ fn stream_answers_although_its_runs_take_longer_than_their_period() {
     }
     panic!("the publisher gets no answer");
 }
+
+fn hourly() -> Message {
+    let plan = Message::new("s.plan", "job").with("Nats-Schedule", "@every 1h");
+    plan.with("Nats-Schedule-Target", "s.run")
+}
+
+#[test]
+fn restore_repeats_no_run_whose_message_is_gone() {
+    for storage in ["file", "memory"] {
+        let mut server = with_stream(json!({"allow_msg_schedules": true, "storage": storage}));
+        server.store(hourly());
+        server.advance(3700 * SECOND);
+        server.api("STREAM.MSG.DELETE.S", json!({"seq": 2}));
+        let request = backups::begin(&mut server);
+        let archive = backups::download(&mut server);
+        assert_eq!(backups::restore(&mut server, &request, &archive), 0);
+        server.advance(3400 * SECOND);
+        assert_eq!(server.state("S")["last_seq"], 2);
+        server.advance(200 * SECOND);
+        assert_eq!(server.state("S")["last_seq"], 3);
+    }
+}
+
+#[test]
+fn due_schedule_on_a_full_disk_lets_messages_expire() {
+    let mut server = with_stream(json!({"allow_msg_schedules": true, "allow_msg_ttl": true}));
+    server.store(hourly());
+    server.store(Message::new("s.a", "mortal").with("Nats-TTL", 3602));
+    server.advance(3599 * SECOND);
+    server.disk().set_capacity(Some(server.disk().used_bytes()));
+    assert_eq!(server.code(Message::new("s.a", [0; 100_000])), 10077);
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("S"), ["job"]);
+    server.disk().set_capacity(None);
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("S"), ["job", "job"]);
+}
+
+#[test]
+fn schedule_makes_no_publish_read_the_disk() {
+    let mut server = Server::new(Settings {
+        size_divisor: 16_384,
+        ..Settings::default()
+    });
+    server.add_stream("S", json!({"allow_msg_schedules": true}));
+    server.store(hourly());
+    for number in 0..600 {
+        server.put(&format!("s.{}", number / 30), "");
+    }
+    server.settle();
+    let before = server.disk().counts().read_bytes;
+    for number in 0..20 {
+        server.put(&format!("s.{number}"), "");
+    }
+    assert_eq!(server.disk().counts().read_bytes, before);
+}
