@@ -5,7 +5,7 @@ use ahash::AHashSet;
 use super::numbers::{Reader, Runs};
 use super::record::{Form, PAGE_BYTES, Record, Salt, content};
 
-/// Most bytes of text. The time to compress each message grows with it.
+/// Most bytes of text. The time to compress a long message grows with it.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// Most bytes that one message contributes.

@@ -9,6 +9,7 @@ mod notes;
 mod numbers;
 mod packed;
 mod record;
+mod short_deflate;
 mod summary;
 #[cfg(test)]
 mod tests;

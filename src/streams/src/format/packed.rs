@@ -11,6 +11,7 @@ use super::record::{
     CONTENT_OFFSET, FILE_HEAD_BYTES, FileKind, Form, HEAD_BYTES, MESSAGE_BYTES_MAX, PAGE_BYTES,
     Record, Records, Salt, Version, content, restore_head, seal,
 };
+use super::short_deflate::{INPUT_BYTES_MAX, ShortDeflater};
 
 /// Fewest bytes that packing must save. They cover the distance between the two dictionaries.
 pub(crate) const GAIN_BYTES_MIN: usize = 2 * PAGE_BYTES;
@@ -26,6 +27,7 @@ pub(crate) struct Packer<'a> {
     salt: Salt,
     dictionary: Dictionary,
     deflater: Deflater,
+    short_deflater: ShortDeflater,
 }
 
 impl<'a> Packer<'a> {
@@ -33,8 +35,10 @@ impl<'a> Packer<'a> {
         let records = Records::new(plain, salt)
             .map(|found| found.map(|(place, record)| (record.sequence, &plain[place])))
             .collect::<io::Result<Vec<_>>>()?;
+        let dictionary = Dictionary::train(&records);
         Ok(Self {
-            dictionary: Dictionary::train(&records),
+            short_deflater: ShortDeflater::new(dictionary.text()),
+            dictionary,
             records,
             length: plain.len(),
             salt,
@@ -87,9 +91,12 @@ impl<'a> Packer<'a> {
 
     /// Appends a record in the shorter of its two forms.
     fn append(&mut self, plain: &[u8], out: &mut Vec<u8>) {
-        let deflated = self
-            .deflater
-            .run(self.dictionary.text(), &content(plain).concat());
+        let deflated = match plain.len() {
+            ..=INPUT_BYTES_MAX => Some(self.short_deflater.run(content(plain))),
+            _ => self
+                .deflater
+                .run(self.dictionary.text(), &content(plain).concat()),
+        };
         match deflated.zip(Record::decode_unverified(plain)) {
             Some((payload, record)) if HEAD_BYTES + payload.len() < plain.len() => {
                 let packed = Record {
