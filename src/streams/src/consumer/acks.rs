@@ -2,9 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::ops::{Range, RangeInclusive};
 
 use super::deaths::Deaths;
-use crate::format::{Batch, Death, Position, Unacknowledged};
+use super::missing::Missing;
+use crate::format::{Batch, ConsumerNote, Position, Progress, Runs, Unacknowledged};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
 
@@ -29,6 +31,7 @@ pub(super) struct AckState {
     /// Messages that are given up, in a stream where a late acknowledgement still removes them.
     given_up: BTreeMap<u64, Unacknowledged>,
     deaths: Deaths,
+    missing: Missing,
     /// Consumer sequence of the floor. It is set only while the floor stays before a message that
     /// was given up.
     held_floor: Option<u64>,
@@ -76,15 +79,94 @@ impl AckState {
         acks
     }
 
-    /// Marks the open messages as dead that were so in the stored state.
-    pub(super) fn with_deaths(mut self, deaths: BTreeMap<u64, Death>) -> Self {
-        for (sequence, death) in deaths {
-            if let Some(open) = self.open.get_mut(&sequence) {
+    /// Creates the state that the journal or a backup has.
+    pub(super) fn resumed(progress: Progress, is_written: bool) -> Self {
+        let mut acks = Self::new(progress.position, progress.unacknowledged, is_written);
+        acks.held_floor = progress.held_floor;
+        acks.missing = Missing::new(progress.unseen);
+        for (sequence, death) in progress.deaths {
+            if let Some(open) = acks.open.get_mut(&sequence) {
                 open.due = DEAD;
-                self.deaths.resume(sequence, death);
+                acks.deaths.resume(sequence, death);
             }
         }
-        self
+        acks
+    }
+
+    pub(super) fn missing(&self) -> &Missing {
+        &self.missing
+    }
+
+    /// See [`Missing::change_unseen`].
+    pub(super) fn change_unseen(&mut self, change: impl FnOnce(&Runs) -> Runs) {
+        self.missing.change_unseen(change);
+    }
+
+    /// Suspends the unacknowledged messages among the `lost` ones.
+    pub(super) fn suspend(&mut self, lost: Range<u64>) {
+        let messages = self
+            .open
+            .range(lost.clone())
+            .chain(self.given_up.range(lost));
+        for sequence in Vec::from_iter(messages.map(|(sequence, _)| *sequence)) {
+            let death = self.deaths.by_sequence().get(&sequence).cloned();
+            let message = self.close(sequence).expect("an unacknowledged message");
+            self.missing.suspend(sequence, message, death);
+        }
+    }
+
+    /// Lets all suspended messages count again, and moves the floor before all open ones.
+    pub(super) fn resume_suspended(&mut self) {
+        while let Some((sequence, mut message, death)) = self.missing.resume() {
+            if message.consumer_sequence == 0 {
+                self.given_up.insert(sequence, message);
+                continue;
+            }
+            message.due = message.due.max(1);
+            if let Some(death) = death {
+                message.due = DEAD;
+                self.deaths.resume(sequence, death);
+            }
+            self.redelivered += u64::from(message.deliveries > 1);
+            self.open.insert(sequence, message);
+        }
+        self.rebuild_deadlines();
+        if let Some((&first, _)) = self.open.first_key_value() {
+            self.lower_floor(first);
+        }
+    }
+
+    /// Moves the floor before a message that has returned.
+    pub(super) fn lower_floor(&mut self, sequence: u64) {
+        if self.position.floor >= sequence {
+            self.position.floor = sequence - 1;
+            self.held_floor = None;
+        }
+    }
+
+    /// Acknowledges the suspended messages in a range, and returns their sequences.
+    #[cold]
+    pub(super) fn close_suspended(&mut self, range: RangeInclusive<u64>) -> Vec<u64> {
+        let mut closed = Vec::from_iter(self.missing.suspended().range(range).map(|it| *it.0));
+        closed.retain(|sequence| self.missing.acknowledge(*sequence));
+        closed
+            .iter()
+            .for_each(|sequence| self.note_change(*sequence));
+        closed
+    }
+
+    /// Counts the first delivery of a message that has returned behind the position.
+    #[cold]
+    fn deliver_returned(&mut self, sequence: u64, due: Nanos) {
+        let message = Unacknowledged {
+            deliveries: 1,
+            consumer_sequence: self.position.consumer_sequence,
+            due,
+        };
+        self.open.insert(sequence, message);
+        self.postpone(sequence, due);
+        self.lower_floor(sequence);
+        self.change_unseen(|it| it.without(&Runs::from(sequence..sequence + 1)));
     }
 
     #[inline]
@@ -211,6 +293,8 @@ impl AckState {
             self.redelivered += u64::from(open.deliveries == 2);
             self.queue.pop_front();
             self.postpone(sequence, due.unwrap_or(NEVER));
+        } else {
+            self.deliver_returned(sequence, due.unwrap_or(NEVER));
         }
     }
 
@@ -400,11 +484,13 @@ impl AckState {
         self.written != Some(self.position)
             || !self.changed.is_empty()
             || self.deaths.has_unwritten_changes()
+            || self.missing.has_unwritten_changes()
     }
 
-    /// Returns the open and the given-up messages from a sequence on, as the journal has them.
+    /// Returns the unacknowledged messages from a sequence on, as the journal has them.
     fn states_from(&self, first: u64) -> impl Iterator<Item = (u64, Option<Unacknowledged>)> {
         let messages = self.open.range(first..).chain(self.given_up.range(first..));
+        let messages = messages.chain(self.missing.suspended().range(first..));
         messages.map(|(sequence, message)| (*sequence, Some(*message)))
     }
 
@@ -416,7 +502,10 @@ impl AckState {
             .into_iter()
             .map(|sequence| {
                 let state = self.get(sequence).or(self.given_up.get(&sequence));
-                (sequence, state.copied())
+                (
+                    sequence,
+                    state.or(self.missing.suspended().get(&sequence)).copied(),
+                )
             });
         batch.position(
             name,
@@ -424,12 +513,16 @@ impl AckState {
             changed.chain(self.states_from(first_new)),
         );
         self.deaths.take_changes(name, batch);
+        self.missing.take_changes(name, batch);
+        batch.consumer_notes(name, self.held_floor.map(ConsumerNote::HeldFloor));
     }
 
     /// Adds the whole state to a snapshot.
     pub(super) fn write_all(&self, name: &str, batch: &mut Batch) {
         batch.position(name, self.position, self.states_from(0));
         batch.deaths(name, self.deaths.by_sequence());
+        self.missing.write_all(name, batch);
+        batch.consumer_notes(name, self.held_floor.map(ConsumerNote::HeldFloor));
     }
 
     /// Panics unless the counts and the queues agree with the open messages.

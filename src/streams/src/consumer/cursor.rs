@@ -11,8 +11,8 @@ use crate::subjects::Filter;
 #[derive(Default)]
 pub(super) struct Cursor {
     filter: Filter,
-    /// For `last_per_subject`, the sequences of the last messages that are still to be delivered.
-    /// They come before all others.
+    /// Messages that come before all others: the last ones for `last_per_subject`, and lost ones
+    /// that have returned.
     initial: BTreeSet<u64>,
     /// Sequence from which on all matching messages are still to be delivered.
     next: u64,
@@ -85,6 +85,16 @@ impl Cursor {
             remaining,
             gaps,
         })
+    }
+
+    /// Adds a matching message that has returned behind the position.
+    pub(super) fn add_returned(&mut self, sequence: u64) {
+        self.remaining += u64::from(self.initial.insert(sequence));
+    }
+
+    /// Returns the messages that come before all others.
+    pub(super) fn initial(&self) -> &BTreeSet<u64> {
+        &self.initial
     }
 
     pub(super) fn filter(&self) -> &Filter {

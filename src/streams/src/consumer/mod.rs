@@ -5,6 +5,7 @@
 //! | `table.rs` | the table of consumers: which one has work, and which ones a message concerns |
 //! | `mod.rs`, `deliver.rs` | one consumer |
 //! | `cursor.rs`, `acks.rs` | its new messages, and its delivered ones |
+//! | `missing.rs` | its lost messages |
 //! | `deaths.rs`, `dead_letters.rs` | its dead messages, and sending their copies |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
 
@@ -15,6 +16,7 @@ mod dead_letters;
 mod deaths;
 mod deliver;
 mod interest;
+mod missing;
 mod outlet;
 mod pulls;
 mod push;
@@ -32,12 +34,12 @@ use self::pulls::Pulls;
 use self::push::Push;
 pub(crate) use self::table::{Consumers, Need};
 use crate::api::{
-    Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, Delivery, PullRequest, Retention,
-    SequenceInfo, StreamConfig, Time, status, subjects,
+    Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, DeliverPolicy, Delivery,
+    PullRequest, Retention, SequenceInfo, StreamConfig, Time, status, subjects,
 };
 use crate::files::ConsumerDefinition;
-use crate::format::{Batch, Death, Position, SEQUENCE_MAX, Unacknowledged};
-use crate::interface::Nanos;
+use crate::format::{Batch, Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
+use crate::interface::{Mutant, Nanos};
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
 use crate::store::{Fault, Store};
@@ -45,13 +47,6 @@ use crate::subjects::Filter;
 
 /// Identifier of a consumer in its stream. It is never used again.
 pub(crate) type ConsumerId = u64;
-
-/// The position of a consumer, and its unacknowledged and its dead messages by their sequences.
-pub(crate) type Progress = (
-    Position,
-    BTreeMap<u64, Unacknowledged>,
-    BTreeMap<u64, Death>,
-);
 
 /// The receivers of a consumer: its deliver subject, or its waiting pull requests.
 enum Mode {
@@ -98,17 +93,17 @@ impl Consumer {
     ) -> Result<Self, Fault> {
         let config = &definition.config;
         let acks = match stored {
-            Some((position, unacknowledged, deaths)) => AckState::new(
-                position,
-                unacknowledged,
-                Self::would_be_stored(config, store),
-            )
-            .with_deaths(deaths),
-            None => AckState::new(
-                cursor::start(config, store, stream.max_msgs_per_subject != 1).await?,
-                BTreeMap::new(),
-                false,
-            ),
+            Some(progress) => AckState::resumed(progress, Self::would_be_stored(config, store)),
+            None => {
+                let position =
+                    cursor::start(config, store, stream.max_msgs_per_subject != 1).await?;
+                let mut acks = AckState::new(position, BTreeMap::new(), false);
+                if store.has_losses() && config.deliver_policy == DeliverPolicy::All {
+                    // The start lies behind the lost messages at the front of the stream.
+                    acks.change_unseen(|_| store.lost().clone());
+                }
+                acks
+            }
         };
         let mut consumer = Self {
             is_stored: Self::would_be_stored(config, store),
@@ -156,18 +151,63 @@ impl Consumer {
         }
         self.purged = 0..0;
         self.outlet.reset();
+        self.acks.resume_suspended();
+        if store.mutant() != Some(Mutant::LossEndsDeliveries) {
+            self.note_lost(store.lost());
+        }
+        let filter = Filter::new(self.config().filters());
         for (sequence, _) in self.acks.unacknowledged().collect::<Vec<_>>() {
-            if store.entry(sequence).await?.is_none() {
+            // The filter can have changed while a message was lost.
+            let entry = store.entry(sequence).await?;
+            if !entry.is_some_and(|it| filter.matches(store.subjects().name(it.subject))) {
                 self.acks.close(sequence);
             }
         }
-        self.cursor = Cursor::new(
-            Filter::new(self.config().filters()),
-            self.acks.position(),
-            store,
-        )
-        .await?;
+        self.place_cursor(filter, store).await
+    }
+
+    /// Replaces the cursor by one behind the position, which also has the returned messages.
+    async fn place_cursor(&mut self, filter: Filter, store: &mut Store) -> Result<(), Fault> {
+        let position = self.acks.position();
+        let mut cursor = Cursor::new(filter, position, store).await?;
+        // Without acknowledgements, a client does not expect an older sequence.
+        let unseen = self
+            .acks
+            .missing()
+            .unseen()
+            .filter(|_| self.config().ack_policy != AckPolicy::None);
+        if let Some(unseen) = unseen.cloned() {
+            let mut returned = Runs::default();
+            for mut run in unseen.without(store.lost()).iter() {
+                run.end = run.end.min(position.stream_sequence + 1);
+                while !run.is_empty()
+                    && let Some(entry) = store
+                        .next_within(run.start..=run.end - 1, cursor.filter())
+                        .await?
+                {
+                    run.start = entry.sequence + 1;
+                    if !self.acks.is_unacknowledged(entry.sequence) {
+                        returned.push(entry.sequence..run.start);
+                        cursor.add_returned(entry.sequence);
+                        self.acks.lower_floor(entry.sequence);
+                    }
+                }
+            }
+            self.acks
+                .change_unseen(|it| it.intersection(store.lost()).union(&returned));
+        }
+        self.cursor = cursor;
         Ok(())
+    }
+
+    /// Keeps what the consumer knows about `lost` messages, before they leave the stream.
+    fn note_lost(&mut self, lost: &Runs) {
+        if !lost.is_empty() {
+            lost.iter().for_each(|run| self.acks.suspend(run));
+            let passed = Runs::from(0..self.acks.position().stream_sequence + 1);
+            self.acks
+                .change_unseen(|it| it.union(&lost.without(&passed)));
+        }
     }
 
     /// Replaces the definition and progress by those on the disk, and keeps the waiting clients.
@@ -184,11 +224,24 @@ impl Consumer {
 
     /// Returns the state for a backup.
     pub(crate) fn progress(&self) -> Progress {
-        (
-            self.acks.position(),
-            self.acks.unacknowledged().collect(),
-            self.acks.deaths().by_sequence().clone(),
-        )
+        let position = self.acks.position();
+        // A backup can list a message behind the position only as a delivery that is due.
+        let due = Unacknowledged {
+            deliveries: 1,
+            consumer_sequence: position.consumer_sequence.max(1),
+            due: 0,
+        };
+        let returned = self
+            .cursor
+            .initial()
+            .range(..=position.stream_sequence)
+            .map(|it| (*it, due));
+        Progress {
+            position,
+            unacknowledged: self.acks.unacknowledged().chain(returned).collect(),
+            deaths: self.acks.deaths().by_sequence().clone(),
+            ..Progress::default()
+        }
     }
 
     pub(crate) fn config(&self) -> &ConsumerConfig {
@@ -226,7 +279,7 @@ impl Consumer {
                     self.acks.close(sequence);
                 }
             }
-            self.cursor = Cursor::new(filter, self.acks.position(), store).await?;
+            self.place_cursor(filter, store).await?;
             self.purged = 0..0;
         }
         let old = std::mem::replace(&mut self.definition.config, config);
@@ -261,10 +314,27 @@ impl Consumer {
             consumer_sequence: 0,
             stream_sequence: before,
             floor: before,
-            ..old
+            only_last_until: if self.config().deliver_policy == DeliverPolicy::LastPerSubject {
+                store.last()
+            } else {
+                0
+            },
         };
         self.cursor = Cursor::new(Filter::new(self.config().filters()), position, store).await?;
+        let missing = self.acks.missing();
+        let suspended = Runs::from_iter(missing.suspended().keys().map(|it| *it..it + 1));
+        let owed = missing
+            .unseen()
+            .map(|it| it.union(&suspended))
+            .filter(|_| sequence == 0);
         self.acks = AckState::new(position, BTreeMap::new(), false);
+        self.note_lost(store.lost());
+        // The floor has passed lost messages that are not acknowledged.
+        if let Some(owed) = owed {
+            self.acks.change_unseen(|it| it.union(&owed));
+            self.place_cursor(Filter::new(self.config().filters()), store)
+                .await?;
+        }
         self.purged = 0..0;
         self.replayed = None;
         self.delivered_at = 0;
@@ -370,7 +440,13 @@ impl Consumer {
     pub(crate) fn lowest_needed(&self) -> u64 {
         let undelivered = self.acks.position().stream_sequence + 1;
         let unacknowledged = self.acks.first_unacknowledged().unwrap_or(u64::MAX);
-        undelivered.min(self.cursor.next()).min(unacknowledged)
+        let next = self
+            .cursor
+            .initial()
+            .first()
+            .copied()
+            .unwrap_or(self.cursor.next());
+        undelivered.min(next).min(unacknowledged)
     }
 
     /// Handles a pull request.
@@ -463,6 +539,10 @@ impl Consumer {
                         .advise_of(&self.config().name, ConsumerEvent::Acked(delivery, delay));
                 }
             }
+            // The letter needs the message, which is delivered again if it returns.
+            Ack::Term(_)
+                if self.acks.missing().suspended().contains_key(&sequence)
+                    && self.config().dead_letter_subject().is_some() => {}
             Ack::Term(reason) => {
                 if self.mark_dead(sequence, Some(reason), context)
                     || self.finish(sequence, context).is_some()
@@ -500,6 +580,16 @@ impl Consumer {
         sequence: u64,
         context: &mut Context,
     ) -> Option<Unacknowledged> {
+        if !self.acks.missing().suspended().is_empty() {
+            let first = if self.config().ack_policy == AckPolicy::All {
+                0
+            } else {
+                sequence
+            };
+            for closed in self.acks.close_suspended(first..=sequence) {
+                context.note_done(closed);
+            }
+        }
         while self.config().ack_policy == AckPolicy::All
             && let Some(first) = self
                 .acks

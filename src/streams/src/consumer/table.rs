@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::deliver::{Scratch, Wait};
 use super::{Consumer, ConsumerId, Context};
 use crate::api::{ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, covers, status};
-use crate::format::Batch;
+use crate::format::{Batch, Runs};
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, NEVER, Place, Runtime, Schedule};
 use crate::store::{Fault, Reader, Store};
@@ -276,6 +276,11 @@ impl Consumers {
         });
         self.removals = removals;
         work
+    }
+
+    /// See [`Consumer::note_lost`].
+    pub(crate) fn note_lost(&mut self, lost: &Runs) {
+        self.change_all(|_, consumer| consumer.note_lost(lost));
     }
 
     /// Notes that a purge of `pattern` has left no message up to the sequence `all`, no matching

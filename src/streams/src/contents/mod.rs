@@ -34,9 +34,9 @@ use crate::api::{
     StreamState, Time,
 };
 use crate::commit::Gate;
-use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Progress};
+use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
 use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
-use crate::format::{Entry, Flags, Record, Version};
+use crate::format::{Entry, Flags, Progress, Record, Version};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, Receipts, Services, StreamName};
@@ -333,13 +333,11 @@ impl Contents {
         let work = self
             .consumers
             .note_removed(entry.sequence, subject, is_advised);
-        if self.store.has_losses() && cause != Cause::Limit && self.limits.messages_per_subject == 1
-        {
-            // This value has replaced any lost one of its key, which must not return in its place.
-            let filter = Filter::literal(self.store.subjects().name(entry.subject));
-            self.store.remove_lost_matching(&filter, entry.sequence);
+        if self.store.has_losses() && cause != Cause::Limit {
+            Box::pin(self.remove_beside_losses(entry)).await;
+        } else {
+            self.store.remove(entry);
         }
-        self.store.remove(entry);
         if entry.flags.has(Flags::TIMED) {
             self.lifetimes.remove(entry.sequence);
         }
@@ -347,6 +345,23 @@ impl Contents {
             self.unjournaled.has_unrepeatable_removals = true;
         }
         self.runtime.pace(8 + work).await;
+    }
+
+    /// Takes a message from the store. If its subject has a full history, that has replaced all
+    /// older lost values, which must not return in its place.
+    async fn remove_beside_losses(&mut self, entry: &Entry) {
+        let count = self.store.subjects().get(entry.subject).count;
+        let filter = Filter::literal(self.store.subjects().name(entry.subject));
+        self.store.remove(entry);
+        if count >= self.limits.messages_per_subject {
+            let mut oldest = entry.sequence;
+            if count > 1
+                && let Ok(first) = self.store.first_of(entry.subject).await
+            {
+                oldest = oldest.min(first.sequence);
+            }
+            self.store.remove_lost_matching(&filter, oldest);
+        }
     }
 
     fn is_in_duplicate_window(&self, time: Nanos) -> bool {

@@ -7,14 +7,12 @@ use gnatsd_core::quote::Printable;
 use super::schedules::Schedules;
 use super::write::Unjournaled;
 use super::{Cause, Contents, Ids, Lifetimes, Positions};
-use crate::api::{AckPolicy, PublishHeaders, Retention, dead_letter};
+use crate::api::{PublishHeaders, Retention, dead_letter};
 use crate::files::{
     self, ConsumerDefinition, Described, Directory, Found, FoundSegment, SegmentName, Survey,
     Trust, Verdicts,
 };
-use crate::format::{
-    Entry, Flags, Journal, Losses, Packing, Position, Record, Runs, SegmentSummary, Unacknowledged,
-};
+use crate::format::{Entry, Flags, Journal, Losses, Packing, Record, Runs, SegmentSummary};
 use crate::interface::Mutant;
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
@@ -88,8 +86,7 @@ impl Contents {
         self.follow_clock();
         let has_new_deadlines = journal.follow_clock(now);
         // The consumers come after the messages, because they count those that remain for them.
-        self.load_consumers(&mut journal, consumers, &verdicts.returned)
-            .await?;
+        self.load_consumers(&mut journal, consumers).await?;
         // Only an import or a restore puts messages into the first batch.
         if journal.number == 1 && journal.mark > 0 {
             self.trim().await?;
@@ -105,26 +102,25 @@ impl Contents {
         })
     }
 
-    /// Takes the consumers out of the journal. `returned` has the lost messages that are back.
+    /// Takes the consumers out of the journal.
     async fn load_consumers(
         &mut self,
         journal: &mut Journal,
         consumers: Vec<ConsumerDefinition>,
-        returned: &Runs,
     ) -> Result<(), Fault> {
+        let known_losses = &journal.notes.losses.sequences;
         let states = std::mem::take(&mut journal.consumers);
         for ((name, mut state), mut definition) in states.into_iter().zip(consumers) {
             definition.config.name = name;
             for message in state.unacknowledged.values_mut() {
                 message.due = message.due.saturating_add(self.runtime.clock_lead());
             }
-            // These streams keep a message only while a consumer needs it.
-            if self.config.retention != Retention::Limits {
-                let reopened =
-                    reopen(returned, &definition, state.position, &mut self.store).await?;
-                state.unacknowledged.extend(reopened);
+            let mut progress = state.into_progress();
+            // Older servers do not record who needs a lost message. These streams have kept it for
+            // some consumer, so all get it.
+            if self.config.retention != Retention::Limits && !known_losses.is_empty() {
+                progress.unseen.get_or_insert_with(|| known_losses.clone());
             }
-            let progress = (state.position, state.unacknowledged, state.deaths);
             self.add_consumer(definition, Some(progress)).await?;
         }
         Ok(())
@@ -143,12 +139,19 @@ impl Contents {
         self.unjournaled = Unjournaled::default();
     }
 
-    /// Removes a damaged message, and reports it as lost.
+    /// Removes a damaged message with its damaged neighbours, and reports them as lost.
     pub(crate) async fn lose(&mut self, sequence: u64) -> Result<(), Fault> {
-        if let Some(entry) = self.store.entry(sequence).await? {
-            self.remove(&entry, Cause::Single).await;
-            self.report_loss(&Runs::from(sequence..sequence + 1));
+        if self.store.entry(sequence).await?.is_none() {
+            return Ok(());
         }
+        let lost = Box::pin(self.store.damage_around(sequence)).await;
+        self.consumers.note_lost(&lost);
+        for sequence in lost.iter().flatten() {
+            if let Some(entry) = self.store.entry(sequence).await? {
+                self.remove(&entry, Cause::Single).await;
+            }
+        }
+        self.report_loss(&lost);
         Ok(())
     }
 
@@ -166,7 +169,7 @@ impl Contents {
         self.store.note_lost(lost);
         self.lost.extend(lost.iter().flatten().take(LOST_MAX));
         self.lost.drain(..self.lost.len().saturating_sub(LOST_MAX));
-        self.unjournaled.batch.lost(&self.lost);
+        self.unjournaled.has_new_lost_list = true;
         self.unjournaled.has_unrepeatable_removals = true;
     }
 
@@ -353,7 +356,7 @@ impl Contents {
             self.store.note_returned(&verdicts.returned);
             self.lost
                 .retain(|it| !verdicts.returned.overlaps(*it..it.saturating_add(1)));
-            self.unjournaled.batch.lost(&self.lost);
+            self.unjournaled.has_new_lost_list = true;
         }
         self.report_loss(&verdicts.lost);
         self.store.leave_room_for_losses();
@@ -461,32 +464,4 @@ impl Contents {
 
         Ok(())
     }
-}
-
-/// Returns the `returned` messages that a consumer has passed while they were lost, as deliveries
-/// that are due.
-async fn reopen(
-    returned: &Runs,
-    definition: &ConsumerDefinition,
-    position: Position,
-    store: &mut Store,
-) -> Result<Vec<(u64, Unacknowledged)>, Fault> {
-    let mut reopened = Vec::new();
-    if returned.is_empty() || definition.config.ack_policy == AckPolicy::None {
-        return Ok(reopened);
-    }
-    let filter = Filter::new(definition.config.filters());
-    let message = Unacknowledged {
-        deliveries: 1,
-        consumer_sequence: position.consumer_sequence.max(1),
-        due: 0,
-    };
-    let sequences = returned.iter().flatten();
-    for sequence in sequences.take_while(|it| *it <= position.stream_sequence) {
-        let entry = store.entry(sequence).await?;
-        if entry.is_some_and(|entry| filter.matches(store.subjects().name(entry.subject))) {
-            reopened.push((sequence, message));
-        }
-    }
-    Ok(reopened)
 }

@@ -157,6 +157,14 @@ impl Contents {
     /// Removes the messages that consumers are done with, if the retention policy says so.
     pub(crate) async fn remove_done(&mut self) -> Result<(), Fault> {
         for place in 0..self.done.len() {
+            if self.store.has_losses()
+                && self.config.retention == Retention::WorkQueue
+                && self.consumers.feeding_count() == 0
+            {
+                // A job that is finished while it is lost must not return.
+                self.store
+                    .remove_lost(self.done[place]..self.done[place] + 1);
+            }
             if let Some(entry) = self.store.entry(self.done[place]).await?
                 && (self.consumers.release(
                     entry.sequence,
@@ -274,7 +282,7 @@ impl Contents {
             self.store.skip_to(last, 0);
             self.lifetimes = Lifetimes::default();
             self.lost.clear();
-            self.unjournaled.batch.lost(&[]);
+            self.unjournaled.has_new_lost_list = true;
         } else {
             let most = match request.keep {
                 0 => u64::MAX,

@@ -10,8 +10,10 @@ use crate::interface::Mutant;
 /// Changes that the journal lacks, apart from those that the store and the consumers keep.
 #[derive(Default)]
 pub(super) struct Unjournaled {
-    /// Definitions of the stream and its consumers, and lists of lost messages.
+    /// Definitions of the stream and its consumers.
     pub(super) batch: Batch,
+    /// Whether the list of lost messages that clients see has changed.
+    pub(super) has_new_lost_list: bool,
     /// The [mark](crate::commit) of the last batch.
     pub(super) mark: u64,
     /// Whether a message has been removed for a reason that recovery cannot repeat.
@@ -100,6 +102,9 @@ impl Contents {
     pub(crate) fn take_changes(&mut self) -> Batch {
         let mut batch = std::mem::take(&mut self.unjournaled.batch);
         self.prepare_batch(&mut batch);
+        if std::mem::take(&mut self.unjournaled.has_new_lost_list) {
+            batch.lost(&self.lost);
+        }
         let removed = self.store.take_progress(&mut batch);
         self.ids.write_removed(&removed, &mut batch);
         self.lifetimes.schedules.take_changes(&mut batch);

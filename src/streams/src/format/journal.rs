@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::notes::{self, Losses, Notes};
+use super::notes::{self, ConsumerNote, Losses, Notes};
 use super::numbers::{Reader, Runs, put, put_bytes};
 use super::record::{
     FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version, unknown,
@@ -59,6 +59,19 @@ pub(crate) struct Death {
     pub(crate) number: u64,
     /// The text after `+TERM`, or `None` if the message has used up its deliveries.
     pub(crate) termination: Option<String>,
+}
+
+/// The durable state of a consumer. Its messages are listed by their sequences.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) position: Position,
+    pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
+    pub(crate) deaths: BTreeMap<u64, Death>,
+    /// Messages that were lost before their first delivery. `None` until the first loss, and in the
+    /// journals of older servers.
+    pub(crate) unseen: Option<Runs>,
+    /// Consumer sequence of the floor, while that stays before a message that was given up.
+    pub(crate) held_floor: Option<u64>,
 }
 
 /// A *batch*: the changes that reach the journal together or not at all.
@@ -167,6 +180,17 @@ impl Batch {
         self.numbers(&[0]);
     }
 
+    /// Adds to the state of a consumer.
+    pub(crate) fn consumer_notes(
+        &mut self,
+        name: &str,
+        notes: impl IntoIterator<Item = ConsumerNote>,
+    ) {
+        for note in notes {
+            notes::put_consumer_note(&mut self.notes, name, &note);
+        }
+    }
+
     /// Marks unacknowledged messages as dead, by their sequences. Their position must come first.
     pub(crate) fn deaths<'a>(
         &mut self,
@@ -250,6 +274,10 @@ pub(crate) struct StoredConsumer {
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
     pub(crate) deaths: BTreeMap<u64, Death>,
+    /// See [`Progress::unseen`].
+    unseen: Option<Runs>,
+    /// See [`Progress::held_floor`].
+    held_floor: Option<u64>,
     /// For each deadline that has followed the clock back: the time before that step, and the
     /// deadline then. It holds again if the clock returns, because the step was the mistake.
     moved: BTreeMap<u64, (Nanos, Nanos)>,
@@ -350,6 +378,13 @@ impl Journal {
                 self.apply(&mut reader, removed)
                     .ok_or_else(|| unknown("entry of the journal"))?;
             }
+            for (name, note) in self.notes.of_consumers.drain(..) {
+                match (self.consumers.get_mut(&name), note) {
+                    (Some(it), ConsumerNote::Unseen(runs)) => it.unseen = Some(runs),
+                    (Some(it), ConsumerNote::HeldFloor(floor)) => it.held_floor = Some(floor),
+                    (None, _) => {}
+                }
+            }
         }
         Ok(())
     }
@@ -410,6 +445,8 @@ impl Journal {
             let changes = messages.map(|(sequence, message)| (*sequence, Some(*message)));
             batch.position(name, consumer.position, changes);
             batch.deaths(name, &consumer.deaths);
+            batch.consumer_notes(name, consumer.unseen.clone().map(ConsumerNote::Unseen));
+            batch.consumer_notes(name, consumer.held_floor.map(ConsumerNote::HeldFloor));
         }
         for (key, sequence) in &self.sources {
             batch.source(key, *sequence);
@@ -471,6 +508,16 @@ impl Journal {
 }
 
 impl StoredConsumer {
+    pub(crate) fn into_progress(self) -> Progress {
+        Progress {
+            position: self.position,
+            unacknowledged: self.unacknowledged,
+            deaths: self.deaths,
+            unseen: self.unseen,
+            held_floor: self.held_floor,
+        }
+    }
+
     fn apply_deaths(&mut self, reader: &mut Reader) -> Option<()> {
         while let message @ 1.. = sequence(reader)? {
             let death = Death {
@@ -507,6 +554,7 @@ impl StoredConsumer {
             }
         }
         self.position = position;
+        self.held_floor = None;
         while let message @ 1.. = sequence(reader)? {
             let deliveries = sequence(reader)?;
             self.moved.remove(&message);

@@ -16,8 +16,8 @@ mod tests;
 
 pub(crate) use dictionary::Dictionary;
 pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
-pub(crate) use journal::{Batch, Death, Journal, Position, Unacknowledged};
-pub(crate) use notes::{Losses, RemovedId};
+pub(crate) use journal::{Batch, Death, Journal, Position, Progress, Unacknowledged};
+pub(crate) use notes::{ConsumerNote, Losses, RemovedId};
 pub(crate) use numbers::{Runs, put};
 pub(crate) use packed::{GAIN_BYTES_MIN, Packer, Unpacked, Unpacker};
 pub(crate) use record::{

@@ -23,6 +23,19 @@ const WRITTEN_AT: u64 = 4;
 /// Tag of the note with one entry of [`Notes::next_runs`].
 const NEXT_RUN: u64 = 5;
 
+/// Tag of a [`ConsumerNote::Unseen`].
+const UNSEEN: u64 = 6;
+
+/// Tag of a [`ConsumerNote::HeldFloor`].
+const HELD_FLOOR: u64 = 7;
+
+/// A field of the [`Progress`](super::Progress) of a consumer.
+#[derive(Debug)]
+pub(crate) enum ConsumerNote {
+    Unseen(Runs),
+    HeldFloor(u64),
+}
+
 /// The messages of a stream that are lost, but return if they are found again.
 ///
 /// The journal still expects these messages. Only a client or a limit removes them.
@@ -54,6 +67,8 @@ pub(crate) struct Notes {
     pub(crate) removed_ids: BTreeMap<u64, RemovedId>,
     /// Time of day of the last batch, by the clock that the deadlines of deliveries refer to.
     pub(super) written_at: Option<Nanos>,
+    /// The notes about consumers, with their names. They apply after the entries of their batch.
+    pub(super) of_consumers: Vec<(String, ConsumerNote)>,
 }
 
 /// Appends a note. Its length lets a reader skip a tag that it does not know.
@@ -90,6 +105,22 @@ pub(super) fn put_removed_id(out: &mut Vec<u8>, sequence: u64, time: Nanos, id: 
     put_note(out, REMOVED_ID, &content);
 }
 
+pub(super) fn put_consumer_note(out: &mut Vec<u8>, name: &str, note: &ConsumerNote) {
+    let mut content = Vec::new();
+    put_bytes(&mut content, name.as_bytes());
+    let tag = match note {
+        ConsumerNote::Unseen(runs) => {
+            runs.encode(&mut content);
+            UNSEEN
+        }
+        ConsumerNote::HeldFloor(floor) => {
+            put(&mut content, *floor);
+            HELD_FLOOR
+        }
+    };
+    put_note(out, tag, &content);
+}
+
 pub(super) fn put_written_at(out: &mut Vec<u8>, time: Nanos) {
     put_note(out, WRITTEN_AT, &time.to_le_bytes());
 }
@@ -124,6 +155,14 @@ impl Notes {
                 }
                 WRITTEN_AT => {
                     self.written_at = Some(Nanos::from_le_bytes(*content.0.first_chunk()?))
+                }
+                UNSEEN | HELD_FLOOR => {
+                    let name = content.text()?.to_owned();
+                    let note = match tag {
+                        UNSEEN => ConsumerNote::Unseen(Runs::decode(&mut content)?),
+                        _ => ConsumerNote::HeldFloor(content.number()?),
+                    };
+                    self.of_consumers.push((name, note));
                 }
                 _ => {}
             }

@@ -121,6 +121,11 @@ impl Runs {
         self.gaps(whole.clone()).union(other).gaps(whole)
     }
 
+    /// Returns the sequences that are in this set and in `other`.
+    pub(crate) fn intersection(&self, other: &Self) -> Self {
+        self.without(&self.without(other))
+    }
+
     /// Returns whether the set has any sequence of `range`.
     pub(crate) fn overlaps(&self, range: Range<u64>) -> bool {
         let next = self.iter().find(|run| run.end > range.start);

@@ -63,6 +63,8 @@ pub enum Mutant {
     UnsyncedDeath,
     /// Recovery ignores the numbers of the dead letters after the mark, so they can be doubled.
     ReceiptOnlyInJournal,
+    /// A consumer forgets the messages of a file that is missing at a start.
+    LossEndsDeliveries,
 }
 
 /// Settings that a reload may change.

@@ -3,9 +3,11 @@
 //! A loss is no removal: the journal still expects the message, so it returns when its file does.
 //! It ends when a client or a limit would have removed the message.
 
-use super::Store;
+use std::ops::Range;
+
+use super::{Fault, Store};
 use crate::files::SegmentName;
-use crate::format::{Batch, Losses, Runs};
+use crate::format::{Batch, Entry, Losses, Runs};
 use crate::subjects::Filter;
 
 /// Most filters of purges that are kept for lost messages. Each change writes all of them.
@@ -36,6 +38,33 @@ impl Store {
         !self.losses.sequences.is_empty()
     }
 
+    /// Returns the lost messages that can return.
+    pub(crate) fn lost(&self) -> &Runs {
+        &self.losses.sequences
+    }
+
+    /// Returns a damaged message together with its damaged neighbours.
+    pub(crate) async fn damage_around(&mut self, sequence: u64) -> Runs {
+        let mut first = sequence;
+        while let Ok(Some(entry)) = self.entry(first - 1).await
+            && self.is_damaged(&entry).await
+        {
+            first -= 1;
+        }
+        let mut damaged = Runs::from(first..sequence + 1);
+        while let Ok(Some(entry)) = self.next(damaged.end(), &Filter::default()).await
+            && self.is_damaged(&entry).await
+        {
+            damaged.push(entry.sequence..entry.sequence + 1);
+        }
+        damaged
+    }
+
+    async fn is_damaged(&mut self, entry: &Entry) -> bool {
+        self.runtime.pace(20).await;
+        matches!(self.read(entry).await, Err(Fault::Damaged(_)))
+    }
+
     /// Notes that messages are lost. The store must not have them any more.
     pub(crate) fn note_lost(&mut self, sequences: &Runs) {
         self.losses.sequences = self.losses.sequences.union(sequences);
@@ -58,10 +87,17 @@ impl Store {
     /// Removes the lost messages below a sequence, because a limit or a purge has reached it.
     #[inline]
     pub(crate) fn remove_lost_below(&mut self, end: u64) {
-        if self.losses.sequences.is_empty() || !self.losses.sequences.overlaps(0..end) {
+        if self.has_losses() {
+            self.remove_lost(0..end);
+        }
+    }
+
+    /// Removes the lost messages in a range.
+    pub(crate) fn remove_lost(&mut self, range: Range<u64>) {
+        if !self.losses.sequences.overlaps(range.clone()) {
             return;
         }
-        let remaining = self.losses.sequences.without(&Runs::from(0..end));
+        let remaining = self.losses.sequences.without(&Runs::from(range));
         let removed = self.losses.sequences.without(&remaining);
         removed.iter().for_each(|run| self.note_removed(run));
         self.losses.sequences = remaining;

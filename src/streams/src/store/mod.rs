@@ -52,7 +52,7 @@ use crate::files::{Directory, SegmentName};
 use crate::format::{
     Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt, Unpacker, Version,
 };
-use crate::interface::{CLOCK_STEP_MIN, Nanos};
+use crate::interface::{CLOCK_STEP_MIN, Mutant, Nanos};
 use crate::runtime::{Runtime, Share};
 use crate::services::Services;
 
@@ -180,6 +180,11 @@ impl Store {
 
     pub(crate) fn directory(&self) -> Option<&Directory> {
         self.directory.as_ref()
+    }
+
+    /// See [`Runtime::mutant`].
+    pub(crate) fn mutant(&self) -> Option<Mutant> {
+        self.runtime.mutant()
     }
 
     pub(crate) fn version(&self) -> Version {

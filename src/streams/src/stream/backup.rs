@@ -11,6 +11,7 @@ use super::failure::{Failure, refuse_if};
 use crate::api::{ApiError, MILLISECOND, SECOND, SnapshotRequest, StreamEvent, status, subjects};
 use crate::commit::Gate;
 use crate::contents::Contents;
+use crate::format::Progress;
 use crate::go_format::{ArchiveWriter, SavedConsumer};
 use crate::interface::{LinkId, Nanos, Receivers};
 use crate::links::protocol::{self, Message};
@@ -193,7 +194,12 @@ impl Backup {
 
 async fn archive_consumers(contents: &Contents, writer: &mut ArchiveWriter) {
     for consumer in contents.consumers().visible() {
-        let (position, mut unacknowledged, deaths) = consumer.progress();
+        let Progress {
+            position,
+            mut unacknowledged,
+            deaths,
+            ..
+        } = consumer.progress();
         // A backup has the deadlines as times of day.
         let lead = contents.runtime().clock_lead();
         for open in unacknowledged.values_mut() {

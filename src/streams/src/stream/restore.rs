@@ -16,7 +16,7 @@ use crate::api::{
 use crate::commit::Gate;
 use crate::contents::Contents;
 use crate::files::{self, Directory, Found, StreamDefinition, Trust};
-use crate::format::Record;
+use crate::format::{Progress, Record};
 use crate::go_format::{Unpacked, Upload};
 use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
@@ -244,7 +244,12 @@ impl Restore {
         contents.skip_to(content.last_sequence, content.last_time);
         contents.trim().await?;
         for saved in content.consumers.into_values() {
-            let progress = (saved.position, saved.unacknowledged, saved.deaths);
+            let progress = Progress {
+                position: saved.position,
+                unacknowledged: saved.unacknowledged,
+                deaths: saved.deaths,
+                ..Progress::default()
+            };
             contents
                 .add_consumer(saved.definition, Some(progress))
                 .await?;

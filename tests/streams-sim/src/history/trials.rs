@@ -159,16 +159,12 @@ impl World<'_> {
             );
         }
         for (consumer, count) in &view.unfinished {
-            // An interest stream cannot know which consumers were done with a returned message.
-            let is_exact = stream.rules().retention != Retention::Interest || !excused.is_empty();
             assert!(
-                *count <= early.unfinished[consumer] || !is_exact,
+                *count <= early.unfinished[consumer],
                 "{name}.{consumer} has forgotten an acknowledgement"
             );
             assert!(
-                *count > 0
-                    || late.unfinished[consumer] <= excused.len() as u64
-                    || stream.rules().retention == Retention::Limits,
+                *count + excused.len() as u64 >= late.unfinished[consumer],
                 "{name}.{consumer} has skipped a message"
             );
         }
