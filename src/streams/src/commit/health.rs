@@ -25,7 +25,7 @@ pub(crate) enum Health {
     /// A sync has failed, so the content of the disk is unknown until a restart.
     ReadOnly {
         reason: String,
-        /// Offset in the journal of the batch whose sync has failed. A restart may undo that
+        /// Number in the journal of the batch whose sync has failed. A restart may undo that
         /// batch, so it must have no effect.
         failed_batch: Option<u64>,
     },
@@ -53,7 +53,7 @@ impl Health {
         }
     }
 
-    /// Returns the offset from which recovery must ignore the journal.
+    /// Returns the batch from which recovery must ignore the journal.
     pub(crate) fn failed_batch(&self) -> Option<u64> {
         match self {
             Self::ReadOnly { failed_batch, .. } => *failed_batch,
@@ -109,8 +109,8 @@ impl Health {
             CommitError::Sync(error) => Self::ReadOnly {
                 reason: format!("read-only until a restart, because a sync has failed: {error}"),
                 failed_batch: match job {
-                    // A snapshot has the offset 0, and leaves no older batches to go back to.
-                    FailedJob::Commit { batch_offset } => batch_offset.filter(|offset| *offset > 0),
+                    // A snapshot has the number 1, and leaves no older batches to go back to.
+                    FailedJob::Commit { batch } => batch.filter(|number| *number > 1),
                     FailedJob::Background => None,
                 },
             },
@@ -121,8 +121,8 @@ impl Health {
 /// The kind of a disk job that has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailedJob {
-    /// A commit, with the offset of the batch that it could not complete.
-    Commit { batch_offset: Option<u64> },
+    /// A commit, with the number of the batch that it could not complete.
+    Commit { batch: Option<u64> },
     /// A rewrite of segments. No new message depends on it.
     Background,
 }
@@ -131,9 +131,7 @@ pub(super) enum FailedJob {
 mod tests {
     use super::*;
 
-    const COMMIT: FailedJob = FailedJob::Commit {
-        batch_offset: Some(70),
-    };
+    const COMMIT: FailedJob = FailedJob::Commit { batch: Some(70) };
 
     fn after(failure: &CommitError, job: FailedJob) -> Health {
         let mut health = Health::Writable;
@@ -176,9 +174,7 @@ mod tests {
 
     #[test]
     fn failed_snapshot_leaves_no_batch_to_ignore() {
-        let snapshot = FailedJob::Commit {
-            batch_offset: Some(0),
-        };
+        let snapshot = FailedJob::Commit { batch: Some(1) };
         let health = after(&CommitError::Sync(ErrorKind::Other.into()), snapshot);
         assert_eq!(health.failed_batch(), None);
     }

@@ -11,6 +11,7 @@
 
 mod gate;
 mod health;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +24,7 @@ use std::sync::Arc;
 pub(crate) use self::gate::Gate;
 use self::health::FailedJob;
 pub(crate) use self::health::Health;
+use self::tail::Tail;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite};
 use crate::format::{Batch, Journal, PAGE_BYTES, Version};
@@ -39,8 +41,9 @@ const MARK_DELAY: Nanos = SECOND;
 /// Length below which a journal is never replaced by a snapshot.
 const JOURNAL_BYTES_MIN: usize = 1 << 20;
 
-/// Factor for the length of a journal whose batches are not synced. A snapshot forces a sync.
-const UNSYNCED_JOURNAL_FACTOR: u64 = 4;
+/// Number of batches after which a journal gets version 3. Older servers can still open a stream
+/// that hardly changes.
+const PADDED_BATCHES_MAX: usize = 16;
 
 /// Most bytes of records and output with which a commit takes a copy of its output along. A larger
 /// one gains little from that, and publishers may be paused until the stream knows of its end.
@@ -61,6 +64,8 @@ pub(crate) struct Unwritten {
     pub(crate) has_urgent_removals: bool,
     /// Whether a batch with these changes must be synced, whatever the sync interval is.
     pub(crate) needs_synced_batch: bool,
+    /// Whether a batch may have only the consumers, because recovery repeats all removals.
+    pub(crate) may_defer_progress: bool,
     /// Whether a segment has become full, sparse or empty.
     pub(crate) wants_space: bool,
 }
@@ -70,6 +75,8 @@ pub(crate) struct Unwritten {
 pub(crate) enum JournalPart {
     /// One more batch, with the changes since the last one.
     Changes,
+    /// One more batch, with only the changes of consumers. The others wait for the next sync.
+    Consumers,
     /// A new journal, whose only batch has the whole state.
     Snapshot,
 }
@@ -87,17 +94,21 @@ pub(crate) struct Plan {
 struct JournalEnd {
     /// Version of the journal after the next commit.
     version: Version,
-    /// Number of the last batch.
-    number: u64,
-    length: u64,
-    /// Length from which the journal is replaced by a snapshot.
-    length_max: u64,
+    tail: Tail,
+    /// Number of batches since the files were read.
+    batch_count: usize,
+    /// Length of the last snapshot, or 0 if there has been none since the files were read.
+    snapshot_length: u64,
+    /// Whether a copy of a batch is damaged. A second flaw could cost that batch.
+    has_flaws: bool,
     /// Number of batches since the last sync.
     unsynced_batches: u32,
     /// Whether a failed write has dropped changes, which only a snapshot has again.
     needs_snapshot: bool,
     /// Whether a promise needs the next batch.
     is_demanded: bool,
+    /// Whether a promise needs more of that batch than the consumers.
+    is_all_demanded: bool,
     /// Time of the next batch, if no promise needs it earlier.
     due: Option<Nanos>,
 }
@@ -169,16 +180,13 @@ impl Committer {
         }
         self.journal = JournalEnd {
             version: journal.version,
-            number: journal.number,
-            length: journal.length,
-            length_max: self.journal_bytes_min(),
+            tail: Tail::new(journal.number, journal.length),
+            has_flaws: journal.has_flaws,
+            needs_snapshot: journal.is_closed,
+            due: journal.has_flaws.then_some(0),
             ..JournalEnd::default()
         };
-        if journal.has_flaws {
-            // A second flaw could cost the batch whose other copy is already damaged.
-            self.journal.length_max = 0;
-            self.journal.due = Some(0);
-        }
+
         self.unsynced = None;
         self.has_files = true;
         self.written = last;
@@ -248,6 +256,13 @@ impl Committer {
     /// Makes all changes so far a promise.
     #[inline]
     pub(crate) fn demand_journal(&mut self) {
+        self.demand_consumers();
+        self.journal.is_all_demanded = self.journal.is_demanded;
+    }
+
+    /// Makes the changes of consumers so far a promise, with the removals that they have caused.
+    #[inline]
+    pub(crate) fn demand_consumers(&mut self) {
         self.journal.is_demanded = self.is_writing();
     }
 
@@ -272,6 +287,12 @@ impl Committer {
             self.journal.version = version;
             self.request_snapshot();
         }
+    }
+
+    /// Returns whether the journal is busy enough for the layout of version 3.
+    pub(crate) fn has_many_batches(&self) -> bool {
+        self.journal.batch_count >= self.runtime.scaled(PADDED_BATCHES_MAX).max(4)
+            && self.has_room_for_work()
     }
 
     /// Lets the next commit record what a recovery has decided.
@@ -328,7 +349,8 @@ impl Committer {
         if unwritten.has_consumer_changes || self.journal.needs_snapshot {
             return Some(CONSUMER_DELAY);
         }
-        unwritten.has_progress.then_some(MARK_DELAY)
+        let waits_for_sync = unwritten.may_defer_progress && self.unsynced.is_some();
+        (unwritten.has_progress && !waits_for_sync).then_some(MARK_DELAY)
     }
 
     /// Sets the time by which the journal gets these changes. Returns whether a commit is due now.
@@ -379,18 +401,21 @@ impl Committer {
     ) -> Plan {
         let now = self.runtime.now();
         let journal = &self.journal;
+        let is_sync_due = self.unsynced.as_ref().is_some_and(|it| it.due <= now);
         // Recovery reports a message as lost if it is neither in a file nor removed by the journal.
         // The removals must therefore be written and synced before their records go.
         let needs_journal = frees_space
             || journal.is_demanded
             || journal.needs_snapshot
             || unwritten.has_urgent_removals
+            || (is_sync_due && unwritten.may_defer_progress)
             || journal.due.is_some_and(|due| due <= now);
         // A snapshot needs room beside the old journal. On a full disk, the commit writes one only
         // if it finds no room for a batch.
         let is_disk_full = self.account.services().is_disk_full();
-        let factor = interval.map_or(1, |_| UNSYNCED_JOURNAL_FACTOR);
-        let is_long = journal.length > factor * journal.length_max && !is_disk_full;
+        // The limit grows with the state, so snapshots take a fixed share of all writes.
+        let length_max = 2 * journal.snapshot_length + self.journal_bytes_min();
+        let is_long = (journal.tail.length() > length_max || journal.has_flaws) && !is_disk_full;
         let part = needs_journal.then_some(match journal.needs_snapshot || is_long {
             true => JournalPart::Snapshot,
             false => JournalPart::Changes,
@@ -399,13 +424,21 @@ impl Committer {
         // synced because a sync interval only puts messages at risk, and not streams or consumers.
         let needs_sync = frees_space
             || part == Some(JournalPart::Snapshot)
-            || (needs_journal && (is_disk_full || unwritten.needs_synced_batch))
+            || (needs_journal && is_disk_full)
             || unwritten.has_definition
-            || self.unsynced.as_ref().is_some_and(|it| it.due <= now);
-        Plan {
+            || is_sync_due;
+        let mut plan = Plan {
             journal: part,
             sync_delay: interval.filter(|_| !needs_sync),
+        };
+        if needs_journal && unwritten.needs_synced_batch && plan.sync_delay.is_some() {
+            if unwritten.may_defer_progress && !journal.is_all_demanded {
+                plan.journal = Some(JournalPart::Consumers);
+            } else {
+                plan.sync_delay = None;
+            }
         }
+        plan
     }
 
     /// Completes a commit that has its records, and lets all output so far wait for it.
@@ -440,29 +473,26 @@ impl Committer {
 
     /// Encodes a batch of changes as the next write to the journal, and moves the journal's end.
     fn append_batch(&mut self, mut batch: Batch, plan: Plan, commit: &Commit) -> JournalWrite {
-        let bytes_min = self.journal_bytes_min();
         let journal = &mut self.journal;
         let is_snapshot = plan.journal == Some(JournalPart::Snapshot);
         if is_snapshot {
-            journal.number = 0;
-            journal.length = 0;
+            journal.tail = Tail::default();
         } else if plan.sync_delay.is_some() {
             // A power failure may keep this batch without an earlier one. Recovery must then tell
             // that gap from damage.
             batch.follow_unsynced(journal.unsynced_batches);
         }
-        journal.number += 1;
-        let write = JournalWrite {
-            offset: journal.length,
-            data: batch.encode(journal.number, commit.directory.salt()),
-        };
-        journal.length += write.data.len() as u64;
+        journal.batch_count += 1;
+        let write = journal
+            .tail
+            .append(&batch, journal.version, commit.directory.salt());
         if is_snapshot {
-            // The limit grows with the state, so snapshots take a fixed share of all writes.
-            journal.length_max = 2 * journal.length + bytes_min;
+            journal.snapshot_length = journal.tail.length();
+            journal.has_flaws = false;
         }
         journal.needs_snapshot = false;
         journal.is_demanded = false;
+        journal.is_all_demanded = false;
         journal.due = None;
         write
     }
@@ -470,8 +500,12 @@ impl Committer {
     /// Postpones the sync of a commit, or adds the postponed syncs to it.
     fn plan_sync(&mut self, commit: &mut Commit, plan: Plan) {
         let Some(delay) = plan.sync_delay else {
-            self.journal.unsynced_batches = 0;
-            commit.unsynced = self.unsynced.take().map(|it| Vec::from_iter(it.segments));
+            let has_batches = std::mem::take(&mut self.journal.unsynced_batches) > 0;
+            let unsynced = self
+                .unsynced
+                .take()
+                .filter(|it| has_batches || !it.segments.is_empty());
+            commit.unsynced = unsynced.map(|it| Vec::from_iter(it.segments));
             return;
         };
         commit.is_synced = false;
@@ -495,8 +529,7 @@ impl Committer {
     ) -> Result<(), ApiError> {
         let promised = self.flight.take().expect("a commit is in flight").promised;
         if let Some(length) = commit.compacted_length {
-            self.journal.number = 1;
-            self.journal.length = length;
+            self.journal.tail = Tail::new(1, length);
         }
         let Err(failure) = result else {
             if let Some(state) = promised {
@@ -506,8 +539,8 @@ impl Committer {
             }
             return Ok(());
         };
-        let batch_offset = commit.journal.as_ref().map(|write| write.offset);
-        let error = self.note_failure(failure, FailedJob::Commit { batch_offset });
+        let batch = commit.journal.as_ref().map(|write| write.number);
+        let error = self.note_failure(failure, FailedJob::Commit { batch });
         // The changes in the batch have been taken from the contents, so no later batch has them.
         self.journal.needs_snapshot = true;
         // Without a promise or a postponed sync, the stream keeps its state and writes it later.

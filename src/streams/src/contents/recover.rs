@@ -85,6 +85,14 @@ impl Contents {
         );
         self.follow_clock();
         let has_new_deadlines = journal.follow_clock(now);
+        // A power failure can keep the position of a consumer without the messages. The journal must
+        // forget it before their sequences are used again.
+        let mut states = journal.consumers.values().zip(&consumers);
+        let is_ahead = states.any(|(state, it)| {
+            let passed = state.position.stream_sequence;
+            passed > self.store.last() && passed >= it.config.opt_start_seq
+        });
+        journal.is_closed |= is_ahead;
         // The consumers come after the messages, because they count those that remain for them.
         self.load_consumers(&mut journal, consumers).await?;
         // Only an import or a restore puts messages into the first batch.
@@ -97,6 +105,7 @@ impl Contents {
         Ok(Recovery {
             journal,
             has_decisions: has_new_deadlines
+                || is_ahead
                 || verdicts.fetched_again > 0
                 || changes.iter().any(|runs| !runs.is_empty()),
         })

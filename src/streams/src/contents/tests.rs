@@ -34,7 +34,12 @@ fn write(contents: &mut Contents, disk: &SimulatedDisk, has_journal: bool) {
     let mut commit = contents.take_records(true).unwrap();
     if has_journal {
         let data = contents.snapshot().encode(1, commit.directory.salt());
-        commit.journal = Some(JournalWrite { offset: 0, data });
+        commit.journal = Some(JournalWrite {
+            offset: 0,
+            data,
+            number: 1,
+            first_copy: None,
+        });
     }
     commit.run(disk).0.unwrap();
     contents.confirm_commit(commit);

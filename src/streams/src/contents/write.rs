@@ -4,7 +4,7 @@ use super::Contents;
 use crate::api::Retention;
 use crate::commit::Unwritten;
 use crate::files::{Commit, CommitError, RESERVE_BYTES, SegmentName, StreamDefinition};
-use crate::format::Batch;
+use crate::format::{Batch, Version};
 use crate::interface::Mutant;
 
 /// Changes that the journal lacks, apart from those that the store and the consumers keep.
@@ -59,6 +59,9 @@ impl Contents {
             // Both would cost a message that was synced.
             needs_synced_batch: self.unjournaled.has_displacements
                 || (has_rare_removals && self.has_displacing_limits()),
+            may_defer_progress: self.unjournaled.has_displacements
+                && !has_unrepeatable_removals
+                && !self.store.has_losses(),
             record_bytes: self.store.unwritten_bytes(),
             has_definition: self.unjournaled.batch.has_definition(),
             has_consumer_changes: self.consumers.has_unwritten_changes(),
@@ -116,6 +119,19 @@ impl Contents {
         self.unjournaled.has_displacements = false;
         self.unjournaled.has_requested_removals = false;
         batch
+    }
+
+    /// Returns a batch with only the changes of consumers.
+    pub(crate) fn take_consumer_changes(&mut self) -> Batch {
+        let mut batch = Batch::default();
+        self.prepare_batch(&mut batch);
+        self.consumers.take_changes(&mut batch);
+        batch
+    }
+
+    /// Raises the version of the format.
+    pub(crate) fn require(&mut self, version: Version) {
+        self.store.require(version);
     }
 
     fn prepare_batch(&self, batch: &mut Batch) {

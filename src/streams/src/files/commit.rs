@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::blocks::read_file;
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::reserve::{self, Claim, is_full, with_reserve};
-use crate::format::{HEAD_BYTES, Journal, stored_length};
+use crate::format::{Batch, HEAD_BYTES, Journal, Salt, stored_length};
 use crate::interface::{Disk, Mutant};
 
 /// New records of a segment.
@@ -24,6 +24,22 @@ pub(crate) struct JournalWrite {
     /// Place of the data. With 0, it replaces the journal.
     pub(crate) offset: u64,
     pub(crate) data: Vec<u8>,
+    /// Number of the batch.
+    pub(crate) number: u64,
+    /// Place among the zeros of the file for the first copy, if `data` has only one.
+    pub(crate) first_copy: Option<u64>,
+}
+
+impl JournalWrite {
+    /// Returns the write that replaces the journal by `batch`.
+    pub(crate) fn snapshot(batch: &Batch, salt: Salt) -> Self {
+        Self {
+            offset: 0,
+            data: batch.encode(1, salt),
+            number: 1,
+            first_copy: None,
+        }
+    }
 }
 
 /// Everything that a stream writes at once.
@@ -246,8 +262,7 @@ impl Commit {
         // Both copies must fit into the last pieces of the reserve. A way out matters more than old
         // ids.
         let batch = Journal::decode(&file, salt)?.snapshot(self.reserve_bytes / 16);
-        let data = batch.encode(1, salt);
-        Ok(JournalWrite { offset: 0, data })
+        Ok(JournalWrite::snapshot(&batch, salt))
     }
 
     fn write_batch(
@@ -263,7 +278,10 @@ impl Commit {
         };
         let path = self.directory.journal();
         if write.offset > 0 {
-            attempt(&|| disk.write(&path, write.offset, &write.data))?;
+            // The copy that needs space comes first, so that a failure rarely leaves the other.
+            for offset in [write.offset].into_iter().chain(write.first_copy) {
+                attempt(&|| disk.write(&path, offset, &write.data))?;
+            }
             return if self.is_synced {
                 self.sync(disk, &path)
             } else {
@@ -304,6 +322,20 @@ impl Commit {
         result
     }
 
+    /// Overwrites the first copy of a batch, if a failed write has left all of it.
+    fn erase_first_copy(&self, disk: &dyn Disk, write: &JournalWrite) -> io::Result<()> {
+        let Some(offset) = write.first_copy else {
+            return Ok(());
+        };
+        let path = self.directory.journal();
+        let mut found = vec![0; write.data.len()];
+        if disk.read(&path, offset, &mut found).is_ok() && found != write.data {
+            return Ok(());
+        }
+        found.fill(0);
+        disk.write(&path, offset, &found)
+    }
+
     /// Takes back the writes, so that refused messages are not stored. The journal goes first,
     /// because it must never be ahead of the segments.
     fn undo(&self, disk: &dyn Disk) -> Result<(), CommitError> {
@@ -320,6 +352,8 @@ impl Commit {
             }
         };
         if let Some(write) = self.journal.as_ref().filter(|write| write.offset > 0) {
+            self.erase_first_copy(disk, write)
+                .map_err(CommitError::Write)?;
             shorten(&self.directory.journal(), write.offset)?;
         }
         self.writes

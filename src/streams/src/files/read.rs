@@ -10,6 +10,7 @@ use super::dictionaries::{has_last_copy, restore_copy};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use crate::format::{
     Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, SegmentIndex,
+    Version,
 };
 use crate::interface::Disk;
 
@@ -69,7 +70,7 @@ pub(crate) fn open(disk: &dyn Disk, directory: &Directory, trust: Trust) -> io::
     open_until(disk, directory, trust, None)
 }
 
-/// Works like [`open`], but ignores what the journal has from the offset `end` on.
+/// Works like [`open`], but ignores the batches of the journal from the number `end` on.
 pub(crate) fn open_until(
     disk: &dyn Disk,
     directory: &Directory,
@@ -88,12 +89,14 @@ pub(crate) fn open_until(
             disk.sync(&path)?;
             disk.drop_cache(&path)?;
         }
-        let (mut file, unreadable) = read_file(disk, directory, &path)?;
-        file.truncate(end.map_or(file.len(), |end| end as usize));
-        let mut journal = Journal::decode(&file, directory.salt())?;
+        let (file, unreadable) = read_file(disk, directory, &path)?;
+
+        let mut journal = Journal::decode_below(&file, directory.salt(), end.unwrap_or(u64::MAX))?;
         // Two pages can hide both copies of the last batches, and no later one would tell of them.
         // A snapshot would then destroy them, although the error may pass.
-        if pages_behind(&unreadable, journal.end) >= 2 {
+        let pages = pages_behind(&unreadable, journal.end);
+        let may_hide_first_copy = journal.version >= Version::Three && unreadable.len() > pages;
+        if pages + usize::from(may_hide_first_copy) >= 2 {
             return Err(io::Error::other("its end cannot be read"));
         }
         journal.has_flaws |= !unreadable.is_empty();

@@ -25,6 +25,9 @@ mod tag {
     pub(super) const DEATHS: u64 = 8;
 }
 
+/// Subject of the first batch in version 3. It tells the layout even if the head is damaged.
+const INTERLEAVED: &[u8] = b"3";
+
 /// How far a consumer has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
@@ -240,6 +243,22 @@ impl Batch {
         self.numbers(sequences);
     }
 
+    /// Returns one copy of the batch's record.
+    pub(crate) fn record(&self, number: u64, salt: Salt) -> Vec<u8> {
+        let is_marked = number == 1 && self.version >= Version::Three;
+        let mut out = Vec::new();
+        Record {
+            sequence: number,
+            time: self.unsynced.into(),
+            subject: if is_marked { INTERLEAVED } else { b"" },
+            headers: &self.notes,
+            payload: &self.body,
+            ..Record::default()
+        }
+        .encode(salt, &mut out);
+        out
+    }
+
     /// Returns two copies of the batch's record. The batch with the number 1 starts a new file.
     pub(crate) fn encode(&self, number: u64, salt: Salt) -> Vec<u8> {
         let mut out = if number == 1 {
@@ -248,14 +267,7 @@ impl Batch {
             Vec::new()
         };
         let start = out.len();
-        Record {
-            sequence: number,
-            time: self.unsynced.into(),
-            headers: &self.notes,
-            payload: &self.body,
-            ..Record::default()
-        }
-        .encode(salt, &mut out);
+        out.extend(self.record(number, salt));
         let end = out.len();
         // A batch is often the only trace of a sequence, a removal or an acknowledgement. With a
         // page between its copies, no lost sector or page takes both.
@@ -311,26 +323,47 @@ pub(crate) struct Journal {
     pub(crate) missing_batches: u64,
     /// Whether the file has damaged or torn parts.
     pub(crate) has_flaws: bool,
+    /// Whether only a snapshot may follow, as when dropped batches have the next numbers.
+    pub(crate) is_closed: bool,
 }
 
 impl Journal {
     /// Applies the valid batches of a file.
     pub(crate) fn decode(file: &[u8], salt: Salt) -> io::Result<Self> {
+        Self::decode_below(file, salt, u64::MAX)
+    }
+
+    /// Works like [`decode`](Self::decode), but ignores the batches from a number on.
+    pub(crate) fn decode_below(file: &[u8], salt: Salt, number_end: u64) -> io::Result<Self> {
         let version = FileKind::Journal.check(file)?;
         let mut journal = Self {
             version: version.unwrap_or_default(),
             ..Self::default()
         };
         let mut removed = Vec::new();
-        let records = Records::new(file, salt).collect::<io::Result<Vec<_>>>()?;
-        // The numbers of dropped batches are used again.
+        let mut records = Records::new(file, salt).collect::<io::Result<Vec<_>>>()?;
+        let end = records
+            .last()
+            .map_or(FILE_HEAD_BYTES, |(place, _)| place.end);
+        records.retain(|(_, record)| record.sequence < number_end);
+        if records
+            .first()
+            .is_some_and(|it| it.1.subject == INTERLEAVED)
+        {
+            journal.version = Version::Three;
+        }
+        if journal.version >= Version::Three {
+            records.sort_by_key(|(_, record)| record.sequence);
+        }
+        // Before version 3, the numbers of dropped batches are used again.
         for rising in records.chunk_by(|(_, a), (_, b)| a.sequence <= b.sequence) {
             journal.apply_batches(rising.iter().map(|(_, record)| record), &mut removed)?;
         }
         let copies = records.len() as u64;
-        let end = records
-            .last()
-            .map_or(FILE_HEAD_BYTES, |(place, _)| place.end);
+        journal.is_closed = journal.version >= Version::Three
+            && records
+                .last()
+                .is_some_and(|it| it.1.sequence > journal.number);
         journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
         let next_runs = &mut journal.notes.next_runs;
         let mut is_expected = journal.expected.tester();
@@ -338,7 +371,7 @@ impl Journal {
         // A server that ignores the notes may have removed lost messages since the last one.
         let lost = &mut journal.notes.losses.sequences;
         if !lost.is_empty() {
-            *lost = lost.without(&lost.without(&journal.expected));
+            *lost = lost.intersection(&journal.expected);
         }
         journal.length = file.len() as u64;
         journal.end = end as u64;

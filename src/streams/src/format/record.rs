@@ -12,6 +12,7 @@ pub(crate) enum Version {
     #[default]
     One = 1,
     Two = 2,
+    Three = 3,
 }
 
 /// Length of the head of a file.
@@ -78,6 +79,9 @@ impl FileKind {
         match file.get(..FILE_HEAD_BYTES) {
             Some(head) if head == self.head(Version::One) => Ok(Some(Version::One)),
             Some(head) if head == self.head(Version::Two) => Ok(Some(Version::Two)),
+            Some(head) if matches!(self, Self::Journal) && head == self.head(Version::Three) => {
+                Ok(Some(Version::Three))
+            }
             Some(head) if crc32fast::hash(&head[..12]).to_le_bytes() == head[12..] => {
                 Err(unknown("version"))
             }

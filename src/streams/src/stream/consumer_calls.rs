@@ -578,7 +578,7 @@ impl ConsumerCalls<'_> {
             && (!is_durable || self.committer.health().is_writing())
         {
             if is_durable {
-                self.committer.demand_journal();
+                self.committer.demand_consumers();
             }
             protocol::publish(self.committer.gate().events(), message.reply, b"");
         }

@@ -7,6 +7,7 @@ use crate::api::{ApiError, SourceInfo, StreamState};
 use crate::commit::{Committer, JournalPart};
 use crate::contents::Contents;
 use crate::files::{self, Commit, CommitError, RESERVE_BYTES};
+use crate::format::Version;
 use crate::interface::{Disk, JobOutput, Mutant};
 use crate::runtime::{Job, until};
 use crate::services::Account;
@@ -143,14 +144,18 @@ fn prepare(
     let mut commit = contents.take_records(interval.is_none())?;
     let frees_space = contents.plan_space(&mut commit, committer.has_room_for_work())
         && commit.mutant != Some(Mutant::RewriteBeforeJournal);
+    if contents.store().version() < Version::Three && committer.has_many_batches() {
+        contents.require(Version::Three);
+    }
     committer.require(contents.store().version());
     let plan = committer.plan(&unwritten, interval, frees_space);
-    let batch = plan.journal.map(|part| {
-        // The changes are taken in any case. A snapshot has them, too.
-        let changes = contents.take_changes();
-        match part {
-            JournalPart::Changes => changes,
-            JournalPart::Snapshot => contents.snapshot(),
+    let batch = plan.journal.map(|part| match part {
+        JournalPart::Changes => contents.take_changes(),
+        JournalPart::Consumers => contents.take_consumer_changes(),
+        JournalPart::Snapshot => {
+            // The snapshot has these changes, too.
+            contents.take_changes();
+            contents.snapshot()
         }
     });
     committer.begin(&mut commit, plan, batch, &unwritten, state);
