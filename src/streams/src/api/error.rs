@@ -78,6 +78,8 @@ macro_rules! constructors {
 
 constants! {
     ACCOUNT_RESOURCES_EXCEEDED = 400 10002 "resource limits exceeded for account";
+    ACCOUNT_STATE_EXCEEDED = 400 10002
+        "resource limits exceeded for account: too many message ids, consumers or streams";
     BAD_REQUEST = 400 10003 "bad request";
     TEMPORARILY_UNAVAILABLE = 503 10008 "JetStream system temporarily unavailable";
     CLUSTER_REQUIRED = 503 10010 "JetStream clustering support required";

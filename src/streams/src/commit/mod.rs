@@ -25,7 +25,7 @@ pub(crate) use self::gate::Gate;
 use self::health::FailedJob;
 pub(crate) use self::health::Health;
 use self::tail::Tail;
-use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, StreamState};
+use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, Storage, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite};
 use crate::format::{Batch, Journal, PAGE_BYTES, Version};
 use crate::interface::{Durability, LinkCommand, Mutant, Nanos};
@@ -99,6 +99,8 @@ struct JournalEnd {
     batch_count: usize,
     /// Length of the last snapshot, or 0 if there has been none since the files were read.
     snapshot_length: u64,
+    /// Most bytes that the state of the stream has had since it last shrank.
+    state_peak: u64,
     /// Whether a copy of a batch is damaged. A second flaw could cost that batch.
     has_flaws: bool,
     /// Number of batches since the last sync.
@@ -193,9 +195,27 @@ impl Committer {
         self.gate.set_visible(last);
     }
 
-    /// Returns [`JOURNAL_BYTES_MIN`], of which a simulation keeps room for a few batches.
+    /// Returns [`JOURNAL_BYTES_MIN`]. A small quota or a simulation leaves room for a few batches.
     fn journal_bytes_min(&self) -> u64 {
-        self.runtime.scaled(JOURNAL_BYTES_MIN).max(6 * PAGE_BYTES) as u64
+        let slack = self.account.slack(Storage::File).unwrap_or(u64::MAX);
+        slack
+            .min(self.runtime.scaled(JOURNAL_BYTES_MIN) as u64)
+            .max(6 * PAGE_BYTES as u64)
+    }
+
+    /// Notes the bytes of the stream's state, and replaces a long journal when half of it is gone.
+    #[inline]
+    pub(crate) fn follow_state(&mut self, bytes: u64) {
+        self.journal.state_peak = self.journal.state_peak.max(bytes);
+        if bytes < self.journal.state_peak / 2 {
+            let freed = self.journal.state_peak - bytes;
+            if freed.min(self.journal.tail.length()) > self.journal_bytes_min()
+                && self.has_room_for_work()
+            {
+                self.journal.state_peak = bytes;
+                self.request_snapshot();
+            }
+        }
     }
 
     /// Returns the health that decides how far a recovery believes the files.
@@ -414,8 +434,10 @@ impl Committer {
         // if it finds no room for a batch.
         let is_disk_full = self.account.services().is_disk_full();
         // The limit grows with the state, so snapshots take a fixed share of all writes.
-        let length_max = 2 * journal.snapshot_length + self.journal_bytes_min();
-        let is_long = (journal.tail.length() > length_max || journal.has_flaws) && !is_disk_full;
+        let length_max = || 2 * journal.snapshot_length + self.journal_bytes_min();
+        let is_long = needs_journal
+            && (journal.tail.length() > length_max() || journal.has_flaws)
+            && !is_disk_full;
         let part = needs_journal.then_some(match journal.needs_snapshot || is_long {
             true => JournalPart::Snapshot,
             false => JournalPart::Changes,

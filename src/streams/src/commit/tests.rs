@@ -14,6 +14,7 @@ const RECORDS: Unwritten = Unwritten {
     has_progress: true,
     has_urgent_removals: false,
     needs_synced_batch: false,
+    may_defer_progress: false,
     wants_space: false,
 };
 

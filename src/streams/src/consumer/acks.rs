@@ -214,6 +214,13 @@ impl AckState {
         self.open.len() as u64
     }
 
+    /// Returns the approximate memory of the unacknowledged messages in bytes.
+    #[inline]
+    pub(super) fn state_bytes(&self) -> u64 {
+        let count = self.open.len() + self.given_up.len() + self.missing.suspended().len();
+        96 * count as u64 + self.deaths.state_bytes()
+    }
+
     pub(super) fn redelivered_count(&self) -> u64 {
         self.redelivered
     }

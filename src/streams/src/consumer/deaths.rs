@@ -21,9 +21,20 @@ pub(super) struct Deaths {
     last_number: u64,
     /// Highest number that the journal has.
     written: u64,
+    /// Approximate memory of all messages in bytes.
+    state_bytes: u64,
+}
+
+fn state_bytes(death: &Death) -> u64 {
+    128 + 2 * death.termination.as_ref().map_or(0, String::len) as u64
 }
 
 impl Deaths {
+    #[inline]
+    pub(super) fn state_bytes(&self) -> u64 {
+        self.state_bytes
+    }
+
     /// Adds a stored death.
     pub(super) fn resume(&mut self, sequence: u64, death: Death) {
         self.written = self.written.max(death.number);
@@ -43,6 +54,8 @@ impl Deaths {
     }
 
     fn insert(&mut self, sequence: u64, death: Death) {
+        self.remove(sequence);
+        self.state_bytes += state_bytes(&death);
         self.last_number = self.last_number.max(death.number);
         self.order.insert((death.number, sequence));
         self.by_sequence.insert(sequence, death);
@@ -53,6 +66,7 @@ impl Deaths {
         if let Some(death) = self.by_sequence.remove(&sequence) {
             self.order.remove(&(death.number, sequence));
             self.parked.remove(&(death.number, sequence));
+            self.state_bytes -= state_bytes(&death);
         }
     }
 
@@ -65,6 +79,7 @@ impl Deaths {
         death.number = self.last_number;
         death.series = runtime.random();
         self.parked.insert((death.number, sequence));
+        self.state_bytes += state_bytes(&death);
         self.by_sequence.insert(sequence, death);
         Some(sequence)
     }

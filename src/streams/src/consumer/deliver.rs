@@ -1,11 +1,14 @@
 //! Delivering the messages of a consumer.
 
-use super::{Consumer, Context, Mode};
-use crate::api::{AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy, subjects};
+use super::{Consumer, Context, Mode, STATE_BYTES_MIN};
+use crate::api::{
+    AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy, SECOND, subjects,
+};
 use crate::format::{Entry, Record};
 use crate::interface::Nanos;
 use crate::links::protocol::{Headers, Message, put_number};
 use crate::runtime::NEVER;
+use crate::services::Allowance;
 use crate::store::{Fault, Lookup, Reader, Store};
 
 /// Buffers that all consumers of a stream share.
@@ -132,6 +135,8 @@ impl Consumer {
         // A priority policy looks at all waiting requests for each message.
         let has_policy = self.config().priority_policy != PriorityPolicy::None;
         let work = 20 + if has_policy { self.receiver_count() } else { 0 };
+        let allowance = context.account().allowance(context.stream().storage);
+        let is_overdrawn = allowance.is_some_and(Allowance::is_overdrawn);
         while self.is_in_use() {
             let limit = self.config().max_ack_pending;
             let (lookup, deliveries) = match self.acks.next_queued() {
@@ -147,6 +152,13 @@ impl Consumer {
                     && self.acks.open_count() - self.uncounted_deaths() >= limit as u64 =>
                 {
                     return Ok(Stop::Waiting);
+                }
+                None if is_overdrawn && self.acks.state_bytes() >= STATE_BYTES_MIN => {
+                    // The refusal shows the account as full.
+                    let _ = context
+                        .account()
+                        .check_allowance(context.stream().storage, 1);
+                    return Ok(Stop::Until(context.now() + SECOND));
                 }
                 None => (self.cursor.peek(store).await?, 1),
             };

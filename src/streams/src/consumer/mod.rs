@@ -42,11 +42,15 @@ use crate::format::{Batch, Position, Progress, Runs, SEQUENCE_MAX, Unacknowledge
 use crate::interface::{Mutant, Nanos};
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
+use crate::services::Allowance;
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
 /// Identifier of a consumer in its stream. It is never used again.
 pub(crate) type ConsumerId = u64;
+
+/// State of a consumer without its configuration, in bytes. It includes its first deliveries.
+const STATE_BYTES_MIN: u64 = 2 << 10;
 
 /// The receivers of a consumer: its deliver subject, or its waiting pull requests.
 enum Mode {
@@ -57,6 +61,8 @@ enum Mode {
 /// A view of a stream that delivers its messages and tracks their acknowledgements.
 pub(crate) struct Consumer {
     definition: ConsumerDefinition,
+    /// See [`definition_bytes`](Self::definition_bytes).
+    definition_bytes: u64,
     /// Whether the journal has the consumer.
     is_stored: bool,
     cursor: Cursor,
@@ -106,6 +112,7 @@ impl Consumer {
             }
         };
         let mut consumer = Self {
+            definition_bytes: Self::definition_bytes(config),
             is_stored: Self::would_be_stored(config, store),
             cursor: Cursor::default(),
             acks,
@@ -128,6 +135,17 @@ impl Consumer {
         };
         consumer.recount(store).await?;
         Ok(consumer)
+    }
+
+    /// Returns the [state](Allowance) of a new consumer with this configuration, in bytes.
+    pub(crate) fn definition_bytes(config: &ConsumerConfig) -> u64 {
+        STATE_BYTES_MIN + Allowance::bytes_of(config)
+    }
+
+    /// Returns the approximate memory of the consumer in bytes.
+    #[inline]
+    fn state_bytes(&self) -> u64 {
+        self.definition_bytes + self.acks.state_bytes() + 16 * self.cursor.initial().len() as u64
     }
 
     /// Returns whether a consumer with this configuration survives a restart.
@@ -213,6 +231,7 @@ impl Consumer {
     /// Replaces the definition and progress by those on the disk, and keeps the waiting clients.
     fn revert_to(&mut self, stored: Self) {
         self.definition = stored.definition;
+        self.definition_bytes = stored.definition_bytes;
         self.cursor = stored.cursor;
         self.acks = stored.acks;
         self.outlet.reset();
@@ -282,6 +301,7 @@ impl Consumer {
             self.place_cursor(filter, store).await?;
             self.purged = 0..0;
         }
+        self.definition_bytes = Self::definition_bytes(&config);
         let old = std::mem::replace(&mut self.definition.config, config);
         let new = &self.definition.config;
         if new.ack_wait != old.ack_wait {

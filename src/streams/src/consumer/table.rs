@@ -35,6 +35,8 @@ struct Slot {
     is_blocked: bool,
     /// Whether the consumer is in [`Consumers::waiting_to_read`].
     waits_to_read: bool,
+    /// The consumer's part of [`Consumers::state_bytes`].
+    state_bytes: u64,
     /// The consumer's part of [`Consumers::receivers`].
     receivers: usize,
 }
@@ -71,6 +73,8 @@ pub(crate) struct Consumers {
     removals: Vec<(String, Delivery)>,
     /// Number of deliver subjects and waiting pull requests.
     receivers: usize,
+    /// Approximate memory of the consumers when each was last served.
+    state_bytes: u64,
     /// The link that has the subscriptions, once the stream serves.
     link: Option<LinkId>,
     scratch: Scratch,
@@ -143,7 +147,9 @@ impl Consumers {
         self.names.insert(consumer.config().name.clone(), id);
         self.feeding += usize::from(consumer.config().feeds_copy());
         self.hidden += usize::from(consumer.config().direct);
+        self.state_bytes += consumer.state_bytes();
         let slot = Slot {
+            state_bytes: consumer.state_bytes(),
             consumer,
             reader: Reader::default(),
             place: Place::default(),
@@ -165,6 +171,7 @@ impl Consumers {
         self.feeding -= usize::from(consumer.config().feeds_copy());
         self.hidden -= usize::from(consumer.config().direct);
         self.receivers -= slot.receivers;
+        self.state_bytes -= slot.state_bytes;
         self.schedule.remove(id, &slot.place);
         self.unwritten.remove(&id);
         if slot.waits_to_read {
@@ -371,6 +378,11 @@ impl Consumers {
     /// Returns the number of subjects whose subscribers matter.
     pub(crate) fn receiver_count(&self) -> usize {
         self.receivers
+    }
+
+    #[inline]
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.state_bytes
     }
 
     /// Returns when consumers must be served next.
@@ -625,6 +637,8 @@ impl Consumers {
             }
             self.receivers -= std::mem::replace(&mut slot.receivers, consumer.receiver_count());
             self.receivers += slot.receivers;
+            self.state_bytes -= std::mem::replace(&mut slot.state_bytes, consumer.state_bytes());
+            self.state_bytes += slot.state_bytes;
             let inactive_at = if is_blocked {
                 NEVER
             } else {

@@ -1,14 +1,36 @@
 //! The ids of the messages within the duplicate window.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use hashbrown::HashTable;
+use sha2::{Digest, Sha256};
 
 use crate::format::{Batch, RemovedId, Runs};
 use crate::interface::Nanos;
 
 /// Number of the newest ids that a batch can have. It bounds the size and the time of a snapshot.
 const WRITTEN_IDS_MAX: usize = 1_000_000;
+
+/// Length of a SHA-256 in hexadecimal digits, which stands for each longer id.
+const SHORT_BYTES_MAX: usize = 64;
+
+/// Memory of an id without its bytes.
+const ENTRY_BYTES: usize = size_of::<Known>() + 2 * size_of::<usize>();
+
+/// Most state that one id adds, in bytes.
+pub(crate) const ID_STATE_BYTES: u64 = (ENTRY_BYTES + 2 * SHORT_BYTES_MAX) as u64;
+
+/// Returns the form in which an id is kept and compared.
+pub(crate) fn short_id(id: &[u8]) -> Cow<'_, [u8]> {
+    match id.len() {
+        ..=SHORT_BYTES_MAX => id.into(),
+        _ => data_encoding::HEXLOWER
+            .encode(&Sha256::digest(id))
+            .into_bytes()
+            .into(),
+    }
+}
 
 struct Known {
     sequence: u64,
@@ -42,6 +64,12 @@ impl Ids {
         } else {
             &[]
         }
+    }
+
+    /// Returns the approximate memory of all ids in bytes.
+    #[inline]
+    pub(super) fn state_bytes(&self) -> u64 {
+        (ENTRY_BYTES * self.known.len() + 2 * self.bytes.len()) as u64
     }
 
     /// Returns the bytes of the id at an index of `known`.
@@ -108,6 +136,7 @@ impl Ids {
 
     /// Returns the sequence of the message with an id.
     pub(super) fn find(&self, id: &[u8]) -> Option<u64> {
+        let id = &*short_id(id);
         let has_id = |place: &usize| self.id(place - self.forgotten).eq(id);
         self.table
             .find(self.hasher.hash_one(id), has_id)
@@ -120,6 +149,7 @@ impl Ids {
         id.clone_into(&mut self.last.0);
         self.last.1 = sequence;
         if is_in_window {
+            let id = &*short_id(id);
             let hash = self.hasher.hash_one(id);
             let place = self.forgotten + self.known.len();
             self.bytes.extend(id);
@@ -158,10 +188,11 @@ impl Ids {
             self.bytes.drain(..known.end - self.forgotten_bytes);
             self.forgotten += 1;
             self.forgotten_bytes = known.end;
-            if self.known.is_empty() {
-                self.table = Default::default();
-                self.known = Default::default();
-                self.bytes = Default::default();
+            if self.known.len() <= self.known.capacity() / 4 {
+                self.table
+                    .shrink_to_fit(|place| self.known[place - self.forgotten].hash);
+                self.known.shrink_to_fit();
+                self.bytes.shrink_to_fit();
             }
         }
     }

@@ -9,8 +9,10 @@
 //! | `retention.rs`, `lifetimes.rs` | removing messages by limits, requests and time |
 //! | `schedules.rs` | when schedules run again |
 //! | `ids.rs`, `positions.rs` | ids of recent messages, and how far each source has been copied |
+//! | `footprint.rs` | what the stream occupies beside its messages |
 //! | `write.rs`, `recover.rs` | the way to the files, and back |
 
+mod footprint;
 mod ids;
 mod lifetimes;
 mod positions;
@@ -24,6 +26,7 @@ mod write;
 use std::rc::Rc;
 
 use self::ids::Ids;
+pub(crate) use self::ids::{ID_STATE_BYTES, short_id};
 use self::lifetimes::Lifetimes;
 pub(crate) use self::lifetimes::Successor;
 pub(crate) use self::positions::{Origin, Positions, SourcePosition, source_key};
@@ -38,7 +41,7 @@ use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
 use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
 use crate::format::{Entry, Flags, Progress, Record, Version};
 use crate::interface::Nanos;
-use crate::runtime::{NEVER, Runtime};
+use crate::runtime::{NEVER, Runtime, Share};
 use crate::services::{Account, Receipts, Services, StreamName};
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
@@ -93,6 +96,8 @@ pub(crate) struct Contents {
     lifetimes: Lifetimes,
     positions: Positions,
     receipts: Rc<Receipts>,
+    /// The part of these contents in the state of the account.
+    state: Share,
     /// The last sequences that were found damaged or missing.
     lost: Vec<u64>,
     /// Messages that consumers are done with, and that retention may remove.
@@ -125,6 +130,7 @@ impl Contents {
             lifetimes: Lifetimes::default(),
             positions: Positions::default(),
             receipts: Rc::default(),
+            state: account.state_share(definition.config.storage),
             lost: Vec::new(),
             done: Vec::new(),
             unjournaled: Unjournaled::default(),

@@ -113,6 +113,8 @@ pub(crate) struct Positions {
     /// Positions, starts and origins of sources that are no longer configured, in four entries
     /// each. A source that returns goes on from there, unless it has a new start.
     former: BTreeMap<String, u64>,
+    /// Approximate memory of `former` in bytes, as of the last configuration.
+    state_bytes: u64,
 }
 
 impl Positions {
@@ -143,6 +145,20 @@ impl Positions {
             self.former.insert(start_key(&key), position.start);
             self.former.insert(key, position.sequence);
         }
+        self.count_state();
+    }
+
+    fn count_state(&mut self) {
+        self.state_bytes = self
+            .former
+            .keys()
+            .map(|key| 64 + 2 * key.len() as u64)
+            .sum();
+    }
+
+    #[inline]
+    pub(super) fn state_bytes(&self) -> u64 {
+        self.state_bytes
     }
 
     /// Returns the position of the origin with this index in the configuration.
@@ -163,6 +179,7 @@ impl Positions {
             let sequence = self.former.remove(&position.key);
             position.sequence = sequence.or_else(|| self.former.remove(origin)).unwrap_or(0);
         }
+        self.count_state();
     }
 
     /// Notes a stored copy that the journal does not know.

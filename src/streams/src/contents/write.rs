@@ -6,6 +6,7 @@ use crate::commit::Unwritten;
 use crate::files::{Commit, CommitError, RESERVE_BYTES, SegmentName, StreamDefinition};
 use crate::format::{Batch, Version};
 use crate::interface::Mutant;
+use crate::services::Account;
 
 /// Changes that the journal lacks, apart from those that the store and the consumers keep.
 #[derive(Default)]
@@ -192,8 +193,9 @@ impl Contents {
         self.store.poll_work()
     }
 
-    /// Frees the memory of removed messages, if the stream is in memory.
-    pub(crate) async fn compact_memory(&mut self) {
+    /// Frees the space of removed messages: at once in memory, and with the next commit in files.
+    pub(crate) async fn free_space(&mut self, account: &Account) {
+        self.limit_slack(account);
         if self.store.directory().is_none() && self.store.wants_space() {
             Box::pin(self.store.compact_memory()).await;
         }

@@ -81,11 +81,17 @@ fn move_stream(disk: &dyn Disk, old: &Directory, account: &str) -> io::Result<()
         account: account.to_owned(),
         ..found.definition
     };
-    let mut batch = Batch::default();
+    let journal = &found.journal;
+    let (mut batch, offset, number) = match journal.is_closed {
+        true => (journal.snapshot(usize::MAX), 0, 1),
+        false => (Batch::default(), journal.length, journal.number + 1),
+    };
     batch.define_stream(&definition.encode());
     let write = JournalWrite {
-        offset: found.journal.length,
-        data: batch.encode(found.journal.number + 1, directory.salt()),
+        offset,
+        data: batch.encode(number, directory.salt()),
+        number,
+        first_copy: None,
     };
     let mut commit = Commit {
         journal: Some(write),

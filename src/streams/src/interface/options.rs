@@ -65,6 +65,8 @@ pub enum Mutant {
     ReceiptOnlyInJournal,
     /// A consumer forgets the messages of a file that is missing at a start.
     LossEndsDeliveries,
+    /// The quota of an account limits nothing but its messages.
+    UnlimitedState,
 }
 
 /// Settings that a reload may change.

@@ -6,14 +6,14 @@ use std::rc::Rc;
 /// One owner's part of a total. The part leaves the total when it is dropped.
 pub(crate) struct Share {
     total: Rc<Cell<u64>>,
-    own: u64,
+    own: Cell<u64>,
 }
 
 impl Share {
     pub(crate) fn new(total: &Rc<Cell<u64>>) -> Self {
         Self {
             total: total.clone(),
-            own: 0,
+            own: Cell::new(0),
         }
     }
 
@@ -22,18 +22,18 @@ impl Share {
         Self::new(&self.total)
     }
 
-    pub(crate) fn set(&mut self, own: u64) {
+    pub(crate) fn set(&self, own: u64) {
         self.total.set(self.others().wrapping_add(own));
-        self.own = own;
+        self.own.set(own);
     }
 
     pub(crate) fn own(&self) -> u64 {
-        self.own
+        self.own.get()
     }
 
     /// Returns the sum of all other parts.
     pub(crate) fn others(&self) -> u64 {
-        self.total.get().wrapping_sub(self.own)
+        self.total.get().wrapping_sub(self.own())
     }
 }
 

@@ -8,9 +8,9 @@ use crate::api::{
     ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest, StreamState, Time,
     covers,
 };
-use crate::interface::{AccountLimits, LinkId, Nanos, Usage};
+use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Usage};
 
-use super::{Receipts, Scopes, Services, Totals};
+use super::{Allowance, Receipts, Scopes, Services, Totals};
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
 use crate::subjects::Prefixes;
 
@@ -58,6 +58,8 @@ pub(crate) struct Listed {
     pub(crate) summary: Rc<RefCell<Summary>>,
     /// The stream's `max_bytes`, in the totals of the server and of the account.
     reserved: Scopes<Share>,
+    /// The stream and its configuration in the [state](Allowance) of the account.
+    state: Share,
 }
 
 /// The streams of an account.
@@ -84,11 +86,16 @@ pub(crate) struct Account {
     links: Cell<Option<AccountLinks>>,
     catalogue: Guarded<Catalogue>,
     totals: [Totals; 2],
+    /// Bytes of the [state](Allowance) for each kind of storage.
+    state_bytes: [Rc<Cell<u64>>; 2],
+    open_batches: Rc<Cell<u64>>,
     batch_bytes: Rc<Cell<u64>>,
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
     /// Time, storage and size of the last message that a limit of the account has refused.
     refusal: Cell<Option<(Nanos, Storage, u64)>>,
+    /// Time, storage and size of the last state that the allowance has refused.
+    state_refusal: Cell<Option<(Nanos, Storage, u64)>>,
 }
 
 impl Account {
@@ -100,10 +107,13 @@ impl Account {
             links: Cell::new(None),
             catalogue: Guarded::default(),
             totals: Default::default(),
+            state_bytes: Default::default(),
+            open_batches: Rc::default(),
             batch_bytes: Rc::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
             refusal: Cell::new(None),
+            state_refusal: Cell::new(None),
         };
         account.apply_options();
         account
@@ -171,6 +181,50 @@ impl Account {
         .unwrap_or(u64::MAX)
     }
 
+    /// Returns the limit for the state of the account, if it has a quota for this storage.
+    #[inline]
+    pub(crate) fn allowance(&self, storage: Storage) -> Option<Allowance> {
+        let quota = self.limit(storage);
+        let is_limited =
+            quota != u64::MAX && self.runtime().mutant() != Some(Mutant::UnlimitedState);
+        is_limited.then(|| {
+            Allowance::new(
+                quota,
+                self.state_bytes[storage as usize].get(),
+                self.runtime(),
+            )
+        })
+    }
+
+    /// Checks that the state of the account may grow by `bytes`.
+    pub(crate) fn check_allowance(&self, storage: Storage, bytes: u64) -> Result<(), ApiError> {
+        if bytes == 0 || self.allowance(storage).is_none_or(|it| it.has_room(bytes)) {
+            return Ok(());
+        }
+        self.state_refusal
+            .set(Some((self.runtime().now(), storage, bytes)));
+        Err(ApiError::ACCOUNT_STATE_EXCEEDED)
+    }
+
+    /// Returns the [slack](Allowance::slack) of a stream, if the account has a quota.
+    #[inline]
+    pub(crate) fn slack(&self, storage: Storage) -> Option<u64> {
+        Some(self.allowance(storage)?.slack(self.streams().len()))
+    }
+
+    /// Returns an empty part of the state of the account.
+    pub(crate) fn state_share(&self, storage: Storage) -> Share {
+        Share::new(&self.state_bytes[storage as usize])
+    }
+
+    /// Returns empty parts of the numbers of open atomic batches of the server and the account.
+    pub(crate) fn batch_count_shares(&self) -> Scopes<Share> {
+        Scopes {
+            server: Share::new(&self.services.open_batches),
+            account: Share::new(&self.open_batches),
+        }
+    }
+
     pub(crate) fn links(&self) -> Option<AccountLinks> {
         self.links.get()
     }
@@ -230,12 +284,15 @@ impl Account {
         summary: Rc<RefCell<Summary>>,
     ) {
         let totals = self.totals(config.storage);
-        let mut reserved = Scopes {
+        let reserved = Scopes {
             server: Share::new(&totals.server.reserved),
             account: Share::new(&totals.account.reserved),
         };
         reserved.set(config.max_bytes.max(0) as u64);
+        let state = self.state_share(config.storage);
+        state.set(Allowance::STREAM_BYTES + Allowance::bytes_of(&*config));
         let listed = Listed {
+            state,
             task,
             config: config.clone(),
             summary,
@@ -300,6 +357,12 @@ impl Account {
                 Storage::Memory => ApiError::MEMORY_EXCEEDED,
             });
         }
+        let state = Allowance::STREAM_BYTES + Allowance::bytes_of(config);
+        let old_state = streams.get(&config.name).map_or(0, |it| it.state.own());
+        // An update that lowers a limit can be the way out, so a few more digits do not count.
+        if state > old_state.next_multiple_of(4096) {
+            self.check_allowance(config.storage, state - old_state)?;
+        }
         let prefixes = &self.catalogue.get().prefixes;
         let names = prefixes.candidates(&config.subjects).into_iter();
         config.check_overlap(names.map(|name| &*streams[name].config))
@@ -314,6 +377,13 @@ impl Account {
 
     /// Returns the time of the last refused message, unless there is room for it now.
     pub(crate) fn lasting_refusal(&self) -> Option<Nanos> {
+        if let Some((time, storage, bytes)) = self.state_refusal.get()
+            && self
+                .allowance(storage)
+                .is_some_and(|it| !it.has_room(bytes))
+        {
+            return Some(time);
+        }
         let (time, storage, size) = self.refusal.get()?;
         (self.totals[storage as usize].used.get() + size > self.limit(storage)).then_some(time)
     }

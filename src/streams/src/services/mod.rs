@@ -1,6 +1,7 @@
 //! What all accounts and streams of a server share.
 
 mod account;
+mod allowance;
 mod caller;
 mod name;
 mod post;
@@ -13,6 +14,7 @@ use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 
 pub(crate) use self::account::{Account, Listed, Summary};
+pub(crate) use self::allowance::Allowance;
 pub(crate) use self::caller::{Answer, Caller};
 pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
@@ -39,7 +41,7 @@ pub(crate) struct Scopes<T> {
 
 impl Scopes<Share> {
     /// Sets the own part of both totals.
-    pub(crate) fn set(&mut self, own: u64) {
+    pub(crate) fn set(&self, own: u64) {
         self.server.set(own);
         self.account.set(own);
     }
@@ -170,11 +172,6 @@ impl Services {
     /// Returns a part of the number of archives that are being unpacked.
     pub(crate) fn unpacking_share(&self) -> Share {
         Share::new(&self.unpacking)
-    }
-
-    /// Returns an empty part of the number of open atomic batches.
-    pub(crate) fn batch_share(&self) -> Share {
-        Share::new(&self.open_batches)
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

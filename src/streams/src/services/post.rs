@@ -145,7 +145,7 @@ impl Post {
     }
 
     pub(crate) fn pack(self: &Rc<Self>, sender: TaskId, letters: Letters) -> (Parcel, Tracking) {
-        let mut bytes = Share::new(&self.bytes);
+        let bytes = Share::new(&self.bytes);
         let sizes = letters
             .list
             .iter()

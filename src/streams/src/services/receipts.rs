@@ -41,6 +41,15 @@ pub(crate) struct Receipts {
 }
 
 impl Receipts {
+    /// Approximate memory of a receipt in bytes.
+    pub(crate) const STATE_BYTES: u64 = 128;
+
+    /// Returns the approximate memory of all receipts in bytes.
+    #[inline]
+    pub(crate) fn state_bytes(&self) -> u64 {
+        Self::STATE_BYTES * self.by_key.borrow().len() as u64
+    }
+
     /// Returns the key for a series of the stream `origin` in the stream `target`. It depends on
     /// both names, so a crafted backup of a third stream cannot pass for either.
     pub(crate) fn key(origin: &str, series: u64, target: &str) -> String {

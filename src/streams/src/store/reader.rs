@@ -184,7 +184,7 @@ impl Store {
         if let Some(index) = index.filter(|_| self.is_evicted(place)) {
             self.set_entries(place, index)?;
         }
-        let mut share = self.windows.sibling();
+        let share = self.windows.sibling();
         share.set(window.bytes() as u64);
         reader.window = Some(Box::new((window, share)));
         Ok(())

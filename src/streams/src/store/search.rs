@@ -210,7 +210,7 @@ impl Store {
     }
 
     /// Returns the first message in `range` that matches a filter.
-    pub(super) async fn next_within(
+    pub(crate) async fn next_within(
         &mut self,
         range: RangeInclusive<u64>,
         filter: &Filter,

@@ -51,6 +51,8 @@ pub(super) struct Segment {
     pub(super) is_busy: bool,
     /// Whether the file has the only copy of messages that are not served, but could be wanted.
     pub(super) is_doubtful: bool,
+    /// Whether its removed messages have exceeded the slack, which has requested a rewrite.
+    pub(super) exceeds_slack: bool,
 }
 
 impl Segment {
@@ -77,6 +79,7 @@ impl Segment {
             is_indexed: false,
             is_busy: false,
             is_doubtful: false,
+            exceeds_slack: false,
         }
     }
 

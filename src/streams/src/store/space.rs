@@ -67,6 +67,23 @@ impl Store {
         self.space.request_with_first();
     }
 
+    /// Frees the first and the last segment if they are sparse, with over `slack` removed bytes.
+    /// The others are always freed when they are sparse.
+    pub(crate) fn limit_slack(&mut self, slack: usize) {
+        for place in [0, self.segments.len().saturating_sub(1)] {
+            if let Some(segment) = self.segments.get_mut(place)
+                && segment.is_sparse()
+                && segment.total_bytes - segment.live_bytes > slack
+                && !std::mem::replace(&mut segment.exceeds_slack, true)
+            {
+                if !segment.is_sealed {
+                    self.seal();
+                }
+                self.space.request_with_first();
+            }
+        }
+    }
+
     /// Returns whether a message is the last record in the last segment.
     pub(crate) fn is_last_record(&self, entry: &Entry) -> bool {
         self.segments

@@ -77,6 +77,10 @@ impl<'a> CheckedBatch<'a> {
         self.bytes
     }
 
+    pub(super) fn id_count(&self) -> u64 {
+        self.ids.len() as u64
+    }
+
     /// Returns the message with an index as the next record of the stream.
     pub(super) fn record(&self, index: usize, contents: &Contents) -> Record<'_> {
         let message = &self.messages[index];

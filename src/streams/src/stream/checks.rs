@@ -5,7 +5,7 @@ use gnatsd_core::subject::matches;
 use super::counters::check_increment;
 use super::failure::{Failure, refuse_if};
 use crate::api::{self, ApiError, PublishHeaders, SECOND, Schedule, StreamConfig, Ttl};
-use crate::contents::Contents;
+use crate::contents::{Contents, short_id};
 use crate::format::{Flags, Record};
 use crate::links::protocol::{self, Headers};
 
@@ -175,7 +175,7 @@ fn check_effects(contents: &Contents, fields: &PublishHeaders) -> Result<(), Api
     let text = String::from_utf8_lossy;
     let last_id = contents.last_id();
     let has_rollup = !fields.rollup.is_empty();
-    if !fields.expected_id.is_empty() && fields.expected_id != last_id {
+    if !fields.expected_id.is_empty() && short_id(fields.expected_id) != short_id(last_id) {
         return Err(ApiError::wrong_last_id(text(last_id)));
     } else if has_rollup && !contents.config().allow_rollup_hdrs {
         return Err(ApiError::rollup_failed("rollup not permitted"));

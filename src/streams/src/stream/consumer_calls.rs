@@ -170,12 +170,17 @@ impl ConsumerCalls<'_> {
         refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
         self.check_partition(&config).await?;
         config.check_update(&old.config, old.push_bound)?;
+        let growth = Consumer::definition_bytes(&config)
+            .saturating_sub(Consumer::definition_bytes(&old.config));
+        self.contents.check_allowance(self.account, growth)?;
         self.update(id, config).await?;
         Ok(self.info(id).await)
     }
 
     async fn add(&mut self, mut config: ConsumerConfig) -> Result<Created, Failure> {
         self.check_room_for(&config)?;
+        self.contents
+            .check_allowance(self.account, Consumer::definition_bytes(&config))?;
         self.check_partition(&config).await?;
         self.check_changeable(&config)?;
         let runtime = self.account.runtime();

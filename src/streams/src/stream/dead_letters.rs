@@ -8,7 +8,7 @@ use crate::api::{ApiError, ConsumerConfig};
 use crate::commit::Committer;
 use crate::contents::Contents;
 use crate::interface::Mutant;
-use crate::services::{Account, Caller, Letters, Obstacle, Outcome, Parcel};
+use crate::services::{Account, Caller, Letters, Obstacle, Outcome, Parcel, Receipts};
 use crate::store::Fault;
 
 /// Key in the metadata of a stream. It names the streams whose dead letters anybody may send to it.
@@ -109,6 +109,9 @@ async fn store(
         !contents.receipts().make_room(key, now),
         refusal("too many consumers send dead letters"),
     )?;
+    if contents.receipts().last(key) == 0 {
+        intake.check_allowance(contents, Receipts::STATE_BYTES)?;
+    }
     let mut buffer = Vec::new();
     for letter in &letters.list {
         let mut result = Ok(());

@@ -828,7 +828,7 @@ impl Stream {
     async fn settle(&mut self) -> Result<(), Fault> {
         self.writer
             .poll_disk(&mut self.contents, &mut self.committer)?;
-        self.contents.compact_memory().await;
+        self.contents.free_space(&self.account).await;
         let state = self.contents.state().await?;
         self.consumers().advise_of_removals();
         self.intake.set_used(state.bytes);

@@ -33,7 +33,7 @@ pub(super) struct OpenBatch {
     abandoned_at: Nanos,
     bytes: Scopes<Share>,
     /// This batch in the number of all open ones.
-    _count: Share,
+    _count: Scopes<Share>,
 }
 
 /// The error that ends a batch, and the reason for its advisory if it has one.
@@ -134,10 +134,19 @@ impl OpenBatches {
 
     fn open(&mut self, id: &[u8], account: &Account) -> Result<(), ApiError> {
         let limits = account.services().options().limits.batch;
-        let mut count = account.services().batch_share();
+        let count = account.batch_count_shares();
+        let free = limits
+            .max_inflight_total
+            .saturating_sub(count.server.others());
+        // Among several accounts, each leaves as many places free as it takes.
+        let has_neighbours = account.services().options().accounts.len() > 1;
+        let kept_free = if has_neighbours {
+            count.account.others()
+        } else {
+            0
+        };
         refuse_if(
-            self.0.len() as u64 >= limits.max_inflight_per_stream
-                || count.others() >= limits.max_inflight_total,
+            self.0.len() as u64 >= limits.max_inflight_per_stream || free <= kept_free,
             ApiError::TOO_MANY_BATCHES,
         )?;
         count.set(1);

@@ -11,7 +11,7 @@ use super::get::describe;
 use super::open_batches::{OpenBatch, OpenBatches, Staged};
 use crate::api::{self, ApiError, Discard, PublishHeaders, StreamConfig, SubjectTransform};
 use crate::commit::{Committer, Gate};
-use crate::contents::{Contents, Successor};
+use crate::contents::{Contents, ID_STATE_BYTES, Successor};
 use crate::format::{Flags, Record};
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{Headers, Message};
@@ -94,7 +94,7 @@ impl Intake {
     }
 
     /// Sets the bytes that the stream adds to the totals of the server and the account.
-    pub(super) fn set_used(&mut self, bytes: u64) {
+    pub(super) fn set_used(&self, bytes: u64) {
         self.used.set(bytes);
     }
 
@@ -235,6 +235,7 @@ impl Intake {
             .bytes
             .min(contents.store().bytes() + batch.bytes());
         self.check_server_limit(contents, bytes)?;
+        self.check_allowance(contents, ID_STATE_BYTES * batch.id_count())?;
         self.check_storage(contents, batch.bytes())?;
         // Recovery drops a broken batch only after the mark. So the mark must not reach the disk
         // before the records, and the answer must wait for the mark.
@@ -371,17 +372,24 @@ impl Intake {
         )
     }
 
-    /// Checks that the server is within its limit, and that the account has room for `size` bytes.
+    /// Checks that the server is within its limit, and takes `size` bytes of the account's room.
     #[inline(always)]
     fn check_storage(&self, contents: &Contents, size: u64) -> Result<(), ApiError> {
         let storage = contents.config().storage;
         let bytes = contents.store().bytes();
         self.check_server_limit(contents, bytes)?;
-        let needed = self.used.account.others() + contents.limits().bytes.min(bytes + size);
-        if needed > self.account.limit(storage) && size > 0 {
+        let needed = contents.limits().bytes.min(bytes + size);
+        if self.used.account.others() + needed > self.account.limit(storage) && size > 0 {
             return Err(self.account.refuse_message(storage, size));
         }
+        // Other streams can run before the end of this turn.
+        self.used.set(needed);
         Ok(())
+    }
+
+    /// See [`Contents::check_allowance`].
+    pub(super) fn check_allowance(&self, contents: &Contents, bytes: u64) -> Result<(), ApiError> {
+        contents.check_allowance(&self.account, bytes)
     }
 
     /// Checks the limits of the server and the account. Returns whether the message must also pass
@@ -394,6 +402,9 @@ impl Intake {
                 .store()
                 .size(record.length(), !record.headers.is_empty()),
         };
+        if record.flags.has(Flags::ID) && contents.config().duplicate_window > 0 {
+            self.check_allowance(contents, ID_STATE_BYTES)?;
+        }
         self.check_storage(contents, size)?;
         Ok(size > 0 && contents.config().discard == Discard::New)
     }

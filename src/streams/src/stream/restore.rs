@@ -161,7 +161,7 @@ impl Restore {
     pub(super) fn next_step(&mut self) -> Step {
         let now = self.account.runtime().now();
         // An archive may fill all free room, so the server unpacks only one at a time.
-        let mut unpacking = self.account.services().unpacking_share();
+        let unpacking = self.account.services().unpacking_share();
         if now < self.timer {
             Step::Wait
         } else if self.last_reply.is_none() {
@@ -254,6 +254,7 @@ impl Restore {
                 .add_consumer(saved.definition, Some(progress))
                 .await?;
         }
+        contents.check_allowance(&self.account, 1)?;
         // Other streams may have grown meanwhile.
         Ok(refuse_if(
             contents.store().bytes() > self.room(),

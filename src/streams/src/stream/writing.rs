@@ -132,6 +132,8 @@ fn prepare(
     origins: Vec<SourceInfo>,
 ) -> Option<Work> {
     let unwritten = contents.unwritten();
+    // The ranges of removed messages and the runs of schedules grow with the messages.
+    committer.follow_state(contents.count_state() + 8 * state.messages);
     committer.show(&state, origins, &unwritten);
     if !committer.is_writing() {
         contents.drop_definitions();

@@ -1,0 +1,33 @@
+//! What a stream occupies beside its messages. See [`Allowance`](crate::services::Allowance).
+
+use super::Contents;
+use crate::api::ApiError;
+use crate::services::Account;
+
+impl Contents {
+    /// Updates the stream's part of the state of its account, and returns it in bytes.
+    #[inline]
+    pub(crate) fn count_state(&self) -> u64 {
+        let bytes = self.ids.state_bytes()
+            + self.consumers.state_bytes()
+            + self.receipts.state_bytes()
+            + self.positions.state_bytes();
+        self.state.set(bytes);
+        bytes
+    }
+
+    /// Checks that the state of the stream may grow by `bytes`.
+    pub(crate) fn check_allowance(&self, account: &Account, bytes: u64) -> Result<(), ApiError> {
+        self.count_state();
+        account.check_allowance(self.config.storage, bytes)
+    }
+
+    /// Lets the store free removed messages early if the quota of the account is small.
+    #[inline]
+    pub(super) fn limit_slack(&mut self, account: &Account) {
+        if let Some(slack) = account.slack(self.config.storage) {
+            self.store
+                .limit_slack(slack.try_into().unwrap_or(usize::MAX));
+        }
+    }
+}
