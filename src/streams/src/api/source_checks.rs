@@ -10,6 +10,9 @@ use super::names::{
 use super::stream::{Source, StreamConfig, TransformConfig};
 use super::subjects;
 
+/// Most pairs of a delivery prefix and a subject that one request compares.
+const PREFIX_CHECKS_MAX: usize = 100_000;
+
 /// Finds a stream of the account by its name.
 type Lookup<'f, 'a> = &'f dyn Fn(&str) -> Option<&'a StreamConfig>;
 type MakeError = fn(String) -> ApiError;
@@ -142,7 +145,13 @@ impl StreamConfig {
         let locals = BTreeMap::from_iter(locals.map(|origin| (&origin.name, origin)));
         let subjects = locals.values().flat_map(|origin| &origin.subjects);
         let open: BTreeSet<_> = subjects.filter(|subject| subject.ends_with('>')).collect();
-        for prefix in externals().map(|e| &e.deliver).filter(|p| !p.is_empty()) {
+        let prefixes =
+            BTreeSet::from_iter(externals().map(|e| &e.deliver).filter(|p| !p.is_empty()));
+        refuse! {
+            prefixes.len().saturating_mul(open.len()) > PREFIX_CHECKS_MAX =>
+                ApiError::invalid_config("too many subjects with wildcards"),
+        }
+        for prefix in prefixes {
             refuse! {
                 !is_valid_literal(prefix) => ApiError::external_delivery_invalid(prefix),
                 is_reserved_destination(format!("{prefix}.")) =>

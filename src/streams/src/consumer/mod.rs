@@ -5,11 +5,13 @@
 //! | `table.rs` | the table of consumers: which one has work, and which ones a message concerns |
 //! | `mod.rs`, `deliver.rs` | one consumer |
 //! | `cursor.rs`, `acks.rs` | its new messages, and its delivered ones |
+//! | `board.rs` | its figures for monitoring |
 //! | `missing.rs` | its lost messages |
 //! | `deaths.rs`, `dead_letters.rs` | its dead messages, and sending their copies |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
 
 mod acks;
+mod board;
 mod context;
 mod cursor;
 mod dead_letters;
@@ -24,8 +26,11 @@ mod table;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 
 use self::acks::AckState;
+pub(crate) use self::board::Board;
+use self::board::Figures;
 pub(crate) use self::context::Context;
 use self::cursor::Cursor;
 use self::dead_letters::Sender;
@@ -35,7 +40,7 @@ use self::push::Push;
 pub(crate) use self::table::{Consumers, Need};
 use crate::api::{
     Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, DeliverPolicy, Delivery,
-    PullRequest, Retention, SequenceInfo, StreamConfig, Time, status, subjects,
+    PullRequest, Retention, StreamConfig, status, subjects,
 };
 use crate::files::ConsumerDefinition;
 use crate::format::{Batch, Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
@@ -60,7 +65,7 @@ enum Mode {
 
 /// A view of a stream that delivers its messages and tracks their acknowledgements.
 pub(crate) struct Consumer {
-    definition: ConsumerDefinition,
+    definition: Rc<ConsumerDefinition>,
     /// See [`definition_bytes`](Self::definition_bytes).
     definition_bytes: u64,
     /// Whether the journal has the consumer.
@@ -131,7 +136,7 @@ impl Consumer {
             acknowledged_at: 0,
             active_at: now,
             replay_until: store.last(),
-            definition,
+            definition: Rc::new(definition),
         };
         consumer.recount(store).await?;
         Ok(consumer)
@@ -302,7 +307,7 @@ impl Consumer {
             self.purged = 0..0;
         }
         self.definition_bytes = Self::definition_bytes(&config);
-        let old = std::mem::replace(&mut self.definition.config, config);
+        let old = std::mem::replace(&mut Rc::make_mut(&mut self.definition).config, config);
         let new = &self.definition.config;
         if new.ack_wait != old.ack_wait {
             self.acks.shift_deadlines(new.ack_wait - old.ack_wait);
@@ -364,7 +369,9 @@ impl Consumer {
     }
 
     fn adapt_to(&mut self, retention: Retention) {
-        self.definition.config.adapt_to(retention);
+        Rc::make_mut(&mut self.definition)
+            .config
+            .adapt_to(retention);
     }
 
     /// Returns the number of subjects whose subscribers matter to the consumer.
@@ -795,38 +802,10 @@ impl Consumer {
     }
 
     pub(crate) fn info(&self, stream: &str, now: Nanos) -> ConsumerInfo {
-        let config = self.config();
-        let position = self.acks.position();
-        let pause_remaining = (config.pause_end() - now).max(0);
-        let (num_waiting, priority_groups) = match &self.mode {
-            Mode::Push(_) => Default::default(),
-            Mode::Pull(pulls) => (pulls.count() as u64, pulls.groups(config)),
-        };
-        ConsumerInfo {
-            stream_name: stream.to_owned(),
-            name: config.name.clone(),
-            created: Time(self.definition.created),
-            config: config.for_response(),
-            delivered: SequenceInfo {
-                consumer_seq: position.consumer_sequence,
-                stream_seq: position.stream_sequence,
-                last_active: Time(self.delivered_at.min(now)),
-            },
-            ack_floor: SequenceInfo {
-                consumer_seq: self.acks.consumer_floor(),
-                stream_seq: position.floor,
-                last_active: Time(self.acknowledged_at.min(now)),
-            },
-            num_ack_pending: self.acks.open_count(),
-            num_redelivered: self.acks.redelivered_count(),
-            num_waiting,
-            num_pending: self.cursor.remaining(),
-            dead_letters: self.sender.stored(),
-            ts: Time(now),
-            push_bound: config.is_push() && self.is_in_use(),
-            paused: pause_remaining > 0,
-            pause_remaining,
-            priority_groups,
+        let mut info = Figures::of(self).info(stream, now);
+        if let Mode::Pull(pulls) = &self.mode {
+            info.priority_groups = pulls.groups(self.config());
         }
+        info
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::board::{Board, Row};
 use super::deliver::{Scratch, Wait};
 use super::{Consumer, ConsumerId, Context};
 use crate::api::{ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, covers, status};
@@ -29,6 +30,7 @@ pub(crate) enum Need {
 /// A consumer with its places in the lists of the table.
 struct Slot {
     consumer: Consumer,
+    row: Row,
     reader: Reader,
     place: Place,
     /// Whether the consumer is in [`Consumers::blocked`].
@@ -46,6 +48,7 @@ struct Slot {
 pub(crate) struct Consumers {
     slots: IdMap<ConsumerId, Box<Slot>>,
     names: BTreeMap<String, ConsumerId>,
+    board: Board,
     last_id: ConsumerId,
     /// Number of consumers that lists leave out.
     hidden: usize,
@@ -110,6 +113,11 @@ impl Consumers {
             .filter(|consumer| !consumer.config().direct)
     }
 
+    #[inline]
+    pub(crate) fn board(&self) -> &Board {
+        &self.board
+    }
+
     pub(crate) fn ids(&self) -> Vec<ConsumerId> {
         self.names.values().copied().collect()
     }
@@ -149,6 +157,7 @@ impl Consumers {
         self.hidden += usize::from(consumer.config().direct);
         self.state_bytes += consumer.state_bytes();
         let slot = Slot {
+            row: self.board.add(&consumer),
             state_bytes: consumer.state_bytes(),
             consumer,
             reader: Reader::default(),
@@ -168,6 +177,7 @@ impl Consumers {
         let consumer = slot.consumer;
         self.filters.set(consumer.filter(), id, false);
         self.names.remove(&consumer.config().name);
+        self.board.remove(&consumer.config().name);
         self.feeding -= usize::from(consumer.config().feeds_copy());
         self.hidden -= usize::from(consumer.config().direct);
         self.receivers -= slot.receivers;
@@ -225,10 +235,13 @@ impl Consumers {
         }
         self.search(subject);
         for id in &self.matching {
-            if let Some(slot) = self.slots.get_mut(id)
-                && visit(&mut slot.consumer)
-            {
+            let Some(slot) = self.slots.get_mut(id) else {
+                continue;
+            };
+            if visit(&mut slot.consumer) {
                 self.schedule.wake(*id, &mut slot.place);
+            } else {
+                slot.row.update_pending(&slot.consumer);
             }
         }
         self.search_work
@@ -639,6 +652,7 @@ impl Consumers {
             self.receivers += slot.receivers;
             self.state_bytes -= std::mem::replace(&mut slot.state_bytes, consumer.state_bytes());
             self.state_bytes += slot.state_bytes;
+            slot.row.update(consumer);
             let inactive_at = if is_blocked {
                 NEVER
             } else {

@@ -6,11 +6,12 @@ use std::io::{self, ErrorKind};
 
 use super::blocks::{read_around, read_file};
 use super::definition::{ConsumerDefinition, StreamDefinition};
+use super::delete::DELETED;
 use super::dictionaries::{has_last_copy, restore_copy};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use crate::format::{
-    Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, SegmentIndex,
-    Version,
+    Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, Runs,
+    SegmentIndex, Version,
 };
 use crate::interface::Disk;
 
@@ -53,14 +54,19 @@ pub(super) fn about(path: &str) -> impl Fn(io::Error) -> io::Error {
 pub(crate) fn find_streams(disk: &dyn Disk, trust: Trust) -> io::Result<Vec<Directory>> {
     let mut names = disk.list(ROOT).map_err(about(ROOT))?;
     names.sort();
+    let deleted = BTreeSet::from_iter(names.iter().filter_map(|it| it.strip_suffix(DELETED)));
     if trust == Trust::AfterSync {
         disk.sync_directory(ROOT).map_err(about(ROOT))?;
+        for directory in deleted.iter().filter_map(|name| Directory::parse(name)) {
+            let _ = directory.finish_deletion(disk);
+        }
         for name in names.iter().filter(|name| name.ends_with(TEMPORARY)) {
             let _ = disk.remove_directory(&format!("{ROOT}/{name}"));
         }
     }
     Ok(names
         .iter()
+        .filter(|name| !deleted.contains(name.as_str()))
         .filter_map(|name| Directory::parse(name))
         .collect())
 }
@@ -133,10 +139,68 @@ pub(crate) fn open_until(
     found
         .segments
         .sort_by_key(|name| (name.first, Reverse(name.number)));
+    drop_later_rewrites(disk, directory, &mut found, trust)?;
     if trust == Trust::AfterSync {
         remove_doubtful_indexes(disk, directory, &found)?;
     }
     Ok(found)
+}
+
+/// Drops each rewritten segment that lacks expected messages, if its sources have all of its own.
+///
+/// That is so after an older copy of the stream has been unpacked over its directory.
+fn drop_later_rewrites(
+    disk: &dyn Disk,
+    directory: &Directory,
+    found: &mut Found,
+    trust: Trust,
+) -> io::Result<()> {
+    let intact = |name| {
+        let (listing, is_sound) = scan_segment(disk, directory, name).ok()?;
+        is_sound.then(|| {
+            Runs::from_iter(
+                listing
+                    .entries
+                    .iter()
+                    .map(|it| it.sequence..it.sequence + 1),
+            )
+        })
+    };
+    for place in (1..found.segments.len()).rev() {
+        let rewritten = found.segments[place - 1];
+        // A rewritten segment starts where its first source does.
+        if rewritten.first != found.segments[place].first {
+            continue;
+        }
+        let Some(own) = intact(rewritten) else {
+            continue;
+        };
+        let covered = found.segments[place..]
+            .iter()
+            .take_while(|it| it.first < own.end());
+        let sources = Vec::from_iter(covered.copied());
+        let all = sources
+            .iter()
+            .filter_map(|it| intact(*it))
+            .fold(Runs::default(), |all, it| all.union(&it));
+        if own.without(&all).is_empty()
+            && !all
+                .without(&own)
+                .intersection(&found.journal.expected)
+                .is_empty()
+        {
+            found.segments.remove(place - 1);
+            if trust == Trust::AfterSync {
+                sources
+                    .iter()
+                    .try_for_each(|it| disk.sync(&directory.segment(*it)))?;
+                let _ = disk.remove(&directory.index(rewritten));
+                disk.remove(&directory.segment(rewritten))?;
+                disk.sync_directory(directory.path())?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns how many of the `unreadable` pages have bytes from an offset on.

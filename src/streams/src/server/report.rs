@@ -139,17 +139,15 @@ impl Streams {
             }
             let mut stream = self.stream_report(listed, request.with_infos);
             let mut rest = None;
-            if let Some(idle) = self
-                .tasks
-                .stream(listed.task)
-                .filter(|_| request.with_consumers)
+            let first = if *name == from.stream {
+                &*from.consumer
+            } else {
+                ""
+            };
+            if request.with_consumers
+                && let Some(infos) = self.consumer_infos(listed, first, room.saturating_add(1))
             {
-                let first = if *name == from.stream {
-                    &*from.consumer
-                } else {
-                    ""
-                };
-                let mut infos = idle.consumer_infos(first);
+                let mut infos = infos.into_iter();
                 let taken = infos.by_ref().take(*room);
                 let consumers =
                     Vec::from_iter(taken.map(|it| consumer_report(it, request.with_infos)));
@@ -164,6 +162,23 @@ impl Streams {
             }
         }
         Ok(())
+    }
+
+    /// Returns the state of up to `most` consumers from the name `first` on, unless their stream is
+    /// still loading.
+    fn consumer_infos(
+        &self,
+        listed: &Listed,
+        first: &str,
+        most: usize,
+    ) -> Option<Vec<ConsumerInfo>> {
+        let name = &listed.config.name;
+        let now = self.services.runtime().time_of_day();
+        let Some(idle) = self.tasks.stream(listed.task) else {
+            return Some(self.tasks.board(listed.task)?.infos(name, first, most, now));
+        };
+        let consumers = idle.consumer_table().visible_from(first).take(most);
+        Some(consumers.map(|it| it.info(name, now)).collect())
     }
 
     fn stream_report(&self, listed: &Listed, with_info: bool) -> StreamReport {

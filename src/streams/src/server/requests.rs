@@ -207,12 +207,16 @@ impl Streams {
             Request::StreamCreate(request) => {
                 account.check_config(request)?;
                 find(&request.config.name).or_else(|_| {
+                    self.check_cut_name(account, &request.config.name)?;
                     account
                         .check_room(&request.config)
                         .map(|()| Handler::NewStream(Box::new(request.config.clone())))
                 })
             }
-            Request::StreamRestore(request) => check_restore(account, request),
+            Request::StreamRestore(request) => {
+                self.check_cut_name(account, &request.config.name)?;
+                check_restore(account, request)
+            }
             Request::StreamNames(request) => Ok(Handler::Server(list(account, request, false))),
             Request::StreamList(request) => Ok(Handler::Server(list(account, request, true))),
             Request::AccountInfo => Ok(Handler::Server(account_info(account))),
@@ -232,6 +236,22 @@ impl Streams {
                 "only the system account may purge an account",
             )),
         }
+    }
+
+    /// Checks that no offline stream can be the one with this name. Without its journal, a stream
+    /// is listed by the names in its directory, which may be cut.
+    fn check_cut_name(&self, account: &Account, name: &str) -> Result<(), ApiError> {
+        let (cut_account, cut_name) = Directory::new(account.name(), name, 0).names();
+        if (cut_account != account.name() || cut_name != name)
+            && let Some(owner) = self.accounts.find(&cut_account)
+            && let Some(listed) = owner.streams().get(&cut_name)
+            && listed.summary.borrow().is_offline
+        {
+            return Err(ApiError::stream_offline(format!(
+                "it is listed as {cut_name}"
+            )));
+        }
+        Ok(())
     }
 
     /// Starts the task of a stream that has no files yet, because it comes from a backup or an

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use crate::consumer::Board;
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
 use crate::stream::{Command, Mailbox, Stream};
@@ -28,6 +29,8 @@ struct Task {
     /// The stream between its turns.
     stream: Option<Box<Stream>>,
     turn: Option<Turn>,
+    /// The consumers of the stream at the start of its last turn.
+    board: Option<Board>,
     place: Place,
     /// The backlog at the last poll.
     backlog: usize,
@@ -61,6 +64,7 @@ impl Tasks {
             Task {
                 mailbox,
                 stream: None,
+                board: None,
                 turn,
                 place: Place::default(),
                 backlog: 0,
@@ -78,6 +82,11 @@ impl Tasks {
     /// Returns a stream unless it is in the middle of a turn.
     pub(super) fn stream(&self, id: TaskId) -> Option<&Stream> {
         self.tasks.get(&id)?.stream.as_deref()
+    }
+
+    /// Returns the consumers of a stream, also in the middle of a turn.
+    pub(super) fn board(&self, id: TaskId) -> Option<&Board> {
+        self.tasks.get(&id)?.board.as_ref()
     }
 
     /// Returns whether no input waits for any stream.
@@ -152,7 +161,7 @@ impl Tasks {
         ids.iter().for_each(|id| self.tell_of_check(*id));
         ids.iter()
             .filter_map(|id| self.stream(*id))
-            .map(Stream::receiver_count)
+            .map(|it| it.consumer_table().receiver_count())
             .sum()
     }
 
@@ -222,6 +231,8 @@ impl Tasks {
         // A turn that has waited may have missed a reason to wake, so another one follows it.
         let was_waiting = task.turn.is_some();
         if let Some(mut stream) = task.stream.take() {
+            task.board = Some(stream.consumer_table().board().clone());
+
             // With the allocation first, the kilobytes of the future are not copied into it.
             let turn = Box::write(Box::new_uninit(), async move {
                 stream.turn().await;
@@ -244,7 +255,11 @@ impl Tasks {
         let goes_on = match polled {
             Poll::Pending => runtime.is_budget_spent(),
             Poll::Ready(Some(stream)) if !is_over => {
-                set(&mut self.watching, id, stream.receiver_count() > 0);
+                set(
+                    &mut self.watching,
+                    id,
+                    stream.consumer_table().receiver_count() > 0,
+                );
                 self.schedule
                     .wake_at(id, &mut task.place, stream.next_timer());
                 task.stream = Some(stream);

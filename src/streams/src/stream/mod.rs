@@ -55,11 +55,9 @@ use self::sources::Sources;
 use self::stage::{Stage, Timers};
 use self::subscriptions::Subscriptions;
 use self::writing::Writer;
-use crate::api::{
-    ApiError, ConsumerInfo, Request, StreamCall, StreamConfig, StreamEvent, StreamInfo,
-};
+use crate::api::{ApiError, Request, StreamCall, StreamConfig, StreamEvent, StreamInfo};
 use crate::commit::Committer;
-use crate::consumer::ConsumerId;
+use crate::consumer::{ConsumerId, Consumers};
 use crate::contents::{Contents, Reading};
 use crate::files::{Directory, Found, StreamDefinition, Trust};
 use crate::go_format::GoStream;
@@ -209,15 +207,9 @@ impl Stream {
         self.committer.held_bytes() > 0
     }
 
-    /// Returns the number of subjects whose subscribers matter to the consumers.
-    pub(crate) fn receiver_count(&self) -> usize {
-        self.contents.consumers().receiver_count()
-    }
-
-    /// Returns the state of the consumers whose names are not before `first`.
-    pub(crate) fn consumer_infos(&self, first: &str) -> impl Iterator<Item = ConsumerInfo> {
-        let consumers = self.contents.consumers().visible_from(first);
-        consumers.map(|it| it.info(&self.contents.config().name, self.runtime().time_of_day()))
+    #[inline]
+    pub(crate) fn consumer_table(&self) -> &Consumers {
+        self.contents.consumers()
     }
 
     /// Returns when the stream needs a turn without new input.

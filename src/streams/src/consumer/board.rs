@@ -1,0 +1,128 @@
+//! What monitoring reads of the consumers, also while their stream waits for the disk.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::Consumer;
+use crate::api::{ConsumerInfo, SequenceInfo, Time};
+use crate::files::ConsumerDefinition;
+use crate::format::Position;
+use crate::interface::Nanos;
+
+/// The figures of a consumer at one moment. Taking them allocates nothing.
+pub(super) struct Figures {
+    definition: Rc<ConsumerDefinition>,
+    position: Position,
+    consumer_floor: u64,
+    delivered_at: Nanos,
+    acknowledged_at: Nanos,
+    open: u64,
+    redelivered: u64,
+    pending: u64,
+    dead_letters: u64,
+    receivers: u64,
+    is_in_use: bool,
+}
+
+impl Figures {
+    #[inline]
+    pub(super) fn of(consumer: &Consumer) -> Self {
+        Self {
+            definition: consumer.definition.clone(),
+            position: consumer.acks.position(),
+            consumer_floor: consumer.acks.consumer_floor(),
+            delivered_at: consumer.delivered_at,
+            acknowledged_at: consumer.acknowledged_at,
+            open: consumer.acks.open_count(),
+            redelivered: consumer.acks.redelivered_count(),
+            pending: consumer.cursor.remaining(),
+            dead_letters: consumer.sender.stored(),
+            receivers: consumer.receiver_count() as u64,
+            is_in_use: consumer.is_in_use(),
+        }
+    }
+
+    /// Returns the state for clients, without the priority groups.
+    pub(super) fn info(&self, stream: &str, now: Nanos) -> ConsumerInfo {
+        let config = &self.definition.config;
+        let pause_remaining = (config.pause_end() - now).max(0);
+        ConsumerInfo {
+            stream_name: stream.to_owned(),
+            name: config.name.clone(),
+            created: Time(self.definition.created),
+            config: config.for_response(),
+            delivered: SequenceInfo {
+                consumer_seq: self.position.consumer_sequence,
+                stream_seq: self.position.stream_sequence,
+                last_active: Time(self.delivered_at.min(now)),
+            },
+            ack_floor: SequenceInfo {
+                consumer_seq: self.consumer_floor,
+                stream_seq: self.position.floor,
+                last_active: Time(self.acknowledged_at.min(now)),
+            },
+            num_ack_pending: self.open,
+            num_redelivered: self.redelivered,
+            num_waiting: if config.is_push() { 0 } else { self.receivers },
+            num_pending: self.pending,
+            dead_letters: self.dead_letters,
+            ts: Time(now),
+            push_bound: config.is_push() && self.is_in_use,
+            paused: pause_remaining > 0,
+            pause_remaining,
+            priority_groups: Default::default(),
+        }
+    }
+}
+
+/// The place of one consumer on a [`Board`].
+#[derive(Clone)]
+pub(super) struct Row(Rc<RefCell<Figures>>);
+
+impl Row {
+    #[inline]
+    pub(super) fn update(&self, consumer: &Consumer) {
+        self.0.replace(Figures::of(consumer));
+    }
+
+    /// Updates the only figure that changes while a consumer is not served.
+    #[inline]
+    pub(super) fn update_pending(&self, consumer: &Consumer) {
+        self.0.borrow_mut().pending = consumer.cursor.remaining();
+    }
+}
+
+/// The last figures of the visible consumers of a stream, by their names.
+#[derive(Clone, Default)]
+pub(crate) struct Board(Rc<RefCell<BTreeMap<String, Row>>>);
+
+impl Board {
+    pub(super) fn add(&self, consumer: &Consumer) -> Row {
+        let row = Row(Rc::new(Figures::of(consumer).into()));
+        if !consumer.config().direct {
+            self.0
+                .borrow_mut()
+                .insert(consumer.config().name.clone(), row.clone());
+        }
+        row
+    }
+
+    pub(super) fn remove(&self, name: &str) {
+        self.0.borrow_mut().remove(name);
+    }
+
+    /// Returns the state of up to `most` consumers whose names are not before `first`.
+    pub(crate) fn infos(
+        &self,
+        stream: &str,
+        first: &str,
+        most: usize,
+        now: Nanos,
+    ) -> Vec<ConsumerInfo> {
+        let rows = self.0.borrow();
+        let rows = rows.range(first.to_owned()..).take(most);
+        rows.map(|(_, row)| row.0.borrow().info(stream, now))
+            .collect()
+    }
+}
