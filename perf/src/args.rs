@@ -76,7 +76,7 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
                JetStream with this sync_interval, in perf compare. JOB is publish or memory
                (500 in flight), sync1 or sync64 (publishers that wait), pull, replay, queue,
                put or get (key-value), start or recover (a million subjects, after a stop
-               or a kill), or atomic (batches of 100)
+               or a kill), atomic (batches of 100), or compressed (log lines)
 
 ";
 

@@ -159,6 +159,7 @@ const SETS: [Set; 5] = [
             "js-publish-always:120",
             "js-publish-2m:120",
             "js-memory-2m:120",
+            "js-compressed-2m:160",
             "js-sync1-always:120",
             "js-sync1-2m:120",
             "js-sync64-always:120",

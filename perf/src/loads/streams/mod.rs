@@ -6,7 +6,8 @@
 
 mod client;
 
-use std::time::Instant;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -32,7 +33,7 @@ const SECOND: u64 = 1_000_000_000;
 /// Returns the number of messages that the stream has before the measurement.
 fn backlog(job: Job) -> u64 {
     match job {
-        Job::Publish | Job::Memory | Job::Waiting(_) | Job::Atomic => 0,
+        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Atomic => 0,
         Job::Queue | Job::Put | Job::Get => 20_000,
         Job::Pull | Job::Replay => 200_000,
         Job::Start | Job::Recover => 1_000_000,
@@ -58,7 +59,7 @@ fn create(job: Job, load: &Load) -> Result<()> {
     });
     if job == Job::Atomic {
         config["allow_atomic"] = true.into();
-    }
+    } else if job == Job::Compressed { config["compression"] = "s2".into(); }
     Client::connect(load, READER + 1)?
         .call("STREAM.CREATE.S", &config)
         .map(drop)
@@ -103,7 +104,7 @@ pub(crate) fn run(
 ) -> Result<Outcome> {
     let job = stored.job;
     let clients = match job {
-        Job::Publish | Job::Memory => (2, 500),
+        Job::Publish | Job::Memory | Job::Compressed => (2, 500),
         Job::Waiting(count) => (count, 1),
         Job::Atomic => (4, 1),
         Job::Put | Job::Get => (4, 16),
@@ -114,23 +115,23 @@ pub(crate) fn run(
     }
     let mut requesters = Requesters::connect(scenario, job, load, clients)?;
     match job {
-        Job::Publish | Job::Memory | Job::Waiting(_) | Job::Put => {
+        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => {
             requesters.publish(load.warm_up())?
         }
         Job::Atomic => requesters.publish_atomic(load.warm_up())?,
         Job::Get => requesters.get(load.warm_up())?,
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
     };
-    let meter = Meter::begin(load)?;
+    await_compression(job, load)?; let meter = Meter::begin(load)?;
     let counted = match job {
-        Job::Publish | Job::Memory | Job::Waiting(_) | Job::Put => requesters.publish(load.stop)?,
+        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => requesters.publish(load.stop)?,
         Job::Atomic => requesters.publish_atomic(load.stop)?,
         Job::Get => requesters.get(load.stop)?,
         Job::Queue => work(&mut requesters, load)?,
         Job::Pull | Job::Replay => read(job, load)?,
         Job::Start | Job::Recover => requesters.get(Stop::Messages(100)).map(|_| backlog(job))?,
     };
-    let mut outcome = meter.end(scenario, counted, counted)?;
+    await_compression(job, load)?; let mut outcome = meter.end(scenario, counted, counted)?;
     if let Some(pid) = load.server_pid.filter(|_| stored.is_start()) {
         let split = cpu::split_cpu_time(pid)?;
         (outcome.server_user, outcome.server_system) = (Some(split.user), Some(split.system));
@@ -144,6 +145,18 @@ pub(crate) fn run(
     };
     expect("messages and last sequence", state(load)?, (messages, last))?;
     Ok(outcome)
+}
+
+/// Waits until the server is idle, because it may compress in the background.
+fn await_compression(job: Job, load: &Load) -> Result<()> {
+const PERIOD: Duration = Duration::from_millis(200);
+let Some(pid) = load.server_pid.filter(|_| job == Job::Compressed) else { return Ok(()); };
+for _ in 0..600 {
+let before = cpu::cpu_time(pid)?;
+thread::sleep(PERIOD);
+if cpu::cpu_time(pid)?.saturating_sub(before) < PERIOD / 20 { return Ok(()); }
+}
+Err("the server still compresses after two minutes".into())
 }
 
 /// Clients that publish messages or get values.
@@ -198,7 +211,8 @@ impl Requesters {
                     mean,
                 );
             }
-            let spread = (2 * mean / 3).min(mean - DIGITS);
+            if self.job == Job::Compressed { return client.push_log_line(number, mean, &mut self.random); }
+let spread = (2 * mean / 3).min(mean - DIGITS);
             let size = mean - spread + self.random.below(2 * spread + 1);
             let (site, device) = (self.random.below(10), self.random.below(1000));
             client.push(
