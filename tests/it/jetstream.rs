@@ -1,10 +1,10 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
-mod dead_letters;
 mod isolation;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod rights;
 mod takeover;
 
 use gnatsd_support::{Builder, Driver, RawClient, Server};

@@ -259,7 +259,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "account_limit",
         title: "streams are at a limit of their account",
-        remedy: "Raise the limit and reload the configuration, or purge a stream.",
+        remedy: "Raise the limit and reload, purge a stream, or shorten a duplicate window.",
         section: "streams",
         alert: Some(("GnatsdAccountLimit", "0m")),
         find: account_limits,
@@ -300,7 +300,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "dead_letters_waiting",
         title: "dead letters wait for a stream",
-        remedy: "Add a stream for their subject, or make room in it.",
+        remedy: "Add a stream for their subject, make room in it, or raise its size limits.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdDeadLettersWaiting", "1m")),

@@ -1,4 +1,4 @@
-//! Who may choose the subject of dead letters.
+//! The right that each way into a stream needs.
 
 use gnatsd_support::{TIMEOUT, on_shards, reserve_port, wait_until};
 
@@ -90,5 +90,53 @@ fn client_behind_a_leaf_needs_the_consent() {
         assert_eq!(create(&mut client, subject, "c", &["D"]), 10012);
         set_consent(&mut owner, "S");
         assert_eq!(create(&mut client, subject, "c", &["D"]), 0);
+    });
+}
+
+/// A source, a mirror or a restore needs the right to define the stream, and not that for its
+/// subjects. The target of a schedule needs none, as in nats-server: `allow_msg_schedules` lets each
+/// publisher of a stream reach its other subjects.
+#[test]
+fn other_ways_need_the_right_for_their_message_or_request() {
+    on_shards(&[2], |driver, cores| {
+        let store = Store::new();
+        let users = USERS.replace("deny: D", "deny: [D, '$JS.API.STREAM.*.E']");
+        let server = store.server(driver).cores(cores).conf(&users).start();
+        let mut owner = owner_with_streams(&server);
+        let mut client = login(&server, "w");
+        let batch = "Nats-Batch-Id: b\r\nNats-Batch-Sequence: 1\r\nNats-Batch-Commit: 1";
+        for (subject, fields, body) in [
+            ("D", "A: b", ""),
+            ("D", batch, ""),
+            ("D", "Nats-Incr: 1", ""),
+            ("D", "Nats-Schedule: @every 1s", ""),
+            (
+                "$JS.API.STREAM.CREATE.E",
+                "A: b",
+                r#"{"name":"E","mirror":{"name":"S"}}"#,
+            ),
+            (
+                "$JS.API.STREAM.CREATE.E",
+                "A: b",
+                r#"{"name":"E","sources":[{"name":"S"}]}"#,
+            ),
+            (
+                "$JS.API.STREAM.RESTORE.E",
+                "A: b",
+                r#"{"config":{"name":"E"}}"#,
+            ),
+        ] {
+            let headers = format!("NATS/1.0\r\n{fields}\r\n\r\n");
+            client.send(format!(
+                "HPUB {subject} {} {}\r\n{headers}{body}\r\n",
+                headers.len(),
+                headers.len() + body.len()
+            ));
+            client.expect(format!(
+                "-ERR 'Permissions Violation for Publish to \"{subject}\"'\r\n"
+            ));
+        }
+        let usage = request(&mut owner, "$JS.API.INFO", "");
+        assert_eq!([&usage["streams"], &usage["storage"]], [2, 0]);
     });
 }

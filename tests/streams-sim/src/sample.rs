@@ -148,6 +148,17 @@ fn add_jobs(server: &mut Server) {
     server.api("CONSUMER.RESET.JOBS.reset", json!({"seq": 3}));
 }
 
+/// Adds a stream of version 3, whose last batches share their pages.
+fn add_busy(server: &mut Server) {
+    server.add_stream("BUSY", json!({"retention": "workqueue"}));
+    server.add_consumer("BUSY", "worker", json!({"max_deliver": 1}));
+    for number in 1..=24 {
+        server.store(Message::new("busy.a", "job").with("Nats-Msg-Id", format!("{number:080}")));
+        let job = server.fetch("BUSY.worker", 1);
+        server.acknowledge(&job[0], if number < 24 { "+ACK" } else { "-NAK" });
+    }
+}
+
 fn names(server: &mut Server, subject: &str, field: &str) -> Vec<String> {
     serde_json::from_value(server.api(subject, Value::Null)[field].take()).unwrap_or_default()
 }
@@ -197,6 +208,7 @@ pub fn create() -> SimulatedDisk {
     add_log(&mut server);
     add_level_two(&mut server);
     add_jobs(&mut server);
+    add_busy(&mut server);
     let origin = json!({"name": "LOG", "filter_subject": "log.odd"});
     server.add_stream("MIRROR", json!({"mirror": origin}));
     server.add_stream("SOURCE", json!({"sources": [origin]}));

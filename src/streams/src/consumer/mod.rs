@@ -77,6 +77,8 @@ pub(crate) struct Consumer {
     sender: Sender,
     /// Whether a message may have been removed ahead of the cursor since the last deliveries.
     may_skip: bool,
+    /// Whether a message that the consumer still needed has been removed since its last batch.
+    is_overtaken: bool,
     /// The sequences that the latest purges have moved the position over, without a delivery.
     purged: Range<u64>,
     delivered_at: Nanos,
@@ -129,6 +131,7 @@ impl Consumer {
             outlet: Outlet::default(),
             sender: Sender::default(),
             may_skip: true,
+            is_overtaken: true,
             purged: 0..0,
             delivered_at: 0,
             replayed: None,
@@ -239,6 +242,7 @@ impl Consumer {
         self.definition_bytes = stored.definition_bytes;
         self.cursor = stored.cursor;
         self.acks = stored.acks;
+        self.is_overtaken = true;
         self.outlet.reset();
     }
 
@@ -439,8 +443,11 @@ impl Consumer {
     /// was not acknowledged.
     #[inline]
     fn note_removed(&mut self, sequence: u64) -> Option<Unacknowledged> {
-        self.may_skip |= self.cursor.note_removed(sequence);
-        self.acks.close(sequence)
+        let was_ahead = self.cursor.note_removed(sequence);
+        let closed = self.acks.close(sequence);
+        self.may_skip |= was_ahead;
+        self.is_overtaken |= was_ahead || closed.is_some();
+        closed
     }
 
     /// Notes that a purge has left no message up to `sequence`, or none at all.
@@ -774,6 +781,7 @@ impl Consumer {
 
     /// Adds the changes since the last call to a batch of the journal.
     fn take_changes(&mut self, batch: &mut Batch) {
+        self.is_overtaken = false;
         self.acks.take_changes(&self.definition.config.name, batch);
     }
 

@@ -72,6 +72,8 @@ pub(crate) struct Consumers {
     read_permits: Arc<()>,
     /// Consumers whose state differs from that in the journal.
     unwritten: BTreeSet<ConsumerId>,
+    /// Whether a removal has overtaken any of those consumers.
+    is_any_overtaken: bool,
     /// Unacknowledged deliveries whose messages were removed, with the names of their consumers.
     removals: Vec<(String, Delivery)>,
     /// Number of deliver subjects and waiting pull requests.
@@ -423,8 +425,18 @@ impl Consumers {
         !self.unwritten.is_empty() || self.changed_since_served().next().is_some()
     }
 
+    /// Returns whether those changes pass over removed messages. Without the removals in the same
+    /// batch, a power failure could bring back messages that a consumer never gets.
+    pub(crate) fn changes_need_removals(&self) -> bool {
+        self.is_any_overtaken
+            || self
+                .changed_since_served()
+                .any(|id| self.get(id).is_overtaken)
+    }
+
     /// Adds the changes since the last call to a batch of the journal.
     pub(crate) fn take_changes(&mut self, batch: &mut Batch) {
+        self.is_any_overtaken = false;
         let mut ids = std::mem::take(&mut self.unwritten);
         ids.extend(self.changed_since_served());
         for id in ids {
@@ -647,6 +659,7 @@ impl Consumers {
             }
             if consumer.has_unwritten_changes() {
                 self.unwritten.insert(id);
+                self.is_any_overtaken |= consumer.is_overtaken;
             }
             self.receivers -= std::mem::replace(&mut slot.receivers, consumer.receiver_count());
             self.receivers += slot.receivers;

@@ -62,7 +62,8 @@ impl Contents {
                 || (has_rare_removals && self.has_displacing_limits()),
             may_defer_progress: self.unjournaled.has_displacements
                 && !has_unrepeatable_removals
-                && !self.store.has_losses(),
+                && !self.store.has_losses()
+                && !self.consumers.changes_need_removals(),
             record_bytes: self.store.unwritten_bytes(),
             has_definition: self.unjournaled.batch.has_definition(),
             has_consumer_changes: self.consumers.has_unwritten_changes(),

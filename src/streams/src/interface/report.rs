@@ -166,7 +166,7 @@ pub struct StreamReport {
     /// The answer to `STREAM.INFO`, or `null` if it was not requested or the stream is offline.
     pub info: Value,
     /// The consumers, ordered by name. It is `None` if they were not requested, or while the stream
-    /// waits for the disk or works through a long scan.
+    /// is loading.
     pub consumers: Option<Vec<ConsumerReport>>,
     /// Why the stream cannot be opened, or refuses changes.
     pub failure: Option<String>,

@@ -146,7 +146,13 @@ fn prepare(
     let mut commit = contents.take_records(interval.is_none())?;
     let frees_space = contents.plan_space(&mut commit, committer.has_room_for_work())
         && commit.mutant != Some(Mutant::RewriteBeforeJournal);
-    if contents.store().version() < Version::Three && committer.has_many_batches() {
+    if contents.store().version() < Version::Three
+        && committer.has_many_batches()
+        && committer
+            .plan(&unwritten, interval, frees_space)
+            .journal
+            .is_some()
+    {
         contents.require(Version::Three);
     }
     committer.require(contents.store().version());

@@ -5,6 +5,7 @@ mod audit;
 mod batches;
 mod dead_letters;
 mod faults;
+mod quota;
 mod relay;
 mod requests;
 mod trials;
@@ -22,7 +23,7 @@ use self::world::World;
 pub(crate) use self::{faults::is_packed, trials::sequences_in};
 
 /// All faults that can be planted in the streams.
-pub const MUTANTS: [Mutant; 19] = [
+pub const MUTANTS: [Mutant; 21] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
@@ -42,6 +43,8 @@ pub const MUTANTS: [Mutant; 19] = [
     Mutant::UnsyncedDeadLetter,
     Mutant::UnsyncedDeath,
     Mutant::ReceiptOnlyInJournal,
+    Mutant::LossEndsDeliveries,
+    Mutant::UnlimitedState,
 ];
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
@@ -54,6 +57,7 @@ pub fn run(
     let history = AssertUnwindSafe(|| {
         batches::run(seed, mutant, is_traced, tally);
         dead_letters::run(seed, mutant, is_traced, tally);
+        quota::run(seed, mutant, is_traced, tally);
         relay::run(seed, mutant, is_traced, tally);
         let mut world = World::new(seed, mutant, is_traced, tally);
         for _ in 0..6 + world.random.below(14) {

@@ -14,7 +14,6 @@ use super::faults::{is_packed, stream_of};
 use super::world::World;
 use crate::client::parse_time;
 use crate::message::Message;
-use crate::model::Retention;
 use crate::server::{MILLISECOND, SECOND, Server};
 
 const DAY: Nanos = 86_400 * SECOND;

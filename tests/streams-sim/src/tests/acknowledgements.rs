@@ -205,3 +205,36 @@ fn consumer_without_acknowledgements_confirms_none() {
         "503"
     );
 }
+
+#[test]
+fn floor_before_a_given_up_message_survives_a_restart() {
+    let mut server = with_consumer(1, json!({"max_deliver": 1}));
+    let job = server.fetch("S.C", 1).remove(0);
+    server.acknowledge(&job, "-NAK");
+    server.crash();
+    assert_eq!(server.consumer()["ack_floor"]["consumer_seq"], 0);
+}
+
+#[test]
+fn acknowledgements_at_a_limit_wait_for_no_sync_and_survive_a_kill() {
+    let mut server = with_stream(json!({"max_msgs": 2}));
+    server.add_consumer("S", "C", json!({}));
+    server.reload(|options| {
+        options.durability = gnatsd_streams::interface::Durability::Interval(120 * SECOND)
+    });
+    let work = |server: &mut Server| {
+        for number in 0..40 {
+            server.fill([number]);
+            let job = server.fetch("S.C", 1).remove(0);
+            server.acknowledge(&job, "+ACK");
+            server.advance(SECOND / 4);
+        }
+        server.disk().counts().syncs
+    };
+    // The first round replaces the journal by one of version 3.
+    assert_eq!(work(&mut server), work(&mut server));
+    server.kill();
+    server.start();
+    assert_eq!(server.consumer()["ack_floor"]["stream_seq"], 80);
+    assert_eq!(server.payloads("S"), ["38", "39"]);
+}

@@ -221,7 +221,7 @@ fn version_changes_only_with_new_data_and_compression_can_be_switched() {
     assert_eq!((version(&server), packed(&server).len()), (1, 0));
     log(&mut server, 402..=600);
     server.advance(10 * SECOND);
-    assert_eq!((version(&server), packed(&server).len()), (2, 3));
+    assert_eq!((version(&server), packed(&server).len()), (3, 3));
     server.update(json!({"compression": "none"}));
     log(&mut server, 601..=800);
     server.api("STREAM.PURGE.S", json!({"seq": 120}));

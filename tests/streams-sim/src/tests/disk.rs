@@ -215,3 +215,24 @@ fn consumer_in_memory_gets_the_messages_of_a_failed_purge() {
     assert_eq!(server.consumer()["delivered"]["stream_seq"], 2);
     assert_eq!(server.pulled(json!({"batch": 3})), ["3", "4", "5"]);
 }
+
+#[test]
+fn consumers_are_reported_while_a_request_waits_for_the_disk() {
+    let mut server = with_consumer(2, json!({}));
+    server.set_disk_hanging(true);
+    server.send(&Message::new("s.a", "3"));
+    server.advance(SECOND);
+    assert!(
+        server
+            .try_request(Message::api("STREAM.MSG.DELETE.S", &json!({"seq": 1})))
+            .is_none()
+    );
+    let consumers = server
+        .report()
+        .accounts
+        .remove(0)
+        .streams
+        .remove(0)
+        .consumers;
+    assert_eq!(consumers.unwrap()[0].pending, 3);
+}

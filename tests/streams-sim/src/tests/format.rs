@@ -39,12 +39,18 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
 /// Compares a sample with its description, and checks the state that only later events show.
 fn check(disk: SimulatedDisk) {
     let expected: Value = serde_json::from_slice(&disk.files()[sample::DESCRIPTION]).unwrap();
+    let written = versions(&disk);
     let mut server = sample::open(disk);
     for _ in 0..2 {
         server.advance(SECOND);
         assert_contains(&sample::describe(&mut server), &expected, "");
         server.restart();
     }
+    assert_eq!(
+        versions(server.disk()),
+        written,
+        "a start raises no version"
+    );
     assert_eq!(server.state("LOG")["lost"]["msgs"], json!([14]));
     assert_eq!(
         server.store(Message::new("log.id", "").with("Nats-Msg-Id", "once")),
@@ -66,12 +72,19 @@ fn check(disk: SimulatedDisk) {
         keys["state"]["subjects"],
         json!({"keys.due": 1, "keys.sum": 1, "keys.text": 2})
     );
-    for name in ["LOG", "MIRROR", "SOURCE"] {
-        assert_eq!(version(&server, name), 1, "{name}");
-    }
+
     if expected.get("SUMS").is_some() {
         check_version_two(&mut server);
     }
+}
+
+/// Returns the versions of all journals.
+fn versions(disk: &SimulatedDisk) -> Vec<u8> {
+    let journals = disk
+        .files()
+        .into_iter()
+        .filter(|it| it.0.ends_with("journal"));
+    journals.map(|(_, content)| content[8]).collect()
 }
 
 fn version(server: &Server, stream: &str) -> u8 {
@@ -82,9 +95,6 @@ fn version(server: &Server, stream: &str) -> u8 {
 }
 
 fn check_version_two(server: &mut Server) {
-    for name in ["JOBS", "PACKED", "SUMS", "TICKS"] {
-        assert_eq!(version(server, name), 2, "{name}");
-    }
     assert!(server.disk().files().values().any(|file| is_packed(file)));
     let answer = server.request(Message::new("sums.a", "").with("Nats-Incr", 4000));
     assert_eq!(answer.json()["val"], "4321");
@@ -130,6 +140,12 @@ fn stores_of_all_releases_open_with_their_content() {
 
 #[test]
 fn store_of_this_version_opens_with_its_content() {
+    let server = sample::open(sample::create());
+    for (expected, names) in [(1, "MIRROR SOURCE"), (2, "JOBS SUMS TICKS"), (3, "BUSY")] {
+        for name in names.split(' ') {
+            assert_eq!(version(&server, name), expected, "{name}");
+        }
+    }
     check(sample::create());
 }
 

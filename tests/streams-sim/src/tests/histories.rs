@@ -18,6 +18,7 @@ fn histories_keep_all_promises() {
     } = run_many(seeds, None, false, 3);
     assert_eq!(failures, []);
     for event in [
+        "accounts at their quota",
         "changed bytes",
         "compared copies",
         "copies of interest streams",

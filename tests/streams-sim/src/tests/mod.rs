@@ -20,6 +20,7 @@ mod histories;
 mod isolation;
 mod lifetimes;
 mod limits;
+mod losses;
 mod mutants;
 mod origins;
 mod positions;
@@ -27,12 +28,14 @@ mod priorities;
 mod publishing;
 mod pulls;
 mod pushes;
+mod quotas;
 mod recovery;
 mod remote_copies;
 mod remote_origins;
 mod resets;
 mod schedules;
 mod summaries;
+mod ways_in;
 
 use serde_json::{Value, json};
 

@@ -33,7 +33,7 @@ fn each_mutant_has_a_test() {
 
 #[test]
 fn early_acknowledgement_is_found() {
-    assert_found(Mutant::EarlyAcknowledgement, 2);
+    assert_found(Mutant::EarlyAcknowledgement, 3);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn repeated_sync_is_found() {
 
 #[test]
 fn consumer_ahead_is_found() {
-    assert_found(Mutant::ConsumerAhead, 7);
+    assert_found(Mutant::ConsumerAhead, 10);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn journal_only_grows_is_found() {
 
 #[test]
 fn first_directory_wins_is_found() {
-    assert_found(Mutant::FirstDirectoryWins, 8);
+    assert_found(Mutant::FirstDirectoryWins, 13);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn half_batch_is_found() {
 
 #[test]
 fn total_behind_gap_is_found() {
-    assert_found(Mutant::TotalBehindGap, 289);
+    assert_found(Mutant::TotalBehindGap, 348);
 }
 
 #[test]
@@ -124,4 +124,14 @@ fn unsynced_death_is_found() {
 #[test]
 fn receipt_only_in_journal_is_found() {
     assert_found(Mutant::ReceiptOnlyInJournal, 3);
+}
+
+#[test]
+fn loss_ends_deliveries_is_found() {
+    assert_found(Mutant::LossEndsDeliveries, 11);
+}
+
+#[test]
+fn unlimited_state_is_found() {
+    assert_found(Mutant::UnlimitedState, 8);
 }

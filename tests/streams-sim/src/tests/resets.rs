@@ -53,3 +53,15 @@ fn interest_stream_drops_what_a_reset_skips() {
         assert_eq!(server.state("S")["messages"], rest);
     }
 }
+
+#[test]
+fn reset_chooses_the_last_message_of_each_subject_anew() {
+    let config = json!({"deliver_policy": "last_per_subject", "filter_subject": "s.*"});
+    let mut server = with_consumer(2, config);
+    server.fill([3]);
+    assert_eq!(
+        server.api("CONSUMER.RESET.S.C", Value::Null)["num_pending"],
+        1
+    );
+    assert_eq!(texts(&server.fetch("S.C", 9)), ["3"]);
+}

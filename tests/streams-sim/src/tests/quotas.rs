@@ -1,0 +1,114 @@
+//! What an account with a quota can occupy beside its messages.
+
+use super::*;
+use crate::client::atomic_batch;
+
+/// Starts a server on which the state of the account may exceed its quota by 128 KiB.
+fn with_quota(bytes: u64) -> Server {
+    let mut server = Server::new(Settings {
+        size_divisor: 128,
+        checks_invariants: false,
+        ..Settings::default()
+    });
+    server.set_quota(bytes);
+    server
+}
+
+fn with_id(number: u64) -> Message {
+    Message::new("s.a", "").with("Nats-Msg-Id", format!("{number:0300}"))
+}
+
+#[test]
+fn ids_are_limited_and_leave_the_files_after_their_window() {
+    let mut server = with_quota(10_000);
+    server.add_stream("S", json!({"max_msgs": 1}));
+    let count = (0..2000)
+        .take_while(|it| server.code(with_id(*it)) == 0)
+        .count() as u64;
+    assert!((500..1000).contains(&count), "{count}");
+    server.restart();
+    assert_eq!(server.store(with_id(0)), 1);
+    assert_eq!(server.code(with_id(count)), 10002);
+    assert!(server.report().accounts[0].refused_at.is_some());
+    server.put("s.a", "without an id");
+    let full = server.disk().used_bytes();
+    server.advance(125 * SECOND);
+    assert!(server.disk().used_bytes() < full / 2);
+    server.store(with_id(count));
+}
+
+#[test]
+fn consumers_streams_and_open_deliveries_are_limited() {
+    for storage in ["file", "memory"] {
+        let mut server = with_quota(40_000);
+        server.add_stream("S", json!({"storage": storage}));
+        server.fill(0..1000);
+        let count = (0..100)
+            .take_while(|it| server.consumer_code(&format!("{it}"), json!({})) == 0)
+            .count();
+        assert!((20..60).contains(&count), "{count}");
+        assert_eq!(server.stream_code("T", json!({"storage": storage})), 10002);
+        let open =
+            Vec::from_iter((0..count).map(|it| server.fetch(&format!("S.{it}"), 1000).len()));
+        assert!(
+            open.iter().sum::<usize>() < 4000 && !open.contains(&0),
+            "{open:?}"
+        );
+    }
+}
+
+#[test]
+fn small_quota_frees_removed_messages_early() {
+    let mut server = Server::default();
+    server.set_quota(1 << 20);
+    for name in 0..16 {
+        server.add_stream(&format!("{name}"), json!({"max_msgs": 1}));
+    }
+    for name in 0..16 {
+        for length in [900_000, 0] {
+            server.store(Message::new(&format!("{name}.a"), vec![1; length]));
+        }
+    }
+    server.settle();
+    assert!(server.disk().used_bytes() < 2 << 20);
+}
+
+#[test]
+fn batches_do_not_pass_the_quota_together() {
+    let mut server = with_quota(9 << 20);
+    let mut commits = Vec::new();
+    for name in 0..4 {
+        server.add_stream(&format!("{name}"), json!({"allow_atomic": true}));
+        let mut batch = atomic_batch(
+            "b",
+            vec![Message::new(&format!("{name}.a"), [1; 8000]); 1000],
+        );
+        commits.extend(batch.pop());
+        batch.iter().for_each(|it| server.send(it));
+        server.settle();
+    }
+    commits.iter().for_each(|it| server.send(it));
+    server.settle();
+    assert_eq!(server.report().usage.messages, 1000);
+}
+
+#[test]
+fn one_account_cannot_take_all_open_batches() {
+    let mut server = Server::default();
+    server.reload(|options| options.limits.batch.max_inflight_total = 8);
+    for (account, expected) in [("A", 4), ("B", 2)] {
+        server.use_account(account);
+        server.add_stream("S", json!({"allow_atomic": true}));
+        let starts = (0..9).map(|id| {
+            Message::new("s.a", "")
+                .with("Nats-Batch-Id", id)
+                .with("Nats-Batch-Sequence", 1)
+        });
+        assert_eq!(
+            starts
+                .filter(|it| server.request(it.clone()).payload.is_empty())
+                .count(),
+            expected
+        );
+    }
+}
