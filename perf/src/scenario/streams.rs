@@ -18,9 +18,9 @@ pub(crate) enum Job {
     Publish,
     /// Two publishers with 500 messages in flight each, to a stream in memory.
     Memory,
-/// Two publishers with 500 log lines in flight each, to a stream with compression.
-Compressed,
-/// This number of publishers, which wait for each acknowledgement.
+    /// Two publishers with 500 log lines in flight each, to a stream with compression.
+    Compressed,
+    /// This number of publishers, which wait for each acknowledgement.
     Waiting(usize),
     /// Four publishers send atomic batches of 100 messages, and wait for the answer to each.
     Atomic,
@@ -42,7 +42,8 @@ Compressed,
 
 const JOBS: [(&str, Job); 13] = [
     ("publish", Job::Publish),
-    ("memory", Job::Memory), ("compressed", Job::Compressed),
+    ("memory", Job::Memory),
+    ("compressed", Job::Compressed),
     ("sync1", Job::Waiting(1)),
     ("sync64", Job::Waiting(64)),
     ("atomic", Job::Atomic),

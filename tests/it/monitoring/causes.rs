@@ -10,6 +10,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
@@ -86,6 +87,8 @@ fn each_cause_is_shown_everywhere_until_it_ends() {
     let known = series.filter_map(|key| Some(key.strip_prefix("health_cause{")?.to_owned()));
     let tested = CASES.map(|(cause, _)| format!("cause={cause:?}}}"));
     assert_eq!(BTreeSet::from_iter(known), BTreeSet::from(tested));
+    // The tier must be read on the thread of the test.
+    LazyLock::force(&AWAITS_LATE_ENDS);
     // The cases wait most of the time.
     thread::scope(|scope| {
         for (cause, case) in CASES {
@@ -94,6 +97,9 @@ fn each_cause_is_shown_everywhere_until_it_ends() {
         }
     });
 }
+
+/// Whether the cases also wait for the end of a cause that lasts for a minute.
+static AWAITS_LATE_ENDS: LazyLock<bool> = LazyLock::new(is_second_tier);
 
 fn with_conf(conf: &str) -> Builder {
     Server::with(Driver::Epoll).cores(1).conf(conf)
@@ -407,7 +413,7 @@ fn messages_refused(cause: &str) {
     drop(publishers);
     watched.expect(cause, Effect::None);
     // The cause lasts for a minute.
-    if is_second_tier() {
+    if *AWAITS_LATE_ENDS {
         watched.expect_end(cause);
     }
 }
@@ -478,7 +484,7 @@ fn slow_consumers(cause: &str) {
     publisher.send(format!("PUB a 500000\r\n{}\r\n", "x".repeat(500_000)).repeat(30));
     watched.expect(cause, Effect::None);
     // The cause lasts for a minute.
-    if is_second_tier() {
+    if *AWAITS_LATE_ENDS {
         watched.expect_end(cause);
     }
 }

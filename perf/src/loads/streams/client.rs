@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use rustix::event::PollFlags;
 use serde_json::{Value, json};
 
-use crate::loads::sampler::Random;
 use crate::Result;
+use crate::loads::sampler::Random;
 use crate::loads::{Load, Stop};
 use crate::wire::kept::Message;
 use crate::wire::{self, Connection, SMALL_READ_BYTES};
@@ -64,22 +64,22 @@ impl Client {
     }
 
     /// Queues a line of a service's log as JSON, cut or filled to `size` bytes.
-pub(super) fn push_log_line(&mut self, number: u64, size: usize, random: &mut Random) {
-self.push(format_args!("s.log"), number, size);
-let end = self.outgoing.len() - 2;
-let service = ["cart", "search", "billing"][random.below(3)];
-let status = [200, 200, 404][random.below(3)];
-let [item, ms, high, low] = [100_000, 900, 1 << 32, 1 << 32].map(|it| random.below(it));
-let [minute, second, part] = [number / 60_000 % 60, number / 1000 % 60, number % 1000];
-let _ = write!(
-&mut self.outgoing[end - size..end],
-"{{\"time\": \"2026-03-01T10:{minute:02}:{second:02}.{part:03}Z\", \"level\": \"info\", \
+    pub(super) fn push_log_line(&mut self, number: u64, size: usize, random: &mut Random) {
+        self.push(format_args!("s.log"), number, size);
+        let end = self.outgoing.len() - 2;
+        let service = ["cart", "search", "billing"][random.below(3)];
+        let status = [200, 200, 404][random.below(3)];
+        let [item, ms, high, low] = [100_000, 900, 1 << 32, 1 << 32].map(|it| random.below(it));
+        let [minute, second, part] = [number / 60_000 % 60, number / 1000 % 60, number % 1000];
+        let _ = write!(
+            &mut self.outgoing[end - size..end],
+            "{{\"time\": \"2026-03-01T10:{minute:02}:{second:02}.{part:03}Z\", \"level\": \"info\", \
              \"service\": \"{service}\", \"path\": \"/api/v1/items/{item}\", \"status\": {status}, \
              \"ms\": {ms}, \"trace\": \"{high:08x}{low:08x}\"}}"
-);
-}
+        );
+    }
 
-/// Queues an atomic batch with the `id`. Only its last message asks for an answer.
+    /// Queues an atomic batch with the `id`. Only its last message asks for an answer.
     pub(super) fn push_atomic(&mut self, id: u64, count: u64, size: usize) {
         for number in 1..=count {
             let mut headers =

@@ -59,7 +59,9 @@ fn create(job: Job, load: &Load) -> Result<()> {
     });
     if job == Job::Atomic {
         config["allow_atomic"] = true.into();
-    } else if job == Job::Compressed { config["compression"] = "s2".into(); }
+    } else if job == Job::Compressed {
+        config["compression"] = "s2".into();
+    }
     Client::connect(load, READER + 1)?
         .call("STREAM.CREATE.S", &config)
         .map(drop)
@@ -122,16 +124,20 @@ pub(crate) fn run(
         Job::Get => requesters.get(load.warm_up())?,
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
     };
-    await_compression(job, load)?; let meter = Meter::begin(load)?;
+    await_compression(job, load)?;
+    let meter = Meter::begin(load)?;
     let counted = match job {
-        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => requesters.publish(load.stop)?,
+        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => {
+            requesters.publish(load.stop)?
+        }
         Job::Atomic => requesters.publish_atomic(load.stop)?,
         Job::Get => requesters.get(load.stop)?,
         Job::Queue => work(&mut requesters, load)?,
         Job::Pull | Job::Replay => read(job, load)?,
         Job::Start | Job::Recover => requesters.get(Stop::Messages(100)).map(|_| backlog(job))?,
     };
-    await_compression(job, load)?; let mut outcome = meter.end(scenario, counted, counted)?;
+    await_compression(job, load)?;
+    let mut outcome = meter.end(scenario, counted, counted)?;
     if let Some(pid) = load.server_pid.filter(|_| stored.is_start()) {
         let split = cpu::split_cpu_time(pid)?;
         (outcome.server_user, outcome.server_system) = (Some(split.user), Some(split.system));
@@ -149,14 +155,18 @@ pub(crate) fn run(
 
 /// Waits until the server is idle, because it may compress in the background.
 fn await_compression(job: Job, load: &Load) -> Result<()> {
-const PERIOD: Duration = Duration::from_millis(200);
-let Some(pid) = load.server_pid.filter(|_| job == Job::Compressed) else { return Ok(()); };
-for _ in 0..600 {
-let before = cpu::cpu_time(pid)?;
-thread::sleep(PERIOD);
-if cpu::cpu_time(pid)?.saturating_sub(before) < PERIOD / 20 { return Ok(()); }
-}
-Err("the server still compresses after two minutes".into())
+    const PERIOD: Duration = Duration::from_millis(200);
+    let Some(pid) = load.server_pid.filter(|_| job == Job::Compressed) else {
+        return Ok(());
+    };
+    for _ in 0..600 {
+        let before = cpu::cpu_time(pid)?;
+        thread::sleep(PERIOD);
+        if cpu::cpu_time(pid)?.saturating_sub(before) < PERIOD / 20 {
+            return Ok(());
+        }
+    }
+    Err("the server still compresses after two minutes".into())
 }
 
 /// Clients that publish messages or get values.
@@ -211,8 +221,10 @@ impl Requesters {
                     mean,
                 );
             }
-            if self.job == Job::Compressed { return client.push_log_line(number, mean, &mut self.random); }
-let spread = (2 * mean / 3).min(mean - DIGITS);
+            if self.job == Job::Compressed {
+                return client.push_log_line(number, mean, &mut self.random);
+            }
+            let spread = (2 * mean / 3).min(mean - DIGITS);
             let size = mean - spread + self.random.below(2 * spread + 1);
             let (site, device) = (self.random.below(10), self.random.below(1000));
             client.push(
