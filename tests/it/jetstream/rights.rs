@@ -36,9 +36,13 @@ fn create(client: &mut RawClient, subject: &str, name: &str, targets: &[&str]) -
     answer["error"]["err_code"].as_u64().unwrap_or(0)
 }
 
-fn set_consent(owner: &mut RawClient, names: &str) {
+fn set_consent(server: &Server, names: &str) {
     let config = json!({"name": "D", "metadata": {"gnatsd.dead_letters_from": names}});
-    let answer = request(owner, "$JS.API.STREAM.UPDATE.D", &config.to_string());
+    let answer = request(
+        &mut login(server, "a"),
+        "$JS.API.STREAM.UPDATE.D",
+        &config.to_string(),
+    );
     assert_eq!(answer["error"], Value::Null);
 }
 
@@ -59,13 +63,13 @@ fn subject_needs_the_right_to_publish_or_the_consent_of_its_stream() {
         assert_eq!(create(&mut owner, CREATE, "given", &["D"]), 0);
         assert_eq!(create(&mut login(&server, "w"), CREATE, "w", &["E"]), 0);
         for user in ["w", "b"] {
+            set_consent(&server, "SS T");
             let mut client = login(&server, user);
-            set_consent(&mut owner, "SS T");
             assert_eq!(create(&mut client, CREATE, user, &["D"]), 10012);
             assert_eq!(create(&mut client, CREATE, user, &["E", "D"]), 10012);
             assert_eq!(create(&mut client, CREATE, "given", &["D"]), 0);
-            set_consent(&mut owner, "T S");
-            assert_eq!(create(&mut client, CREATE, user, &["D"]), 0);
+            set_consent(&server, "T S");
+            assert_eq!(create(&mut login(&server, user), CREATE, user, &["D"]), 0);
         }
     });
 }
@@ -79,7 +83,7 @@ fn client_behind_a_leaf_needs_the_consent() {
             "{USERS}\njetstream {{ domain: hub }}\nleafnodes {{ listen: '127.0.0.1:{port}' }}"
         );
         let hub = store.server(driver).cores(cores).conf(&conf).start();
-        let mut owner = owner_with_streams(&hub);
+        owner_with_streams(&hub);
         let conf = format!("leafnodes {{ remotes: [{{url: 'nats://a:p@127.0.0.1:{port}'}}] }}");
         let leaf = Server::with(driver).conf(&conf).start();
         let mut client = login(&leaf, "any");
@@ -88,7 +92,15 @@ fn client_behind_a_leaf_needs_the_consent() {
         });
         let subject = "$JS.hub.API.CONSUMER.CREATE.S";
         assert_eq!(create(&mut client, subject, "c", &["D"]), 10012);
-        set_consent(&mut owner, "S");
+        set_consent(&hub, "S");
+        // All clients of the account have the same reply subject.
+        assert!(
+            client
+                .message()
+                .payload
+                .windows(13)
+                .any(|it| it == b"stream_update")
+        );
         assert_eq!(create(&mut client, subject, "c", &["D"]), 0);
     });
 }

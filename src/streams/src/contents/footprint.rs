@@ -22,10 +22,12 @@ impl Contents {
         account.check_allowance(self.config.storage, bytes)
     }
 
-    /// Lets the store free removed messages early if the quota of the account is small.
+    /// Lets the store free removed messages early if the disk is full, or the quota is small.
     #[inline]
     pub(super) fn limit_slack(&mut self, account: &Account) {
-        if let Some(slack) = account.slack(self.config.storage) {
+        if self.services.is_disk_full() && self.store.directory().is_some() {
+            self.store.limit_slack(0);
+        } else if let Some(slack) = account.slack(self.config.storage) {
             self.store
                 .limit_slack(slack.try_into().unwrap_or(usize::MAX));
         }
