@@ -18,6 +18,8 @@ TIERED = f'"$PWD/{LOGS}/tiered-tests"'
 # Packages outside of the workspace. They share its target folder, and with it some builds.
 ASYNC_NATS = "--manifest-path tests/clients/rust/Cargo.toml --target-dir target --locked"
 FUZZ = "--manifest-path tests/fuzz/Cargo.toml --target-dir target --locked"
+# Command that installs a missing program from Debian. Its arguments are the program, and the package if that differs.
+INSTALL = "PYTHONPATH=scripts python3 -B -c 'import installs, sys; installs.debian_program(*sys.argv[1:])'"
 # Folder of the suites that judge a server from outside. Their jobs are skipped without it.
 SUITES = "../shared"
 # Each driver runs once, one of them with a single shard.
@@ -32,9 +34,8 @@ def second_tier(programs: str, targets: str) -> str:
         output=$(mktemp)
         trap 'rm "$output"' EXIT
         GNATSD_TEST_ALL=rest cargo test --workspace --locked --no-fail-fast {targets} -- --exact $names | tee "$output"
-        for name in ${{names:?}}; do
-            grep -qF "test $name " "$output" || {{ echo "$name has not run"; exit 1; }}
-        done"""
+        missing=$(for name in ${{names:?}}; do grep -qF "test $name " "$output" || echo "$name"; done)
+        [ -z "$missing" ] || {{ echo "These threads have asked for the tier, but are no tests:" $missing; exit 1; }}"""
 
 
 def script(name: str, *scripts: str) -> Job:
@@ -61,23 +62,25 @@ JOBS = [
     Job("tools", COMPUTES, f"""
         mkdir -p target/tools
         for program in curl jq openssl valgrind chromium haproxy prometheus; do
-            PYTHONPATH=scripts python3 -B -c "import installs; installs.debian_program('$program')"
+            {INSTALL} "$program"
         done
-        PYTHONPATH=scripts python3 -B -c "import installs; installs.debian_program('ip', 'iproute2')"
+        {INSTALL} ip iproute2
         if [ -x {SUITES}/peers/install ]; then {SUITES}/peers/install; fi >target/tools/peers
         for tool in natscli/nats@v0.5.0 nats-server/v2@v2.15.3; do
             GOBIN="$PWD/target/tools" go install "github.com/nats-io/$tool" || echo "$tool cannot be installed"
         done"""),
-    # This is the command of the README. The tests of the server put load on the machine, so they run alone.
+    # This is the command of the README. Its tests put load on the machine, so no other waiting job runs beside it.
     Job("tests", WAITS, f"""
         cargo tree --locked --depth 0  # fails if the next command would change Cargo.lock
+        {INSTALL} openssl
         export GNATSD_TEST_LIST={TIERED}
         rm -f {TIERED}
         cargo test --workspace""", places=PLACES),
     Job("combinations", WAITS, second_tier("~ /^(it|process)-/", "--test it --test process"), ("tests",), PLACES),
     Job("searches", COMPUTES, second_tier("!~ /^(it|process)-/", "--tests"), ("tests",)),
     Job("one-build", COMPUTES, """
-        for package in $(cargo tree --workspace --depth 0 --prefix none | cut -d ' ' -f 1); do
+        packages=$(cargo tree --workspace --depth 0 --prefix none | cut -d ' ' -f 1)
+        for package in $packages; do
             units=$(cargo test --locked --no-run -p "$package" 2>&1)
             if grep Compiling <<<"$units"; then echo "$package is built again: see tests/features"; exit 1; fi
         done""", ("tests",)),
@@ -88,12 +91,14 @@ JOBS = [
         export RUSTFLAGS="--cfg loom" CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=false
         cargo test -p gnatsd-shards --lib --release --locked --target-dir target/loom models"""),
     Job("python", COMPUTES, "scripts/lint-python\npython3 -B .ci/test_jobs.py"),
+    # These two hold Cargo's lock on target/debug for minutes, and each `cargo test` needs it to start.
     Job("lints", COMPUTES, f"""
         cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
         scripts/dependencies
         cargo clippy {ASYNC_NATS} --all-targets -- -D warnings
-        cargo clippy {FUZZ} -- -D warnings"""),
-    Job("documentation", COMPUTES, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet'),
+        cargo clippy {FUZZ} -- -D warnings""", after=("async-nats",)),
+    Job("documentation", COMPUTES, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet',
+        after=("lints",)),
     # Two scenarios are left out, because this server differs from gnatsd 1.2.0 on purpose. It can reload more
     # options (reload/unsupported), and it names the place of a mistake in the file (reload/syntax-error).
     suite("conformance", *(

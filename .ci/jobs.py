@@ -4,6 +4,7 @@ import dataclasses
 import enum
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import time
@@ -13,13 +14,15 @@ from collections.abc import Iterator
 PLACES = 2
 # Number of lines that are shown from the end of the log of a failed job.
 SHOWN_LINES = 150
+# Line with which a check says that this machine cannot run it.
+SKIP = re.compile(r"(?i)^(?!\+|test ).*(skipped(,|:| on)|not installed|cannot be installed).*|^skip\b.*", re.MULTILINE)
 
 
 class Queue(enum.Enum):
-    """Queue of a job. Its value is the niceness, so builds get only the CPU time that tests with timeouts leave."""
+    """Queue of a job. Jobs that wait have timeouts, so those that compute get only the CPU time that they leave."""
 
-    WAITS = 0
-    COMPUTES = 19
+    WAITS = enum.auto()
+    COMPUTES = enum.auto()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -35,6 +38,8 @@ class Job:
     places: int = 1
     # Path without which the job is skipped.
     only_with: str = "."
+    # Jobs that must have ended before, if they run at all.
+    after: tuple[str, ...] = ()
 
 
 @dataclasses.dataclass
@@ -89,6 +94,16 @@ class Runner:
     def _verdict(self, name: str) -> str:
         return self._runs[name].verdict if name in self._runs else "not run"
 
+    def _is_outstanding(self, name: str) -> bool:
+        """Returns whether a job runs, or can still start."""
+        verdicts = [self._verdict(job.name) for job in with_needs(self._jobs, {name})]
+        return bool(verdicts) and "FAILED" not in verdicts and verdicts[-1] in ("not run", "running")
+
+    def _niceness(self, job: Job) -> int:
+        if job.queue is Queue.WAITS:
+            return 0
+        return 5 if any(job.name in other.needs for other in self._jobs) else 19
+
     def _log(self, job: Job) -> pathlib.Path:
         return self._logs / f"{job.name}.log"
 
@@ -97,6 +112,8 @@ class Runner:
                 for queue in Queue}
         for job in self._jobs:
             if job.name in self._runs or any(self._verdict(name) != "passed" for name in job.needs):
+                continue
+            if any(map(self._is_outstanding, job.after)):
                 continue
             if not os.path.exists(job.only_with):
                 self._runs[job.name] = Run("skipped", self._now())
@@ -107,7 +124,7 @@ class Runner:
                 self._start(job)
 
     def _start(self, job: Job) -> None:
-        command = ["nice", "-n", str(job.queue.value), "bash", "-euxo", "pipefail", "-c", job.commands]
+        command = ["nice", "-n", str(self._niceness(job)), "bash", "-euxo", "pipefail", "-c", job.commands]
         with self._log(job).open("wb") as log:
             # In a session of its own, the job would get an equal share of the CPUs despite its niceness.
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0)
@@ -133,6 +150,8 @@ class Runner:
             if self._verdict(job.name) == "FAILED":
                 yield f"\n=== end of {self._log(job)}"
                 yield from self._log(job).read_text(errors="replace").splitlines()[-SHOWN_LINES:]
+            elif self._verdict(job.name) == "passed":
+                yield from (f"{job.name}: {it[0]}" for it in SKIP.finditer(self._log(job).read_text(errors="replace")))
         yield f"\n{'job':18} {'verdict':8} {'start s':>8} {'elapsed s':>10} {'CPU s':>6}"
         for job in self._jobs:
             run = self._runs.get(job.name)

@@ -22,7 +22,7 @@ class RunnerTest(unittest.TestCase):
             Job("a", Queue.WAITS, "echo the reason\nfalse | cat\ntrue"),
             Job("b", Queue.COMPUTES, "kill -KILL $$"),
             Job("c", Queue.WAITS, "true", needs=("a",)),
-            Job("d", Queue.WAITS, "true", places=PLACES),
+            Job("d", Queue.WAITS, "true", places=PLACES, after=("c",)),
         )
         self.assertFalse(has_passed)
         self.assertRegex(output, r"(?s)\nthe reason\n.*\na +FAILED.*\nb +FAILED.*\nc +not run.*\nd +passed")
@@ -39,6 +39,9 @@ class RunnerTest(unittest.TestCase):
             Job("optional", Queue.WAITS, "false", only_with="missing"),
         )
         self.assertTrue(has_passed, output)
+
+    def test_skipped_checks_are_shown(self) -> None:
+        self.assertIn("\na: skipped, because\n", run(Job("a", Queue.WAITS, "echo skipped, because"))[1])
 
     def test_a_job_brings_all_that_it_needs(self) -> None:
         needs = {"a": (), "b": ("a",), "c": (), "d": ("b",)}

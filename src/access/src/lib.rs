@@ -1,4 +1,4 @@
-//! What a connection passes before it may publish or subscribe. This crate opens no sockets.
+//! The layers and checks between a socket and the NATS protocol. This crate opens no sockets.
 //!
 //! - [`proxy`] parses the header of a load balancer.
 //! - [`tls`] encrypts connections, and checks certificates.

@@ -87,13 +87,17 @@ impl<T> Opt<T> {
 pub(super) struct Key {
     /// See [`Opt::keys`].
     pub(super) names: &'static [&'static str],
+    /// See [`Opt::is_unset`].
     pub(super) is_unset: fn(&Value) -> bool,
+    /// See [`Opt::inside`].
     pub(super) inside: Option<NameOf>,
     /// Whether the effect is [`Effect::Set`].
     pub(super) is_simple: bool,
     /// Whether the effect is [`Effect::Unsupported`].
     pub(super) is_unsupported: bool,
+    /// See [`Opt::is_secret`].
     pub(super) is_secret: bool,
+    /// See [`Opt::ignores_invalid`].
     pub(super) ignores_invalid: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What all parts of the server need from the machine: files, the log, randomness and its limits.
+//! Services of the machine for all parts of the server: limits, files, the log and randomness.
 //!
 //! - [`files`] reads and writes the files that an operator names, and [`logging`] writes the log.
 //! - [`scheduling`] finds out whether the process may change priorities, and [`system_memory`] how

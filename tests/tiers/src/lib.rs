@@ -4,9 +4,10 @@
 //! searches short. `GNATSD_TEST_ALL=1` selects the second tier, which runs all combinations and
 //! the full searches.
 //!
-//! A run of both tiers repeats nothing. With `GNATSD_TEST_LIST=FILE`, the first tier appends the
-//! names of the tests that ask for the tier to that file. Only these run again, with
-//! `GNATSD_TEST_ALL=rest`. A test must therefore ask on its own thread.
+//! The gate repeats only what depends on the tier.
+//! With `GNATSD_TEST_LIST=FILE`, the first tier appends the names of the tests that ask for the
+//! tier to that file. Only these run again, with `GNATSD_TEST_ALL=rest`. A test must therefore ask
+//! on its own thread, and in each of its combinations.
 #![forbid(unsafe_code)]
 
 use std::cell::Cell;
@@ -57,7 +58,8 @@ fn list_test() {
     };
     let thread = thread::current();
     let name = thread.name().filter(|name| *name != "main");
-    let name = name.expect("a test asks for the tier on its own thread, of at least two");
+    let name =
+        name.expect("ask for the tier on the thread of the test; --test-threads must exceed 1");
     let program = env::current_exe().expect("the path of the test program");
     let program = program.file_name().unwrap_or_default().display();
     let list = File::options().create(true).append(true).open(path);
