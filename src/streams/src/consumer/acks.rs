@@ -6,7 +6,7 @@ use std::ops::{Range, RangeInclusive};
 
 use super::deaths::Deaths;
 use super::missing::Missing;
-use crate::format::{Batch, ConsumerNote, Position, Progress, Runs, Unacknowledged};
+use crate::format::{Batch, ConsumerNote, Position, Progress, Unacknowledged};
 use crate::interface::Nanos;
 use crate::runtime::{NEVER, Runtime};
 
@@ -97,9 +97,8 @@ impl AckState {
         &self.missing
     }
 
-    /// See [`Missing::change_unseen`].
-    pub(super) fn change_unseen(&mut self, change: impl FnOnce(&Runs) -> Runs) {
-        self.missing.change_unseen(change);
+    pub(super) fn missing_mut(&mut self) -> &mut Missing {
+        &mut self.missing
     }
 
     /// Suspends the unacknowledged messages among the `lost` ones.
@@ -107,9 +106,13 @@ impl AckState {
         let messages = self
             .open
             .range(lost.clone())
-            .chain(self.given_up.range(lost));
+            .chain(self.given_up.range(lost.clone()));
         for sequence in Vec::from_iter(messages.map(|(sequence, _)| *sequence)) {
-            let death = self.deaths.by_sequence().get(&sequence).cloned();
+            let mut death = self.deaths.by_sequence().get(&sequence).cloned();
+            if let Some(death) = &mut death {
+                // The receipts for later letters of its series must not count for this one.
+                death.series = (death.series ^ lost.start).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            }
             let message = self.close(sequence).expect("an unacknowledged message");
             self.missing.suspend(sequence, message, death);
         }
@@ -166,7 +169,7 @@ impl AckState {
         self.open.insert(sequence, message);
         self.postpone(sequence, due);
         self.lower_floor(sequence);
-        self.change_unseen(|it| it.without(&Runs::from(sequence..sequence + 1)));
+        self.missing.pass_returned(sequence + 1);
     }
 
     #[inline]
@@ -425,6 +428,9 @@ impl AckState {
             Some((first, _)) => first - 1,
             None => self.position.stream_sequence,
         };
+        if let Some(next) = self.missing.next_returned() {
+            self.lower_floor(next);
+        }
         self.held_floor = None;
         Some(closed)
     }

@@ -1,9 +1,11 @@
 //! The messages that a consumer has not delivered yet.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use crate::api::{ConsumerConfig, DeliverPolicy};
-use crate::format::{Entry, Position, SEQUENCE_MAX};
+use crate::format::{Entry, Position, Runs, SEQUENCE_MAX};
+use crate::interface::Nanos;
 use crate::store::{Fault, Gaps, Lookup, Store};
 use crate::subjects::Filter;
 
@@ -87,9 +89,33 @@ impl Cursor {
         })
     }
 
-    /// Adds a matching message that has returned behind the position.
-    pub(super) fn add_returned(&mut self, sequence: u64) {
-        self.remaining += u64::from(self.initial.insert(sequence));
+    /// Adds the `returned` messages behind the position that the consumer would have delivered.
+    /// Returns their span.
+    pub(super) async fn add_returned(
+        &mut self,
+        returned: &Runs,
+        position: Position,
+        start_time: Nanos,
+        store: &mut Store,
+    ) -> Result<Range<u64>, Fault> {
+        let mut span: Option<Range<u64>> = None;
+        for mut run in returned.iter() {
+            run.end = run.end.min(position.stream_sequence + 1);
+            while !run.is_empty()
+                && let Some(entry) = store
+                    .next_within(run.start..=run.end - 1, &self.filter)
+                    .await?
+            {
+                run.start = entry.sequence + 1;
+                let is_history = entry.sequence <= position.only_last_until
+                    && store.last_of(entry.subject).await?.sequence != entry.sequence;
+                if entry.time >= start_time && !is_history {
+                    self.remaining += u64::from(self.initial.insert(entry.sequence));
+                    span.get_or_insert(entry.sequence..0).end = run.start;
+                }
+            }
+        }
+        Ok(span.unwrap_or_default())
     }
 
     /// Returns the messages that come before all others.

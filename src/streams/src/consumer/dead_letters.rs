@@ -8,7 +8,7 @@ use gnatsd_core::quote::Printable;
 
 use super::{Consumer, Context};
 use crate::api::dead_letter::{self, Circumstances};
-use crate::api::{ApiError, MILLISECOND, SECOND};
+use crate::api::{ApiError, MILLISECOND, Retention, SECOND};
 use crate::format::Death;
 use crate::interface::{Mutant, Nanos, StreamFault};
 use crate::runtime::{NEVER, TaskId};
@@ -262,7 +262,7 @@ impl Consumer {
             self.finish(sequence, context);
         }
         match &outcome.refusal {
-            Some((Obstacle::Size(number), _)) => self.park(*number, context),
+            Some((Obstacle::Size(numbers), _)) => self.park(numbers, context),
             Some((obstacle, cause)) => {
                 self.stall(cause, context);
                 self.sender.lacks_storage |= *obstacle == Obstacle::Storage;
@@ -284,12 +284,17 @@ impl Consumer {
         ))
     }
 
-    /// Lets the other letters pass the one with this number.
-    fn park(&mut self, number: u64, context: &Context) {
+    /// Lets the other letters pass those with these numbers.
+    fn park(&mut self, numbers: &[u64], context: &Context) {
         self.sender.stall = None;
-        let Some(sequence) = self.acks.park(number, context.runtime()) else {
+        let sequences = Vec::from_iter(
+            numbers
+                .iter()
+                .filter_map(|it| self.acks.park(*it, context.runtime())),
+        );
+        if sequences.is_empty() {
             return;
-        };
+        }
         // The new series must be synced before a later letter leaves.
         self.sender.synced = LetterId::default();
         let account = context.account();
@@ -301,7 +306,7 @@ impl Consumer {
             })
         });
         log::warn!(
-            "{} keeps message {sequence}, because the dead letter of its consumer {} is too large",
+            "{} keeps messages whose dead letters from consumer {} are too large: {sequences:?}",
             StreamName::new(account.name(), &context.stream().name),
             Printable(self.config().name.as_bytes())
         );
@@ -383,6 +388,8 @@ fn address(subject: &str, first: &Death, context: &Context) -> Result<(Letters, 
     let (name, number_max) = holder.or_else(owner).ok_or("no stream has this subject")?;
     let letters = Letters {
         target: streams[&name].task,
+        storage: context.stream().storage,
+        is_move: context.stream().retention != Retention::Limits,
         subject: subject.to_owned(),
         key: key(&name),
         list: Vec::new(),

@@ -18,6 +18,8 @@ pub(super) struct Deaths {
     parked: BTreeSet<(u64, u64)>,
     /// The series of new deaths, from the first one on.
     series: Option<u64>,
+    /// The series of parked messages, in which no letter leaves before the state is loaded again.
+    parked_series: Option<u64>,
     last_number: u64,
     /// Highest number that the journal has.
     written: u64,
@@ -70,14 +72,14 @@ impl Deaths {
         }
     }
 
-    /// Parks the message with this number, and returns its sequence. It gets a series of its own,
+    /// Parks the message with this number, and returns its sequence. It gets another series,
     /// because the receipt for a later letter would otherwise count for it.
     pub(super) fn park(&mut self, number: u64, runtime: &Runtime) -> Option<u64> {
         let (sequence, mut death) = self.next(number - 1).filter(|it| it.1.number == number)?;
         self.remove(sequence);
         self.last_number += 1;
         death.number = self.last_number;
-        death.series = runtime.random();
+        death.series = *self.parked_series.get_or_insert_with(|| runtime.random());
         self.parked.insert((death.number, sequence));
         self.state_bytes += state_bytes(&death);
         self.by_sequence.insert(sequence, death);

@@ -56,6 +56,11 @@ impl Consumer {
             store.collect(reader)?;
         }
         let now = context.now();
+        if self.acks.missing().next_returned().is_some() {
+            // Returned messages can also leave without a delivery.
+            let next = self.cursor.initial().first().map_or(u64::MAX, |it| *it);
+            self.acks.missing_mut().pass_returned(next);
+        }
         self.poll_interest(now);
         self.time_out(context);
         match &mut self.mode {

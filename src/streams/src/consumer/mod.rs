@@ -111,9 +111,15 @@ impl Consumer {
                 let position =
                     cursor::start(config, store, stream.max_msgs_per_subject != 1).await?;
                 let mut acks = AckState::new(position, BTreeMap::new(), false);
-                if store.has_losses() && config.deliver_policy == DeliverPolicy::All {
+                if store.has_losses()
+                    && !matches!(
+                        config.deliver_policy,
+                        DeliverPolicy::New | DeliverPolicy::Last
+                    )
+                {
                     // The start lies behind the lost messages at the front of the stream.
-                    acks.change_unseen(|_| store.lost().clone());
+                    let wanted = store.lost().without(&Runs::from(0..config.opt_start_seq));
+                    acks.missing_mut().change_unseen(|_| wanted);
                 }
                 acks
             }
@@ -197,30 +203,26 @@ impl Consumer {
         let position = self.acks.position();
         let mut cursor = Cursor::new(filter, position, store).await?;
         // Without acknowledgements, a client does not expect an older sequence.
-        let unseen = self
-            .acks
-            .missing()
-            .unseen()
-            .filter(|_| self.config().ack_policy != AckPolicy::None);
-        if let Some(unseen) = unseen.cloned() {
-            let mut returned = Runs::default();
-            for mut run in unseen.without(store.lost()).iter() {
-                run.end = run.end.min(position.stream_sequence + 1);
-                while !run.is_empty()
-                    && let Some(entry) = store
-                        .next_within(run.start..=run.end - 1, cursor.filter())
-                        .await?
-                {
-                    run.start = entry.sequence + 1;
-                    if !self.acks.is_unacknowledged(entry.sequence) {
-                        returned.push(entry.sequence..run.start);
-                        cursor.add_returned(entry.sequence);
-                        self.acks.lower_floor(entry.sequence);
-                    }
-                }
+        let has_acks = self.config().ack_policy != AckPolicy::None;
+        if let Some(unseen) = self.acks.missing().unseen().filter(|_| has_acks) {
+            let open = Runs::from_unordered(
+                self.acks
+                    .unacknowledged()
+                    .map(|it| it.0..it.0 + 1)
+                    .collect(),
+            );
+            let start_time = self.config().opt_start_time.map_or(Nanos::MIN, |it| it.0);
+            let returned = unseen.without(store.lost()).without(&open);
+            let pending = cursor
+                .add_returned(&returned, position, start_time, store)
+                .await?;
+            if !pending.is_empty() {
+                self.acks.lower_floor(pending.start);
             }
             self.acks
-                .change_unseen(|it| it.intersection(store.lost()).union(&returned));
+                .missing_mut()
+                .change_unseen(|it| it.without(&open));
+            self.acks.missing_mut().note_returned(store.lost(), pending);
         }
         self.cursor = cursor;
         Ok(())
@@ -230,9 +232,8 @@ impl Consumer {
     fn note_lost(&mut self, lost: &Runs) {
         if !lost.is_empty() {
             lost.iter().for_each(|run| self.acks.suspend(run));
-            let passed = Runs::from(0..self.acks.position().stream_sequence + 1);
-            self.acks
-                .change_unseen(|it| it.union(&lost.without(&passed)));
+            let position = self.acks.position().stream_sequence;
+            self.acks.missing_mut().note_lost(lost, position);
         }
     }
 
@@ -360,7 +361,7 @@ impl Consumer {
         self.note_lost(store.lost());
         // The floor has passed lost messages that are not acknowledged.
         if let Some(owed) = owed {
-            self.acks.change_unseen(|it| it.union(&owed));
+            self.acks.missing_mut().change_unseen(|it| it.union(&owed));
             self.place_cursor(Filter::new(self.config().filters()), store)
                 .await?;
         }
@@ -614,7 +615,8 @@ impl Consumer {
         sequence: u64,
         context: &mut Context,
     ) -> Option<Unacknowledged> {
-        if !self.acks.missing().suspended().is_empty() {
+        // A later message has overtaken the redeliveries of suspended ones, so it stands for none.
+        if self.acks.missing().suspended().contains_key(&sequence) {
             let first = if self.config().ack_policy == AckPolicy::All {
                 0
             } else {

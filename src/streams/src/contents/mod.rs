@@ -359,7 +359,12 @@ impl Contents {
         let count = self.store.subjects().get(entry.subject).count;
         let filter = Filter::literal(self.store.subjects().name(entry.subject));
         self.store.remove(entry);
-        if count >= self.limits.messages_per_subject {
+        // Too many filters give up all lost messages. Only the current value of a key is worth that.
+        let is_value =
+            self.limits.messages_per_subject == 1 && self.config.retention == Retention::Limits;
+        if count >= self.limits.messages_per_subject
+            && (is_value || self.store.has_room_for_filter())
+        {
             let mut oldest = entry.sequence;
             if count > 1
                 && let Ok(first) = self.store.first_of(entry.subject).await

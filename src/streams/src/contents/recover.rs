@@ -75,8 +75,12 @@ impl Contents {
         self.lost.clone_from(&journal.lost);
         self.unjournaled.mark = journal.mark;
         let verdicts = self
-            .load_messages(directory, &journal, &segments, reading)
+            .load_messages(directory.clone(), &journal, &segments, reading)
             .await?;
+        if reading.trust == Trust::AfterSync && consumers.iter().any(|it| it.config.sourcing) {
+            self.keep_uncopied(directory, &segments, &verdicts.returned)
+                .await?;
+        }
         let now = self.runtime.time_of_day();
         let removed_ids = std::mem::take(&mut journal.notes.removed_ids);
         self.ids.add_removed(
@@ -109,6 +113,33 @@ impl Contents {
                 || verdicts.fetched_again > 0
                 || changes.iter().any(|runs| !runs.is_empty()),
         })
+    }
+
+    /// Warns of `returned` messages that mirrors and sources may have passed, because these never go
+    /// back. An interest stream is about to remove them, so it sets their files aside.
+    async fn keep_uncopied(
+        &mut self,
+        directory: Directory,
+        names: &[SegmentName],
+        returned: &Runs,
+    ) -> Result<(), Fault> {
+        if returned.is_empty() {
+            return Ok(());
+        }
+        log::warn!(
+            "{} has returned messages that its mirrors and sources may lack",
+            self.name
+        );
+        let mut verdicts = Verdicts::default();
+        if self.config.retention == Retention::Interest {
+            let ends = names.iter().skip(1).map(|it| it.first).chain([u64::MAX]);
+            let names = names
+                .iter()
+                .zip(ends)
+                .filter(|(it, end)| returned.overlaps(it.first..*end));
+            verdicts.doubtful.extend(names.map(|(name, _)| *name));
+        }
+        self.secure_files(directory, &verdicts).await
     }
 
     /// Takes the consumers out of the journal.

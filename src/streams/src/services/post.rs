@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::api::Storage;
 use crate::interface::StreamFault;
 use crate::runtime::{Share, TaskId};
 
@@ -23,6 +24,10 @@ pub(crate) struct Letter {
 /// Dead letters of one series, in the order of their numbers.
 pub(crate) struct Letters {
     pub(crate) target: TaskId,
+    /// The storage of the originals.
+    pub(crate) storage: Storage,
+    /// Whether the originals leave their stream when they are acknowledged.
+    pub(crate) is_move: bool,
     pub(crate) subject: String,
     /// See [`Receipts::key`](super::Receipts::key).
     pub(crate) key: String,
@@ -41,10 +46,10 @@ pub(crate) struct Outcome {
 }
 
 /// What a refused letter waits for.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// A higher limit. The letter with this number would not even fit into an empty target.
-    Size(u64),
+    /// A higher limit. The letters with these numbers would not even fit into an empty target.
+    Size(Vec<u64>),
     /// Free storage, which the stream of the sender may be using.
     Storage,
     /// Any other change of the target.

@@ -106,6 +106,11 @@ impl Store {
         self.space.request_with_first();
     }
 
+    /// Returns whether a further filter leaves half of their places to purges and rollups.
+    pub(crate) fn has_room_for_filter(&self) -> bool {
+        self.losses.purges.len() < PURGES_MAX / 2
+    }
+
     /// Notes that a purge or a rollup has removed all messages below `end` that match a filter.
     pub(crate) fn remove_lost_matching(&mut self, filter: &Filter, end: u64) {
         if filter.is_everything() || !self.losses.sequences.overlaps(0..end) {

@@ -8,7 +8,7 @@ use crate::api::{ApiError, ConsumerConfig};
 use crate::commit::Committer;
 use crate::contents::Contents;
 use crate::interface::Mutant;
-use crate::services::{Account, Caller, Letters, Obstacle, Outcome, Parcel, Receipts};
+use crate::services::{Account, Caller, Letter, Letters, Obstacle, Outcome, Parcel, Receipts};
 use crate::store::Fault;
 
 /// Key in the metadata of a stream. It names the streams whose dead letters anybody may send to it.
@@ -27,6 +27,8 @@ pub(super) fn check_right(
     config.check_dead_letters(origin.config())?;
     let consumers = origin.consumers();
     let existing = consumers.find(&config.name).map(|id| consumers.get(id));
+    // Another filter would let the client choose what is sent there.
+    let existing = existing.filter(|it| it.config().filters() == config.filters());
     let current = existing.and_then(|it| it.config().dead_letter_subject());
     let name = &origin.config().name;
     let consents = |target: String| {
@@ -61,15 +63,32 @@ pub(super) async fn take(
     let result = stored.or_else(|failure| {
         let (error, result) = failure.split();
         let name = &contents.config().name;
-        let mut letters = parcel.letters().list.iter();
-        let next = letters.find(|it| it.number > outcome.last);
+        let letters = parcel.letters();
+        let mut rest = letters.list.iter().filter(|it| it.number > outcome.last);
         let limits = [
             ApiError::ACCOUNT_RESOURCES_EXCEEDED,
             ApiError::INSUFFICIENT_RESOURCES,
         ];
-        let sizes = [ApiError::MESSAGE_TOO_LARGE, ApiError::HEADERS_TOO_LARGE];
-        let obstacle = match next {
-            Some(letter) if sizes.contains(&error) => Obstacle::Size(letter.number),
+
+        let obstacle = match rest.next() {
+            Some(letter)
+                if [ApiError::MESSAGE_TOO_LARGE, ApiError::HEADERS_TOO_LARGE].contains(&error) =>
+            {
+                let bytes = |it: &Letter| it.headers.len() + it.payload.len();
+                let is_no_smaller = |it: &&Letter| {
+                    bytes(it) >= bytes(letter) && it.payload.len() >= letter.payload.len()
+                };
+                let others = rest.filter(|it| {
+                    bytes(it) as u64 > contents.limits().message_bytes || is_no_smaller(it)
+                });
+                Obstacle::Size(
+                    [letter]
+                        .into_iter()
+                        .chain(others)
+                        .map(|it| it.number)
+                        .collect(),
+                )
+            }
             _ if limits.iter().any(|it| it.err_code == error.err_code) => Obstacle::Storage,
             _ => Obstacle::Target,
         };
@@ -113,6 +132,7 @@ async fn store(
         intake.check_allowance(contents, Receipts::STATE_BYTES)?;
     }
     let mut buffer = Vec::new();
+    let mut freed = 0;
     for letter in &letters.list {
         let mut result = Ok(());
         if letter.number > contents.receipts().last(key) {
@@ -122,11 +142,21 @@ async fn store(
                 contents.lacks_interest(record.sequence, subject),
                 refusal("it has no consumer for the subject"),
             )?;
+            // The original takes a part of the same quota, for good or until this letter is stored.
+            let original = if letters.storage == contents.config().storage {
+                letter.payload.len() as u64
+            } else {
+                0
+            };
+            let kept = if letters.is_move { 0 } else { original };
+            freed += original - kept;
             refuse_if(
-                contents.store().size(record.length(), true) > intake.capacity(contents),
+                contents.store().size(record.length(), true) > intake.capacity(contents, kept),
                 ApiError::MESSAGE_TOO_LARGE,
             )?;
+            intake.set_credit(freed);
             result = intake.accept_copy(contents, committer, record).await;
+            intake.set_credit(0);
             // A fault can also follow the append, and the letter then counts.
             if contents.store().last() < record.sequence {
                 return result;

@@ -1,5 +1,6 @@
 //! The way of a message into a stream, from a publisher, a source or the expiry.
 
+use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
@@ -50,6 +51,8 @@ pub(super) struct Intake {
     republish: Option<SubjectTransform>,
     /// The bytes of the stream's messages in the totals.
     used: Scopes<Share>,
+    /// See [`set_credit`](Self::set_credit).
+    credit: Cell<u64>,
     batches: OpenBatches,
 }
 
@@ -66,6 +69,7 @@ impl Intake {
             account,
             transform: None,
             republish: None,
+            credit: Cell::new(0),
             batches: OpenBatches::default(),
         }
     }
@@ -354,12 +358,18 @@ impl Intake {
         committer.health().check_accepting(contents.runtime().now())
     }
 
-    /// Returns the most bytes that the stream could have if its account had no other.
-    pub(super) fn capacity(&self, contents: &Contents) -> u64 {
-        contents
-            .limits()
-            .bytes
-            .min(self.account.limit(contents.config().storage))
+    /// Returns the most bytes that the stream could have if its account had only `others` more.
+    pub(super) fn capacity(&self, contents: &Contents, others: u64) -> u64 {
+        contents.limits().bytes.min(
+            self.account
+                .limit(contents.config().storage)
+                .saturating_sub(others),
+        )
+    }
+
+    /// Lets the next messages exceed the quota by the `bytes` that they free in another stream.
+    pub(super) fn set_credit(&self, bytes: u64) {
+        self.credit.set(bytes);
     }
 
     /// Checks that the server is within its limit if this stream has `bytes`.
@@ -379,7 +389,13 @@ impl Intake {
         let bytes = contents.store().bytes();
         self.check_server_limit(contents, bytes)?;
         let needed = contents.limits().bytes.min(bytes + size);
-        if self.used.account.others() + needed > self.account.limit(storage) && size > 0 {
+        if self.used.account.others() + needed
+            > self
+                .account
+                .limit(storage)
+                .saturating_add(self.credit.get())
+            && size > 0
+        {
             return Err(self.account.refuse_message(storage, size));
         }
         // Other streams can run before the end of this turn.

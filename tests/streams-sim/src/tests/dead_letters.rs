@@ -346,7 +346,7 @@ fn letter_that_is_too_large_lets_others_pass_and_is_stored_once_when_it_fits() {
 fn workers_drain_a_queue_whose_letters_are_too_large_or_find_the_account_full() {
     for (size_max, letters) in [(-1, 2), (2000, 0)] {
         let mut server = with_queue("file");
-        server.set_quota(21_000);
+        server.set_quota(20_400);
         server.add_stream("D", json!({"max_msg_size": size_max}));
         let mut config = worker("d.x");
         config["max_ack_pending"] = json!(1);
@@ -360,5 +360,20 @@ fn workers_drain_a_queue_whose_letters_are_too_large_or_find_the_account_full() 
         server.advance(2 * SECOND);
         assert_eq!(server.state("D")["messages"], letters);
         assert_eq!(server.state("S")["messages"], 2 - letters);
+    }
+}
+
+#[test]
+fn letter_above_half_of_the_quota_moves_or_lets_others_pass() {
+    for (retention, letters) in [("workqueue", 2), ("limits", 1)] {
+        let mut server = with_stream(json!({"retention": retention}));
+        server.set_quota(10_000);
+        server.add_consumer("S", "C", worker("d.x"));
+        server.add_stream("D", json!({}));
+        server.store(Message::new("s.a", [0; 6000]));
+        server.fill([2]);
+        answer(&mut server, "S.C", "+TERM");
+        assert_eq!(server.state("D")["messages"], letters);
+        assert!(server.report().usage.storage <= 10_000);
     }
 }

@@ -43,6 +43,7 @@ fn consumer_goes_on_where_it_was_with_returned_messages() {
         server.advance(2 * SECOND);
         assert_eq!(server.consumer()["ack_floor"]["stream_seq"], 0);
         for expected in [(1, 2), (4, 1), (5, 1)] {
+            assert!(server.consumer()["ack_floor"]["stream_seq"].as_u64() < Some(expected.0));
             let job = server.fetch("S.C", 1).remove(0);
             assert_eq!(
                 job.delivery().map(|it| (it.sequence, it.count)),
@@ -68,10 +69,20 @@ fn new_or_reset_consumer_gets_returned_messages() {
         server.add_consumer("S", "all", json!({}));
         server.add_consumer("S", "new", json!({"deliver_policy": "new"}));
         server.api("CONSUMER.RESET.S.C", Value::Null);
+        server.add_consumer(
+            "S",
+            "second",
+            json!({"deliver_policy": "by_start_sequence", "opt_start_seq": 2}),
+        );
+        server.add_consumer(
+            "S",
+            "last",
+            json!({"deliver_policy": "last_per_subject", "filter_subject": "s.*"}),
+        );
     });
     assert_eq!(
-        ["S.C", "S.all", "S.new"].map(|it| server.fetch(it, 9).len()),
-        [2, 2, 0]
+        ["S.C", "S.all", "S.new", "S.second", "S.last"].map(|it| server.fetch(it, 9).len()),
+        [2, 2, 0, 1, 1]
     );
 }
 
@@ -184,4 +195,24 @@ fn start_finishes_a_deletion_that_could_not_rename() {
             .iter()
             .all(|it| it.starts_with("reserve"))
     );
+}
+
+#[test]
+fn work_on_other_messages_ends_no_lost_one() {
+    let mut server = with_stream(json!({"retention": "interest", "max_msgs_per_subject": 2}));
+    server.add_consumer("S", "C", json!({"ack_policy": "all", "ack_wait": SECOND}));
+    server.fill(1..=2);
+    server.fetch("S.C", 1);
+    without_files(&mut server, ".seg", |server| {
+        for number in 0..600 {
+            server.put(&format!("s.{}", number / 2), "");
+        }
+        let last = server.fetch("S.C", 600).remove(599);
+        server.acknowledge(&last, "+ACK");
+    });
+    server.advance(2 * SECOND);
+    let first = server.fetch("S.C", 1).remove(0);
+    server.acknowledge(&first, "+ACK");
+    assert_eq!(server.consumer()["ack_floor"]["stream_seq"], 1);
+    assert_eq!(texts(&server.fetch("S.C", 9)), ["2"]);
 }
