@@ -8,7 +8,7 @@ const CREATE: &str = "$JS.API.CONSUMER.CREATE.S";
 
 /// The user `w` must not publish to the stream `D`, and `b` imports the creation of consumers.
 const USERS: &str = "accounts {
-    A { jetstream: enabled, exports: [{service: '$JS.API.CONSUMER.>'}]
+    A { jetstream: enabled, mappings: {M: E}, exports: [{service: '$JS.API.CONSUMER.>'}]
         users: [{user: a, password: p}, {user: w, password: p, permissions: {publish: {deny: D}}}] }
     B { users: [{user: b, password: p}]
         imports: [{service: {account: A, subject: '$JS.API.CONSUMER.>'}}] }
@@ -62,6 +62,7 @@ fn subject_needs_the_right_to_publish_or_the_consent_of_its_stream() {
         let mut owner = owner_with_streams(&server);
         assert_eq!(create(&mut owner, CREATE, "given", &["D"]), 0);
         assert_eq!(create(&mut login(&server, "w"), CREATE, "w", &["E"]), 0);
+        assert_eq!(create(&mut login(&server, "w"), CREATE, "w", &["M"]), 10012);
         for user in ["w", "b"] {
             set_consent(&server, "SS T");
             let mut client = login(&server, user);
@@ -106,8 +107,8 @@ fn client_behind_a_leaf_needs_the_consent() {
 }
 
 /// A source, a mirror or a restore needs the right to define the stream, and not that for its
-/// subjects. The target of a schedule needs none, as in nats-server: `allow_msg_schedules` lets each
-/// publisher of a stream reach its other subjects.
+/// subjects. The target of a schedule needs none, as in nats-server: `allow_msg_schedules` lets
+/// each publisher of a stream reach its other subjects.
 #[test]
 fn other_ways_need_the_right_for_their_message_or_request() {
     on_shards(&[2], |driver, cores| {

@@ -116,6 +116,11 @@ impl ConsumerConfig {
         self.sourcing && !self.mem_storage
     }
 
+    /// Returns whether the consumer's mirror or source is in the account of its origin.
+    pub(crate) fn feeds_local_copy(&self) -> bool {
+        self.sourcing && self.mem_storage
+    }
+
     /// Lets the consumer begin at a sequence.
     pub fn start_at(&mut self, sequence: u64) {
         self.deliver_policy = DeliverPolicy::ByStartSequence;

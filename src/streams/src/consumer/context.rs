@@ -5,7 +5,7 @@ use crate::commit::Gate;
 use crate::interface::{LinkId, Nanos};
 use crate::links::Links;
 use crate::runtime::Runtime;
-use crate::services::Account;
+use crate::services::{Account, Demand};
 
 /// The time, the services and the gate of a stream, for its consumers.
 pub(crate) struct Context<'a> {
@@ -61,6 +61,14 @@ impl<'a> Context<'a> {
     #[inline]
     pub(super) fn links(&self) -> &'a Links {
         self.account.services().links()
+    }
+
+    /// Returns whether the account has so much state that even its readers must wait.
+    #[inline]
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.account
+            .check_allowance(self.stream.storage, Demand::Reading, 1)
+            .is_err()
     }
 
     /// Returns the link on which consumers subscribe and ask for subscribers.

@@ -8,7 +8,6 @@ use crate::format::{Entry, Record};
 use crate::interface::Nanos;
 use crate::links::protocol::{Headers, Message, put_number};
 use crate::runtime::NEVER;
-use crate::services::Allowance;
 use crate::store::{Fault, Lookup, Reader, Store};
 
 /// Buffers that all consumers of a stream share.
@@ -18,6 +17,18 @@ pub(super) struct Scratch {
     /// Length of the part of `reply` before the numbers.
     reply_start: usize,
     headers: [Vec<u8>; 2],
+}
+
+impl Scratch {
+    /// Writes the part of the reply subject that all deliveries of a consumer have.
+    #[inline]
+    fn start_reply(&mut self, stream: &str, consumer: &str) {
+        self.reply.clear();
+        for part in [subjects::ACK, stream, ".", consumer] {
+            self.reply.extend_from_slice(part.as_bytes());
+        }
+        self.reply_start = self.reply.len();
+    }
 }
 
 /// Reason for which the deliveries have stopped.
@@ -121,16 +132,7 @@ impl Consumer {
         context: &mut Context<'_>,
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
-        scratch.reply.clear();
-        for part in [
-            subjects::ACK,
-            &context.stream().name,
-            ".",
-            &self.config().name,
-        ] {
-            scratch.reply.extend_from_slice(part.as_bytes());
-        }
-        scratch.reply_start = scratch.reply.len();
+        scratch.start_reply(&context.stream().name, &self.config().name);
         if std::mem::take(&mut self.may_skip) && self.config().feeds_copy() {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.
@@ -140,8 +142,7 @@ impl Consumer {
         // A priority policy looks at all waiting requests for each message.
         let has_policy = self.config().priority_policy != PriorityPolicy::None;
         let work = 20 + if has_policy { self.receiver_count() } else { 0 };
-        let allowance = context.account().allowance(context.stream().storage);
-        let is_overdrawn = allowance.is_some_and(Allowance::is_overdrawn);
+        let is_overdrawn = context.is_overdrawn();
         while self.is_in_use() {
             let limit = self.config().max_ack_pending;
             let (lookup, deliveries) = match self.acks.next_queued() {
@@ -159,10 +160,6 @@ impl Consumer {
                     return Ok(Stop::Waiting);
                 }
                 None if is_overdrawn && self.acks.state_bytes() >= STATE_BYTES_MIN => {
-                    // The refusal shows the account as full.
-                    let _ = context
-                        .account()
-                        .check_allowance(context.stream().storage, 1);
                     return Ok(Stop::Until(context.now() + SECOND));
                 }
                 None => (self.cursor.peek(store).await?, 1),

@@ -68,6 +68,8 @@ pub(crate) struct Consumer {
     definition: Rc<ConsumerDefinition>,
     /// See [`definition_bytes`](Self::definition_bytes).
     definition_bytes: u64,
+    /// Approximate memory of the largest pull request so far.
+    pull_bytes_max: usize,
     /// Whether the journal has the consumer.
     is_stored: bool,
     cursor: Cursor,
@@ -138,6 +140,7 @@ impl Consumer {
             sender: Sender::default(),
             may_skip: true,
             is_overtaken: true,
+            pull_bytes_max: 0,
             purged: 0..0,
             delivered_at: 0,
             replayed: None,
@@ -153,13 +156,19 @@ impl Consumer {
 
     /// Returns the [state](Allowance) of a new consumer with this configuration, in bytes.
     pub(crate) fn definition_bytes(config: &ConsumerConfig) -> u64 {
-        STATE_BYTES_MIN + Allowance::bytes_of(config)
+        // The index of the filters has a table for each token.
+        let tokens = config.filters().iter().flat_map(|it| it.split('.')).count();
+        STATE_BYTES_MIN + Allowance::bytes_of(config) + 640 * tokens as u64
     }
 
     /// Returns the approximate memory of the consumer in bytes.
     #[inline]
     fn state_bytes(&self) -> u64 {
-        self.definition_bytes + self.acks.state_bytes() + 16 * self.cursor.initial().len() as u64
+        let pulls = (self.receiver_count() * self.pull_bytes_max) as u64;
+        pulls
+            + self.definition_bytes
+            + self.acks.state_bytes()
+            + 16 * self.cursor.initial().len() as u64
     }
 
     /// Returns whether a consumer with this configuration survives a restart.
@@ -505,7 +514,9 @@ impl Consumer {
         {
             self.refresh_interest(store, context).await;
         }
-        let is_backed_up = context.links().is_backed_up(self.outlet.link());
+        self.pull_bytes_max = self.pull_bytes_max.max(256 + reply.len());
+        let is_backed_up = context.links().is_backed_up(self.outlet.link())
+            || (self.is_in_use() && context.is_overdrawn());
         let status = match (&request, &mut self.mode) {
             (Err(status), _) => Some(status.as_str()),
             _ if is_backed_up => Some(status::EXCEEDED_MAX_WAITING),

@@ -63,6 +63,9 @@ pub(crate) struct Consumers {
     held_jobs: BTreeSet<u64>,
     /// Time until which the consumers of mirrors and sources may return for their messages.
     returns_until: Option<Nanos>,
+    /// Number of mirrors and sources in this account that have not returned since the start. Until
+    /// `returns_until`, they need every message.
+    absent_copies: usize,
     schedule: Schedule<ConsumerId>,
     /// Consumers that wait for room in their link, an answer about interest, or their disk job.
     blocked: Vec<ConsumerId>,
@@ -156,6 +159,9 @@ impl Consumers {
         self.filters.set(consumer.filter(), id, true);
         self.names.insert(consumer.config().name.clone(), id);
         self.feeding += usize::from(consumer.config().feeds_copy());
+        if consumer.config().feeds_local_copy() {
+            self.absent_copies = self.absent_copies.saturating_sub(1);
+        }
         self.hidden += usize::from(consumer.config().direct);
         self.state_bytes += consumer.state_bytes();
         let slot = Slot {
@@ -198,6 +204,7 @@ impl Consumers {
             last_id: self.last_id,
             link: self.link,
             returns_until: self.returns_until,
+            absent_copies: self.absent_copies,
             ..Self::default()
         };
         std::mem::replace(self, empty)
@@ -337,7 +344,7 @@ impl Consumers {
     /// Returns whether any consumer still needs a message.
     pub(crate) fn is_needed(&mut self, sequence: u64, subject: &[u8]) -> bool {
         self.search(subject);
-        self.matching.iter().any(|id| self.get(*id).needs(sequence))
+        self.matching.iter().any(|id| self.get(*id).needs(sequence)) || self.absent_copies > 0
     }
 
     /// Returns a sequence from which on all messages that match a filter are needed.
@@ -387,7 +394,8 @@ impl Consumers {
     /// Returns `true` once, when the time of [`await_returns`](Self::await_returns) is over.
     #[inline]
     pub(crate) fn are_returns_overdue(&mut self, now: Nanos) -> bool {
-        self.returns_until.take_if(|end| *end <= now).is_some()
+        let end = self.returns_until.take_if(|end| *end <= now);
+        end.inspect(|_| self.absent_copies = 0).is_some()
     }
 
     /// Returns the number of subjects whose subscribers matter.
@@ -566,6 +574,10 @@ impl Consumers {
         // No client could connect so far, so all waits start now.
         self.change_all(|_, consumer| consumer.mark_active(context.now()));
         self.await_returns(context.now());
+        let configs = self.slots.values().map(|slot| slot.consumer.config());
+        let present = configs.filter(|it| it.feeds_local_copy()).count();
+        let copies = context.account().copy_count(&context.stream().name);
+        self.absent_copies = copies.saturating_sub(present);
     }
 
     #[inline]

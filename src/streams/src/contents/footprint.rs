@@ -2,7 +2,7 @@
 
 use super::Contents;
 use crate::api::ApiError;
-use crate::services::Account;
+use crate::services::{Account, Demand};
 
 impl Contents {
     /// Updates the stream's part of the state of its account, and returns it in bytes.
@@ -17,17 +17,27 @@ impl Contents {
     }
 
     /// Checks that the state of the stream may grow by `bytes`.
-    pub(crate) fn check_allowance(&self, account: &Account, bytes: u64) -> Result<(), ApiError> {
+    pub(crate) fn check_allowance(
+        &self,
+        account: &Account,
+        demand: Demand,
+        bytes: u64,
+    ) -> Result<(), ApiError> {
         self.count_state();
-        account.check_allowance(self.config.storage, bytes)
+        account.check_allowance(self.config.storage, demand, bytes)
     }
 
-    /// Lets the store free removed messages early if the disk is full, or the quota is small.
+    /// Lets the store free removed messages early if the disk is full, or the account has many.
     #[inline]
     pub(super) fn limit_slack(&mut self, account: &Account) {
         if self.services.is_disk_full() && self.store.directory().is_some() {
             self.store.limit_slack(0);
-        } else if let Some(slack) = account.slack(self.config.storage) {
+        } else if let Some(allowance) = account.allowance(self.config.storage) {
+            self.waste.set(self.store.waste_bytes() as u64);
+            if allowance.covers_waste(self.waste.own() + self.waste.others()) {
+                return;
+            }
+            let slack = allowance.slack(account.streams().len());
             self.store
                 .limit_slack(slack.try_into().unwrap_or(usize::MAX));
         }

@@ -98,6 +98,8 @@ pub(crate) struct Contents {
     receipts: Rc<Receipts>,
     /// The part of these contents in the state of the account.
     state: Share,
+    /// Their part of the removed messages that the account still holds.
+    waste: Share,
     /// The last sequences that were found damaged or missing.
     lost: Vec<u64>,
     /// Messages that consumers are done with, and that retention may remove.
@@ -130,6 +132,7 @@ impl Contents {
             lifetimes: Lifetimes::default(),
             positions: Positions::default(),
             receipts: Rc::default(),
+            waste: account.waste_share(definition.config.storage),
             state: account.state_share(definition.config.storage),
             lost: Vec::new(),
             done: Vec::new(),
@@ -359,7 +362,7 @@ impl Contents {
         let count = self.store.subjects().get(entry.subject).count;
         let filter = Filter::literal(self.store.subjects().name(entry.subject));
         self.store.remove(entry);
-        // Too many filters give up all lost messages. Only the current value of a key is worth that.
+        // Too many filters give up all lost messages. Only a key's current value is worth that.
         let is_value =
             self.limits.messages_per_subject == 1 && self.config.retention == Retention::Limits;
         if count >= self.limits.messages_per_subject

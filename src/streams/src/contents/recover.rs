@@ -53,15 +53,7 @@ impl Contents {
             consumers,
             segments,
         } = found.map_err(Fault::Disk)?;
-        let name = &self.name;
-        if journal.missing_batches > 0 {
-            log::error!(
-                "{name} has lost {} entries of its journal: removed or acknowledged messages may return",
-                journal.missing_batches
-            );
-        } else if journal.has_flaws {
-            log::warn!("{name} has a torn or damaged entry in its journal");
-        }
+        self.log_flaws(&journal);
         // The rules that are repeated for the messages after the mark need the configuration.
         self.store.require(journal.version);
         self.created = definition.created;
@@ -89,8 +81,8 @@ impl Contents {
         );
         self.follow_clock();
         let has_new_deadlines = journal.follow_clock(now);
-        // A power failure can keep the position of a consumer without the messages. The journal must
-        // forget it before their sequences are used again.
+        // A power failure can keep the position of a consumer without the messages. The journal
+        // must forget it before their sequences are used again.
         let mut states = journal.consumers.values().zip(&consumers);
         let is_ahead = states.any(|(state, it)| {
             let passed = state.position.stream_sequence;
@@ -115,8 +107,20 @@ impl Contents {
         })
     }
 
-    /// Warns of `returned` messages that mirrors and sources may have passed, because these never go
-    /// back. An interest stream is about to remove them, so it sets their files aside.
+    fn log_flaws(&self, journal: &Journal) {
+        let name = &self.name;
+        if journal.missing_batches > 0 {
+            log::error!(
+                "{name} has lost {} entries of its journal: removed or acknowledged messages may return",
+                journal.missing_batches
+            );
+        } else if journal.has_flaws {
+            log::warn!("{name} has a torn or damaged entry in its journal");
+        }
+    }
+
+    /// Warns of `returned` messages that mirrors and sources may have passed, because these never
+    /// go back. An interest stream is about to remove them, so it sets their files aside.
     async fn keep_uncopied(
         &mut self,
         directory: Directory,

@@ -10,7 +10,7 @@ use crate::api::{
 };
 use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Usage};
 
-use super::{Allowance, Receipts, Scopes, Services, Totals};
+use super::{Allowance, Demand, Receipts, Scopes, Services, Totals};
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
 use crate::subjects::Prefixes;
 
@@ -67,12 +67,32 @@ pub(crate) struct Listed {
 struct Catalogue {
     streams: BTreeMap<String, Listed>,
     prefixes: Prefixes,
+    /// Number of mirrors and sources for the name of each origin in this account.
+    copies: BTreeMap<String, usize>,
 }
 
 impl Catalogue {
+    fn insert(&mut self, listed: Listed) {
+        let config = &listed.config;
+        self.remove(&config.name);
+        self.prefixes.add(&config.name, &config.subjects);
+        self.count_copies(config, 1);
+        self.streams.insert(config.name.clone(), listed);
+    }
+
+    fn count_copies(&mut self, config: &StreamConfig, change: isize) {
+        for origin in config.origins().filter(|it| it.external.is_none()) {
+            let old = self.copies.remove(&origin.name).unwrap_or(0);
+            if let count @ 1.. = old.saturating_add_signed(change) {
+                self.copies.insert(origin.name.clone(), count);
+            }
+        }
+    }
+
     fn remove(&mut self, name: &str) {
         if let Some(old) = self.streams.remove(name) {
             self.prefixes.remove(name, &old.config.subjects);
+            self.count_copies(&old.config, -1);
         }
     }
 }
@@ -88,6 +108,8 @@ pub(crate) struct Account {
     totals: [Totals; 2],
     /// Bytes of the [state](Allowance) for each kind of storage.
     state_bytes: [Rc<Cell<u64>>; 2],
+    /// Bytes of removed messages that the streams free only late, for each kind of storage.
+    waste_bytes: [Rc<Cell<u64>>; 2],
     open_batches: Rc<Cell<u64>>,
     batch_bytes: Rc<Cell<u64>>,
     api_requests: Cell<u64>,
@@ -108,6 +130,7 @@ impl Account {
             catalogue: Guarded::default(),
             totals: Default::default(),
             state_bytes: Default::default(),
+            waste_bytes: Default::default(),
             open_batches: Rc::default(),
             batch_bytes: Rc::default(),
             api_requests: Cell::new(0),
@@ -197,8 +220,17 @@ impl Account {
     }
 
     /// Checks that the state of the account may grow by `bytes`.
-    pub(crate) fn check_allowance(&self, storage: Storage, bytes: u64) -> Result<(), ApiError> {
-        if bytes == 0 || self.allowance(storage).is_none_or(|it| it.has_room(bytes)) {
+    pub(crate) fn check_allowance(
+        &self,
+        storage: Storage,
+        demand: Demand,
+        bytes: u64,
+    ) -> Result<(), ApiError> {
+        if bytes == 0
+            || self
+                .allowance(storage)
+                .is_none_or(|it| it.has_room(demand, bytes))
+        {
             return Ok(());
         }
         self.state_refusal
@@ -210,6 +242,11 @@ impl Account {
     #[inline]
     pub(crate) fn slack(&self, storage: Storage) -> Option<u64> {
         Some(self.allowance(storage)?.slack(self.streams().len()))
+    }
+
+    /// Returns an empty part of the removed messages that the account still holds.
+    pub(crate) fn waste_share(&self, storage: Storage) -> Share {
+        Share::new(&self.waste_bytes[storage as usize])
     }
 
     /// Returns an empty part of the state of the account.
@@ -290,7 +327,7 @@ impl Account {
         };
         reserved.set(config.max_bytes.max(0) as u64);
         let state = self.state_share(config.storage);
-        state.set(Allowance::STREAM_BYTES + Allowance::bytes_of(&*config));
+        state.set(Allowance::stream_bytes(&config));
         let listed = Listed {
             state,
             task,
@@ -298,11 +335,12 @@ impl Account {
             summary,
             reserved,
         };
-        self.catalogue.change(|catalogue| {
-            catalogue.remove(&config.name);
-            catalogue.prefixes.add(&config.name, &config.subjects);
-            catalogue.streams.insert(config.name.clone(), listed);
-        });
+        self.catalogue.change(|catalogue| catalogue.insert(listed));
+    }
+
+    /// Returns the number of mirrors and sources that a stream has in this account.
+    pub(crate) fn copy_count(&self, origin: &str) -> usize {
+        self.catalogue.get().copies.get(origin).map_or(0, |it| *it)
     }
 
     pub(crate) fn unlist(&self, name: &str) {
@@ -357,11 +395,11 @@ impl Account {
                 Storage::Memory => ApiError::MEMORY_EXCEEDED,
             });
         }
-        let state = Allowance::STREAM_BYTES + Allowance::bytes_of(config);
+        let state = Allowance::stream_bytes(config);
         let old_state = streams.get(&config.name).map_or(0, |it| it.state.own());
         // An update that lowers a limit can be the way out, so a few more digits do not count.
         if state > old_state.next_multiple_of(4096) {
-            self.check_allowance(config.storage, state - old_state)?;
+            self.check_allowance(config.storage, Demand::Definition, state - old_state)?;
         }
         let prefixes = &self.catalogue.get().prefixes;
         let names = prefixes.candidates(&config.subjects).into_iter();
@@ -380,7 +418,7 @@ impl Account {
         if let Some((time, storage, bytes)) = self.state_refusal.get()
             && self
                 .allowance(storage)
-                .is_some_and(|it| !it.has_room(bytes))
+                .is_some_and(|it| !it.has_room(Demand::Id, bytes))
         {
             return Some(time);
         }

@@ -67,6 +67,15 @@ impl Store {
         self.space.request_with_first();
     }
 
+    /// Returns the bytes of the removed messages in the first and the last segment.
+    pub(crate) fn waste_bytes(&self) -> usize {
+        let mut segments = self.segments.iter();
+        let ends = [segments.next(), segments.next_back()]
+            .into_iter()
+            .flatten();
+        ends.map(|it| it.total_bytes - it.live_bytes).sum()
+    }
+
     /// Frees the first and the last segment if they are sparse, with over `slack` removed bytes.
     /// The others are always freed when they are sparse.
     pub(crate) fn limit_slack(&mut self, slack: usize) {

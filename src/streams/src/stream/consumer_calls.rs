@@ -15,7 +15,7 @@ use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
 use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
-use crate::services::Account;
+use crate::services::{Account, Demand};
 use crate::store::{Fault, Store};
 
 /// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
@@ -84,6 +84,7 @@ impl ConsumerCalls<'_> {
             self.check_continuity(&config).await?;
             config.set_origin_created(self.contents.created());
         }
+        self.check_allowance(&config, existing)?;
         if let Some(id) =
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
         {
@@ -97,6 +98,24 @@ impl ConsumerCalls<'_> {
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
         self.add(config).await
+    }
+
+    /// Checks that the account has room for a consumer, which may replace an `existing` one.
+    fn check_allowance(
+        &self,
+        config: &ConsumerConfig,
+        existing: Option<ConsumerId>,
+    ) -> Result<(), ApiError> {
+        let old = existing.map_or(0, |id| {
+            Consumer::definition_bytes(self.consumer(id).config())
+        });
+        let growth = Consumer::definition_bytes(config).saturating_sub(old);
+        let demand = if config.feeds_copy() {
+            Demand::Reading
+        } else {
+            Demand::Definition
+        };
+        self.contents.check_allowance(self.account, demand, growth)
     }
 
     /// Removes the consumer of a mirror or source that asks for a new one with `config`.
@@ -170,17 +189,12 @@ impl ConsumerCalls<'_> {
         refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
         self.check_partition(&config).await?;
         config.check_update(&old.config, old.push_bound)?;
-        let growth = Consumer::definition_bytes(&config)
-            .saturating_sub(Consumer::definition_bytes(&old.config));
-        self.contents.check_allowance(self.account, growth)?;
         self.update(id, config).await?;
         Ok(self.info(id).await)
     }
 
     async fn add(&mut self, mut config: ConsumerConfig) -> Result<Created, Failure> {
         self.check_room_for(&config)?;
-        self.contents
-            .check_allowance(self.account, Consumer::definition_bytes(&config))?;
         self.check_partition(&config).await?;
         self.check_changeable(&config)?;
         let runtime = self.account.runtime();

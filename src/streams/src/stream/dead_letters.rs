@@ -8,7 +8,9 @@ use crate::api::{ApiError, ConsumerConfig};
 use crate::commit::Committer;
 use crate::contents::Contents;
 use crate::interface::Mutant;
-use crate::services::{Account, Caller, Letter, Letters, Obstacle, Outcome, Parcel, Receipts};
+use crate::services::{
+    Account, Caller, Demand, Letter, Letters, Obstacle, Outcome, Parcel, Receipts,
+};
 use crate::store::Fault;
 
 /// Key in the metadata of a stream. It names the streams whose dead letters anybody may send to it.
@@ -129,7 +131,7 @@ async fn store(
         refusal("too many consumers send dead letters"),
     )?;
     if contents.receipts().last(key) == 0 {
-        intake.check_allowance(contents, Receipts::STATE_BYTES)?;
+        intake.check_allowance(contents, Demand::Definition, Receipts::STATE_BYTES)?;
     }
     let mut buffer = Vec::new();
     let mut freed = 0;

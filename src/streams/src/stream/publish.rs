@@ -17,7 +17,7 @@ use crate::format::{Flags, Record};
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{Headers, Message};
 use crate::runtime::Share;
-use crate::services::{Account, Scopes};
+use crate::services::{Account, Demand, Scopes};
 use crate::store::Fault;
 
 /// End of the reply subject of a message in a fast batch.
@@ -239,7 +239,7 @@ impl Intake {
             .bytes
             .min(contents.store().bytes() + batch.bytes());
         self.check_server_limit(contents, bytes)?;
-        self.check_allowance(contents, ID_STATE_BYTES * batch.id_count())?;
+        self.check_allowance(contents, Demand::Id, ID_STATE_BYTES * batch.id_count())?;
         self.check_storage(contents, batch.bytes())?;
         // Recovery drops a broken batch only after the mark. So the mark must not reach the disk
         // before the records, and the answer must wait for the mark.
@@ -404,8 +404,13 @@ impl Intake {
     }
 
     /// See [`Contents::check_allowance`].
-    pub(super) fn check_allowance(&self, contents: &Contents, bytes: u64) -> Result<(), ApiError> {
-        contents.check_allowance(&self.account, bytes)
+    pub(super) fn check_allowance(
+        &self,
+        contents: &Contents,
+        demand: Demand,
+        bytes: u64,
+    ) -> Result<(), ApiError> {
+        contents.check_allowance(&self.account, demand, bytes)
     }
 
     /// Checks the limits of the server and the account. Returns whether the message must also pass
@@ -419,7 +424,7 @@ impl Intake {
                 .size(record.length(), !record.headers.is_empty()),
         };
         if record.flags.has(Flags::ID) && contents.config().duplicate_window > 0 {
-            self.check_allowance(contents, ID_STATE_BYTES)?;
+            self.check_allowance(contents, Demand::Id, ID_STATE_BYTES)?;
         }
         self.check_storage(contents, size)?;
         Ok(size > 0 && contents.config().discard == Discard::New)

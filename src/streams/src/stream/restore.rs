@@ -22,7 +22,7 @@ use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
 use crate::links::{Address, Purpose};
 use crate::runtime::{Share, TaskId};
-use crate::services::{Account, Caller, Scopes};
+use crate::services::{Account, Caller, Demand, Scopes};
 
 /// The directory that an archive has been unpacked into, and what recovery finds there.
 type NewFiles = (Directory, io::Result<Found>);
@@ -254,7 +254,7 @@ impl Restore {
                 .add_consumer(saved.definition, Some(progress))
                 .await?;
         }
-        contents.check_allowance(&self.account, 1)?;
+        contents.check_allowance(&self.account, Demand::Definition, 1)?;
         // Other streams may have grown meanwhile.
         Ok(refuse_if(
             contents.store().bytes() > self.room(),

@@ -10,6 +10,7 @@
 use std::hint::black_box;
 
 #[derive(Clone, Copy)]
+#[expect(dead_code, reason = "only the layout of the variants matters")]
 enum Pause {
     Step([u64; 3]),
     Sleep { asked: Option<u64>, heartbeat: u64 },

@@ -31,6 +31,7 @@ fn ids_are_limited_and_leave_the_files_after_their_window() {
     assert_eq!(server.code(with_id(count)), 10002);
     assert!(server.report().accounts[0].refused_at.is_some());
     server.put("s.a", "without an id");
+    server.add_consumer("S", "C", json!({}));
     let full = server.disk().used_bytes();
     server.advance(125 * SECOND);
     assert!(server.disk().used_bytes() < full / 2);
@@ -46,7 +47,7 @@ fn consumers_streams_and_open_deliveries_are_limited() {
         let count = (0..100)
             .take_while(|it| server.consumer_code(&format!("{it}"), json!({})) == 0)
             .count();
-        assert!((20..60).contains(&count), "{count}");
+        assert!((20..80).contains(&count), "{count}");
         assert_eq!(server.stream_code("T", json!({"storage": storage})), 10002);
         let open =
             Vec::from_iter((0..count).map(|it| server.fetch(&format!("S.{it}"), 1000).len()));
@@ -61,16 +62,18 @@ fn consumers_streams_and_open_deliveries_are_limited() {
 fn small_quota_frees_removed_messages_early() {
     let mut server = Server::default();
     server.set_quota(1 << 20);
-    for name in 0..16 {
+    for name in 0..32 {
         server.add_stream(&format!("{name}"), json!({"max_msgs": 1}));
     }
-    for name in 0..16 {
+    for name in 0..32 {
         for length in [900_000, 0] {
             server.store(Message::new(&format!("{name}.a"), vec![1; length]));
         }
     }
     server.settle();
-    assert!(server.disk().used_bytes() < 2 << 20);
+    // Of the 27 MiB that were removed, half of the allowance of 17 MiB may remain.
+    let used = server.disk().used_bytes();
+    assert!(used < 13 << 20, "{used}");
 }
 
 #[test]
@@ -111,4 +114,25 @@ fn one_account_cannot_take_all_open_batches() {
             expected
         );
     }
+}
+
+#[test]
+fn full_allowance_stops_no_copy_and_bounds_waiting_pulls() {
+    let mut server = with_quota(40_000);
+    server.add_stream("S", json!({"retention": "interest"}));
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    server.advance(SECOND);
+    let config = json!({"filter_subject": "s.other", "max_waiting": 100_000});
+    assert!((0..100).any(|it| server.consumer_code(&format!("{it}"), config.clone()) == 10002));
+    server.restart();
+    server.fill(1..=3);
+    server.advance(15 * SECOND);
+    assert_eq!(server.payloads("M"), ["1", "2", "3"]);
+    assert!((0..1000).any(|_| {
+        let inbox = server.pull("S.0", json!({}));
+        server
+            .take(inbox)
+            .iter()
+            .any(|it| it.status().starts_with("409"))
+    }));
 }

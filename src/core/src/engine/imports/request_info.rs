@@ -112,10 +112,16 @@ pub(super) fn permitted_letters(parts: &mut Parts, key: ConnKey, body: &[u8]) ->
     parts.cx.quota.charge(body.len());
     let connection = &parts.connections[key];
     let is_client = connection.peer.kind.has_clients() && !connection.is_internal();
+    // A mapping can keep a restricted client from the stream that has the subject.
+    let account = parts.cx.config.accounts.get(connection.account())?;
+    let is_diverted = |subject: &str| {
+        connection.has_permissions() && account.map(subject.as_bytes(), |_| 0, &mut Vec::new())
+    };
     dead_letter::requested_subject(body).filter(|subject| {
         is_client
             && subject.len() <= parts.cx.config.limits.control_line_bytes_max
             && connection.may_always_publish(subject.as_bytes())
+            && !is_diverted(subject)
     })
 }
 
