@@ -147,7 +147,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: Streams are at a limit of their account{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Raise the limit and reload the configuration, or purge a stream."
+          description: "Raise the limit and reload, purge a stream, or shorten a duplicate window."
 
       - alert: GnatsdMessagesRefused
         expr: gnatsd_health_cause{cause="messages_refused"} == 1
@@ -171,7 +171,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: Dead letters wait for a stream{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Add a stream for their subject, or make room in it."
+          description: "Add a stream for their subject, make room in it, or raise its size limits."
 
       - alert: GnatsdCalloutFailing
         expr: gnatsd_health_cause{cause="callout_failing"} == 1

@@ -18,7 +18,7 @@ pub(super) struct Missing {
     unseen: Option<Runs>,
     /// The ranges of `unseen` that are back. They may include messages that do not match.
     returned: Runs,
-    /// The span of `returned` that is not delivered yet. `unseen` loses the rest only before its use.
+    /// The undelivered span of `returned`. `unseen` loses the rest only before its use.
     pending: Range<u64>,
     /// Whether `deaths` or `unseen` differ from the journal.
     is_changed: bool,
@@ -66,8 +66,8 @@ impl Missing {
         )
     }
 
-    /// Notes that the unseen messages are back, except for the `lost` ones. The consumer needs some of
-    /// those in `pending`.
+    /// Notes that the unseen messages are back, except for the `lost` ones. The consumer needs some
+    /// of those in `pending`.
     pub(super) fn note_returned(&mut self, lost: &Runs, pending: Range<u64>) {
         let returned = self
             .unseen()

@@ -18,7 +18,7 @@ pub(crate) struct Caller {
     pub(crate) subject: Vec<u8>,
     /// The value of the header `Nats-Request-Info`.
     pub(crate) client: Vec<u8>,
-    /// A subject that the client is known to be allowed to publish to, in the account of the stream.
+    /// A subject that the client is known to be allowed to publish to, in the stream's account.
     pub(crate) may_publish: Option<String>,
     pub(crate) body: Vec<u8>,
     /// The value of the header `Nats-Stream-Identity`, by which a source names its origin.

@@ -221,8 +221,8 @@ impl Store {
         self.last
     }
 
-    /// Returns the sequence that the subject of the newest message had before it, if that subject has
-    /// other messages. The message with this sequence may be removed.
+    /// Returns the sequence that the subject of the newest message had before it, if that subject
+    /// has other messages. The message with this sequence may be removed.
     pub(crate) fn predecessor(&self, newest: &Entry) -> Option<u64> {
         (self.subjects.get(newest.subject).count > 1).then_some(self.predecessor)
     }
