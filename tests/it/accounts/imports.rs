@@ -106,9 +106,9 @@ fn a_restricted_responder_answers_a_restricted_client() {
 }
 
 #[test]
-fn only_the_exporter_can_respond_even_after_a_reload() {
+fn only_the_exporter_can_respond_and_only_while_the_import_exists() {
     on_shards(&[1, 4], |driver, cores| {
-        let conf = |imports| accounts(&[("P", EXPORTS), ("A", imports), ("B", "")]);
+        let conf = |imports: &str| accounts(&[("P", EXPORTS), ("A", imports), ("B", "")]);
         let server = Server::with(driver)
             .cores(cores)
             .conf(&conf(SERVICE))
@@ -119,10 +119,16 @@ fn only_the_exporter_can_respond_even_after_a_reload() {
         );
         a.send("PUB ask.1 inbox 0\r\n\r\n");
         let reply = p.message().reply.unwrap();
-        reload(&server, &conf(""));
+        a.send("PUB ask.1 inbox 0\r\n\r\n");
+        let late = p.message().reply.unwrap();
+        p.subscribe("back", 9);
+        reload(&server, &conf(&SERVICE.replace("to:", "share: true, to:")));
         publish(&mut login(&server, "b", &[]), &[&reply, "inbox"]);
-        p.send(format!("PUB {reply} 1\r\n!\r\n"));
-        a.expect("MSG inbox 1 1\r\n!\r\n");
+        p.send(format!("PUB {reply} back 1\r\n!\r\n"));
+        let way_back = a.message().reply.unwrap();
+        reload(&server, &conf(""));
+        publish(&mut p, &[&late]);
+        assert_eq!(publish(&mut a, &[&way_back]), NOTHING);
         a.send("PUB ask.2 inbox 0\r\n\r\n");
         assert!(a.message().headers.starts_with(b"NATS/1.0 503"));
         assert_eq!(received(&mut p), NOTHING);

@@ -68,6 +68,7 @@ pub struct ServiceImport {
     pub latency: Option<Latency>,
     local: Box<[u8]>,
     target: Target,
+    is_built_in: bool,
 }
 
 /// Subject of an imported request in the exporter's account.
@@ -94,6 +95,7 @@ impl ServiceImport {
             latency: export.latency.clone(),
             local: renaming.local,
             target: Target::Renamed(renaming.to_exporter),
+            is_built_in: false,
         })
     }
 
@@ -107,7 +109,14 @@ impl ServiceImport {
             latency: None,
             local: local.as_bytes().into(),
             target,
+            is_built_in: true,
         }
+    }
+
+    /// Returns whether this import of an earlier table needs no right, or is one of `present`.
+    pub(super) fn is_among<'a>(&self, mut present: impl Iterator<Item = &'a Self>) -> bool {
+        let way = (self.exporter, &self.local, &self.target);
+        self.is_built_in || present.any(|it| (it.exporter, &it.local, &it.target) == way)
     }
 
     /// Lets every member of the cluster respond to a request.

@@ -171,6 +171,15 @@ impl Accounts {
         account.services.matching(subject).chain(built_in)
     }
 
+    /// Returns whether `importer` still has an import of an earlier table. Its options for
+    /// responses may have changed.
+    #[cold]
+    pub(crate) fn still_imports(&self, importer: AccountId, import: &ServiceImport) -> bool {
+        let account = self.get(importer).into_iter();
+        let present = account.flat_map(|it| it.services.matching(import.local_pattern()));
+        import.is_among(present.map(|it| &**it))
+    }
+
     /// Returns the import that takes the place of the delivery if a client of the system account
     /// publishes to the API of this server's streams. Such a client could otherwise name any
     /// account in `Nats-Request-Info`.

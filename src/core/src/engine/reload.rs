@@ -25,6 +25,7 @@ impl Engine {
         if let Some(leaves) = &mut self.leaves {
             leaves.reconfigure(&mut self.parts, &config);
         }
+        self.imports.follow_accounts(&config.accounts);
         let cx = &mut self.parts.cx;
         (cx.log.config, cx.log.is_busy) = (Arc::clone(&config), true);
         if config.samples_subjects != cx.config.samples_subjects {

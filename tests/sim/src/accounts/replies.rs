@@ -87,8 +87,7 @@ impl<'a> Exchange<'a> {
         let view = record.view(self.request.sent);
         let is_kept = |&hop: &RuleId| {
             let import = self.rules.import(hop);
-            // One server passes a reply on even if the import is gone.
-            (record.epochs.len() == 1 || view.always_applies(hop))
+            view.always_applies(hop)
                 && view.always_has_account(import.importer)
                 && view.always_has_account(import.exporter)
         };

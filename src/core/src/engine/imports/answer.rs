@@ -71,7 +71,7 @@ impl Imports {
             let Some((_, id)) = parse_reply(cx, subject).filter(|it| it.0 == cx.shard) else {
                 break;
             };
-            subject = &self.replies.find(id, account, cx.now)?.reply;
+            subject = &self.replies.find(id, account, cx)?.reply;
             account = id.importer;
         }
         Some((account, subject))
@@ -107,7 +107,7 @@ impl Imports {
                 parts.cx.quota.charge(IMPORT_WORK);
                 middle.is_watched = parts.interest.has_receivers(account, subject);
             }
-            let Some(request) = self.replies.find(id, account, parts.cx.now) else {
+            let Some(request) = self.replies.find(id, account, &parts.cx) else {
                 break;
             };
             hops.push(Hop {
@@ -213,6 +213,7 @@ impl Imports {
     ) -> Rc<[u8]> {
         let request = Request {
             import: Arc::clone(&hop.import),
+            checked: self.replies.generation().into(),
             responder: hop.id.importer,
             requester: None,
             reply: inbox,

@@ -11,7 +11,7 @@ use super::measurements::{asks_for_measurement, push_mark};
 use super::replies::Request;
 use super::request_info::{RequestInfo, permitted_letters, write_headers};
 use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard};
-use crate::accounts::{Account, AccountId, SERVICE_CHAIN_MAX, ServiceImport};
+use crate::accounts::{Account, AccountId, Accounts, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
 use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::{Parts, send_batches};
@@ -186,6 +186,20 @@ impl Imports {
         if parts.connections[key].is_open() {
             parts.connections[key].has_import_plan = true;
             self.unfinished.insert(key, plan);
+        }
+    }
+
+    /// Ends what the imports that `accounts` lacks have opened.
+    ///
+    /// # Cost
+    /// Visits the steps of the connections that wait. An open request is checked at its next use.
+    pub(crate) fn follow_accounts(&mut self, accounts: &Accounts) {
+        self.replies.begin_generation();
+        for plan in self.unfinished.values_mut() {
+            plan.steps.retain(|step| match step {
+                Step::Request(hop) => accounts.still_imports(hop.importer.id(), &hop.import),
+                Step::Reply(_) | Step::Measurement(_) => true,
+            });
         }
     }
 
@@ -445,6 +459,7 @@ impl Imports {
         let is_measured = tracking.as_ref().is_some_and(|it| it.lacks_responder());
         let request = Request {
             import: Arc::clone(&hop.import),
+            checked: self.replies.generation().into(),
             responder: hop.import.exporter,
             requester: Some(requester),
             reply: plan.text[hop.reply.clone()].into(),

@@ -4,11 +4,13 @@
 //! numbers. The fourth token is the key of the request. Nobody can guess the secret, and only the
 //! account that has got the request can use it. `.<server>.T` follows if the latency is measured.
 //!
-//! A reply that has a reply subject counts as a request in the other direction.
+//! A reply that has a reply subject counts as a request in the other direction. A request of
+//! either direction gets no reply while its import does not exist.
 //!
 //! The memory is limited for each importing account, and for the shard. A new request beyond a
 //! limit replaces those of its own account that would expire first.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use ahash::RandomState;
 
 use super::latency::Tracking;
 use crate::accounts::{AccountId, ResponseType, ServiceImport};
+use crate::engine::context::Context;
 use crate::interest::ConnKey;
 use crate::time::Time;
 
@@ -93,6 +96,8 @@ impl ReplyId {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) import: Arc<ServiceImport>,
+    /// Latest [generation](Replies::generation) that is known to have the import.
+    pub(super) checked: Cell<u32>,
     /// Account whose clients may reply.
     pub(super) responder: AccountId,
     /// Connection that has published the request. `None` if the request is itself a reply.
@@ -122,6 +127,7 @@ pub(super) struct Replies {
     bytes: usize,
     secrets: RandomState,
     count: u64,
+    generation: u32,
     next_sweep: Time,
     /// Account at which the search for expired requests continues.
     swept: AccountId,
@@ -141,9 +147,19 @@ impl Replies {
                 seed.rotate_left(42),
             ),
             count: 0,
+            generation: 0,
             next_sweep: Time::NEVER,
             swept: AccountId::DEFAULT,
         }
+    }
+
+    /// Returns a number that changes with each new table of accounts.
+    pub(super) fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    pub(super) fn begin_generation(&mut self) {
+        self.generation = self.generation.wrapping_add(1);
     }
 
     /// Returns `false` if the connection `key` in `account` has no open request.
@@ -195,9 +211,18 @@ impl Replies {
     }
 
     /// Returns the request that a message in the account `responder` answers.
-    pub(super) fn find(&self, id: ReplyId, responder: AccountId, now: Time) -> Option<&Request> {
+    pub(super) fn find(&self, id: ReplyId, responder: AccountId, cx: &Context) -> Option<&Request> {
         let request = self.requests.get(&self.key_of(id));
-        request.filter(|request| request.responder == responder && now < request.expires)
+        let request = request.filter(|it| it.responder == responder && cx.now < it.expires)?;
+        if request.checked.get() != self.generation {
+            let is_way_back = responder != request.import.exporter;
+            let importer = if is_way_back { responder } else { id.importer };
+            if !cx.config.accounts.still_imports(importer, &request.import) {
+                return None;
+            }
+            request.checked.set(self.generation);
+        }
+        Some(request)
     }
 
     /// Takes the measurement out of a request.
