@@ -85,6 +85,20 @@ fn a_message_keeps_its_subject_if_the_new_one_is_invalid() {
 }
 
 #[test]
+fn a_mapping_cannot_multiply_a_long_subject() {
+    let account = named("A").mapping("s.*", &["$1"; 20].join("."));
+    let accounts = compile(AccountsSpec::of([account.mapping("p.*", "$1")]));
+    for (source, len, expected) in [
+        ("s", 1600, 32_019),
+        ("s", 1700, 1702),
+        ("p", 50_000, 50_000),
+    ] {
+        let subject = format!("{source}.{}", "x".repeat(len));
+        assert_eq!(mapped(&accounts, &subject, 0).unwrap().len(), expected);
+    }
+}
+
+#[test]
 fn the_most_specific_source_wins_in_any_order() {
     let mut mappings = [
         ("a.b.c", "literal"),

@@ -5,6 +5,9 @@ use super::pattern::is_clean;
 use crate::rng::Rng;
 use crate::subject::{TOKEN_SEPARATOR, matches, tokens};
 
+/// Length in bytes to which a subject may grow. It is half of the longest line on a route.
+const SUBJECT_BYTES_MAX: usize = 32 * 1024;
+
 /// Rule that rewrites the subjects that match a pattern, which is called its *source*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transform(Box<[Function]>);
@@ -50,7 +53,7 @@ impl SubjectTransform {
     /// Appends the new subject. `seed` decides the results of the function `random`.
     ///
     /// Returns `false` and appends nothing if `subject` does not match the source, or if the result
-    /// has an empty token, a blank or a control character.
+    /// is too long, or has an empty token, a blank or a control character.
     pub fn apply(&self, subject: &[u8], seed: u64, out: &mut Vec<u8>) -> bool {
         let mut rng = Rng::new(seed);
         matches(self.source.as_bytes(), subject)
@@ -105,9 +108,9 @@ impl Transform {
     /// Appends the new subject for a subject that matches the source. `random` returns a number
     /// below its argument.
     ///
-    /// Returns `false` and appends nothing if the result has an empty token, a blank, a control
-    /// character or a `>` before its end. Other wildcards pass, because the requests of JetStream
-    /// contain patterns.
+    /// Returns `false` and appends nothing if the result is too long, or has an empty token, a
+    /// blank, a control character or a `>` before its end. Other wildcards pass, because the
+    /// requests of JetStream contain patterns.
     pub(super) fn apply(
         &self,
         subject: &[u8],
@@ -120,6 +123,11 @@ impl Transform {
                 out.push(TOKEN_SEPARATOR);
             }
             function.write(subject, &mut random, out);
+            let len = out.len() - start;
+            if len > SUBJECT_BYTES_MAX && len > subject.len() {
+                out.truncate(start);
+                return false;
+            }
         }
         let is_valid = is_clean(&out[start..]);
         if !is_valid {
