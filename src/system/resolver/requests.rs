@@ -198,20 +198,15 @@ fn push(
     if options.directory.is_none() && !options.preload.contains_key(account) {
         return Ok("jwt update skipped".into());
     }
-    let limits_data = jwt.terms().limits_data;
-    if limits_data && tenants.is_system(account) {
-        return Err(
-            "a limit in data is not supported, and would lock out the system account".into(),
-        );
-    }
+    let answer = match jwt.flaws() {
+        Some(flaws) => format!("jwt updated, but {flaws}"),
+        None => "jwt updated".into(),
+    };
     store.push(&jwt)?;
     tenants.update(jwt, Timestamp::now().as_second());
     store.sync()?;
     debug!("The JWT of account {account} was pushed");
-    Ok(match limits_data {
-        true => "jwt updated, but it admits nobody: a limit in data is not supported".into(),
-        false => "jwt updated".into(),
-    })
+    Ok(answer)
 }
 
 fn delete(request: &str, store: &mut Store, tenants: &mut Tenants) -> Result<String, String> {

@@ -206,14 +206,9 @@ impl Tenants {
     pub(super) fn compile(&mut self, now: i64) -> Option<Update> {
         self.changed.first()?;
         let (mut specs, mut warnings) = (Vec::new(), Vec::new());
-        for key in self
-            .replaced
-            .iter()
-            .filter(|it| self.terms(it).is_some_and(|it| it.limits_data))
-        {
-            warnings.push(format!(
-                "Account {key} admits nobody, because a limit in data is not supported"
-            ));
+        for key in &self.replaced {
+            let flaws = self.jwt(key).and_then(AccountJwt::flaws);
+            warnings.extend(flaws.map(|it| format!("Account {key} is loaded, but {it}")));
         }
         let warning = |key: &str, why: String| format!("An import of account {key} is off: {why}");
         // If a new JWT closes a cycle, its own import must be the one that is off.

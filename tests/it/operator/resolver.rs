@@ -179,7 +179,8 @@ fn lost_directory_closes_nobody_and_no_push_locks_the_operator_out() {
     fs::remove_file(file(&directory, SYSTEM, "jwt")).unwrap();
     reload(&server, &text);
     let limited = SYSTEM.jwt(json!({"nats": {"limits": {"data": 1}}}));
-    assert!(try_push(&server, &limited).contains("lock out"));
+    push(&server, &limited);
+    SYSTEM.client(&server);
     server.kill();
     fs::write(
         file(&directory, SYSTEM, "jwt"),
@@ -212,4 +213,36 @@ fn push_that_closes_a_cycle_loses_its_own_import_until_the_cycle_ends() {
     assert_eq!([A, B, c].map(is_off), [true, false, false]);
     link(B, None);
     assert_eq!([A, c].map(is_off), [false; 2]);
+}
+
+#[test]
+fn streamed_responses_end_with_the_right_to_their_import() {
+    let directory = TempDir::new().unwrap();
+    let server = start(&full(directory.path(), ""));
+    let exporter = |mut export: Value| {
+        export["type"] = "service".into();
+        export["subject"] = "feed".into();
+        export["response_type"] = "Stream".into();
+        A.jwt(json!({"nats": {"exports": [export]}}))
+    };
+    let claims = json!({"nats": {"kind": "service", "subject": "feed"}});
+    let token = issue("activation", &B.id(), claims, &A.key());
+    let import = json!({"type": "service", "account": A.id(), "subject": "feed", "token": token});
+    let importer = B.jwt(json!({"nats": {"imports": [import]}}));
+    let revoking = exporter(json!({"token_req": true, "revocations": {"*": 1}}));
+    for end in [revoking, A.jwt(json!({})), B.jwt(json!({}))] {
+        push(&server, &exporter(json!({})));
+        push(&server, &importer);
+        let (mut a, mut b) = (A.client(&server), B.client(&server));
+        a.subscribe("feed", 2);
+        b.send("PUB feed r 0\r\n\r\n");
+        let response = format!("PUB {} 1\r\n!\r\n", a.message().reply.unwrap());
+        push(&server, &exporter(json!({"token_req": true})));
+        a.send(&response);
+        b.expect("MSG r 1 1\r\n!\r\n");
+        push(&server, &end);
+        a.send(&response);
+        a.ping();
+        b.ping();
+    }
 }

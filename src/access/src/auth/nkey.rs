@@ -104,13 +104,19 @@ pub fn decode(kind: KeyKind, text: &str) -> Result<[u8; 32], PublicKeyError> {
 /// Decodes the nonce signature in a CONNECT message. Returns `None` if it is not valid base64.
 ///
 /// Like nats-server, this accepts unpadded URL-safe base64 and padded standard base64. Unlike
-/// nats-server, it rejects line breaks and non-zero trailing bits, which no client sends. Checking
+/// nats-server, it rejects non-zero trailing bits, which no client sends. Checking
 /// the length (64 bytes) is left to [`verify`].
 pub fn decode_signature(text: &str) -> Option<Vec<u8>> {
+    let text = without_line_ends(text.as_bytes());
     BASE64URL_NOPAD
-        .decode(text.as_bytes())
-        .or_else(|_| BASE64.decode(text.as_bytes()))
+        .decode(&text)
+        .or_else(|_| BASE64.decode(&text))
         .ok()
+}
+
+/// Removes CR and LF from a text in base64, as Go's decoder does.
+pub(super) fn without_line_ends(text: &[u8]) -> Vec<u8> {
+    Vec::from_iter(text.iter().copied().filter(|byte| !b"\r\n".contains(byte)))
 }
 
 /// Verifies an Ed25519 signature of `nonce` against the key `public`. Takes about 50 µs.

@@ -121,11 +121,8 @@ pub(super) fn update(
     compiler.errors
 }
 
-/// Checks the parts of an account that do not depend on other accounts.
-///
-/// # Errors
-/// Returns the first mistake.
-pub fn check_account(spec: &AccountSpec) -> Result<(), AccountError> {
+/// Returns the mistakes in the parts of an account that do not depend on other accounts.
+pub fn check_account(spec: &AccountSpec) -> Vec<AccountError> {
     let mut errors = export_errors(spec, |_| true);
     for (index, import) in spec.imports.iter().enumerate() {
         let checked = match is_clean(import.subject.as_bytes()) {
@@ -135,7 +132,7 @@ pub fn check_account(spec: &AccountSpec) -> Result<(), AccountError> {
         errors.extend(checked.err().map(|why| import_error(spec, index, &why)));
     }
     mappings(spec, None, &mut errors);
-    errors.into_iter().next().map_or(Ok(()), Err)
+    errors
 }
 
 /// Moves the configured accounts out of `spec`, and adds the built-in ones.

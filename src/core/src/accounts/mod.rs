@@ -39,7 +39,7 @@ pub use compile::check_account;
 pub use error::{AccountError, Part};
 pub use id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT};
 pub use import::{ServiceImport, StreamImport};
-pub use pattern::intersection;
+pub use pattern::{intersection, is_clean};
 pub use seats::Seats;
 pub use spec::{
     AccountLimits, AccountSpec, AccountsSpec, DEFAULT_RESPONSE_THRESHOLD, DestinationSpec,

@@ -3,7 +3,7 @@
 use crate::subject::{TOKEN_SEPARATOR, has_wildcard, is_valid_subscription, tokens};
 
 /// Returns whether `text` is a valid pattern without blanks and control characters.
-pub(super) fn is_clean(text: &[u8]) -> bool {
+pub fn is_clean(text: &[u8]) -> bool {
     let is_visible = |&byte: &u8| byte > b' ' && byte != 0x7f;
     text.iter().all(is_visible) && is_valid_subscription(text)
 }

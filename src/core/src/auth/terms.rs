@@ -90,8 +90,6 @@ pub struct AccountTerms {
     pub revocations: Revocations,
     /// Whether a JWT without a signature of the nonce may admit.
     pub allows_bearer: bool,
-    /// Whether the account limits `data`, which no server enforces.
-    pub limits_data: bool,
     /// Permissions of the users who have none of their own.
     pub default_permissions: Option<Rules>,
     /// The service that decides about the logins.

@@ -89,6 +89,7 @@ pub(in crate::auth) fn log_in(
     let errors = table.update(vec![jwts[1].spec(find, NOW).0, spec]);
     let warnings = denials
         .iter()
+        .chain(jwts.iter().filter_map(|it| it.flaws()))
         .map(Denial::to_string)
         .chain(errors.into_iter().map(|it| it.reason));
     let mut shown = Credentials {

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use gnatsd_core::accounts::{
-    AccountLimits, AccountSpec, DestinationSpec, MappingSpec, check_account,
-};
+use gnatsd_core::accounts::{AccountLimits, AccountSpec, DestinationSpec, MappingSpec, Part};
 use gnatsd_core::auth::{AccountTerms, AuthService, Label, Scope};
 use gnatsd_core::stream_limits::{AccountLimits as StreamLimits, Quota};
 use jiff::Timestamp;
@@ -13,6 +11,7 @@ use serde_json::Value;
 
 use super::denial::{Denial, demand};
 use super::fields::{Fields, as_object, as_objects, decode_key};
+use super::flaws::Flaws;
 use super::operator::Trust;
 use super::sharing::{self, Export, Import};
 use super::token::{Claims, expiry, revocations, unverified_claims};
@@ -55,6 +54,7 @@ pub struct AccountJwt {
     exports: Vec<Export>,
     imports: Vec<Import>,
     quota: Option<Quota>,
+    flaws: Option<Denial>,
 }
 
 impl AccountJwt {
@@ -81,14 +81,13 @@ impl AccountJwt {
             signers,
             revocations: revocations(nats)?,
             allows_bearer: !limits.flag("disallow_bearer")?,
-            limits_data: limits.number("data")? > 0,
             default_permissions: user::rules(nats.object("default_permissions")?, None)?,
             service: auth_service(nats.object("authorization")?)?,
         });
-        let exports = sharing::exports(nats)?;
-        let imports = sharing::imports(nats, key)?;
+        let mut exports = sharing::exports(nats)?;
+        let mut imports = sharing::imports(nats, key)?;
         let quota = quota(limits)?;
-        let spec = AccountSpec {
+        let mut spec = AccountSpec {
             name: key.into(),
             limits: AccountLimits {
                 connections_max: limits.limit("conn")?,
@@ -102,15 +101,25 @@ impl AccountJwt {
             uses_jetstream: quota.is_some(),
             terms: Some(Arc::clone(&terms)),
         };
-        check_account(&spec)
-            .map_err(|it| Denial::fault("a subject is invalid").quoting(&it.reason))?;
+        let flaws = Flaws::of(&spec)?;
+        flaws.remove_from(&mut exports, Part::Export);
+        flaws.remove_from(&mut spec.exports, Part::Export);
+        flaws.remove_from(&mut imports, Part::Import);
+        flaws.remove_from(&mut spec.imports, Part::Import);
+        flaws.remove_from(&mut spec.mappings, Part::Mapping);
         Ok(AccountJwt {
             spec,
             terms,
             exports,
             imports,
             quota,
+            flaws: flaws.summary(),
         })
+    }
+
+    /// Returns why some entries of the JWT are left out, if any are.
+    pub fn flaws(&self) -> Option<&Denial> {
+        self.flaws.as_ref()
     }
 
     /// Returns the public key of the account, which is its name.
@@ -242,7 +251,14 @@ fn mappings(nats: Fields<'_>) -> Result<Vec<MappingSpec>, Denial> {
         let destinations = list
             .into_iter()
             .map(destination)
-            .collect::<Result<_, Denial>>()?;
+            .collect::<Result<Vec<_>, Denial>>()?;
+        let mut totals = BTreeMap::new();
+        for destination in &destinations {
+            let total = totals.entry(&destination.cluster).or_insert(0);
+            *total += usize::from(destination.weight);
+            demand(*total <= 100, "the total weight of a mapping is over 100")
+                .map_err(|it| it.quoting(&source))?;
+        }
         mappings.push(MappingSpec {
             source,
             destinations,
@@ -253,16 +269,13 @@ fn mappings(nats: Fields<'_>) -> Result<Vec<MappingSpec>, Denial> {
 
 fn quota(limits: Fields<'_>) -> Result<Option<Quota>, Denial> {
     let has_storage = |it: &StreamLimits| it.max_memory != Some(0) || it.max_storage != Some(0);
-    let plain = Some(stream_limits(limits)?).filter(has_storage);
     let mut tiers = BTreeMap::new();
     for (name, tier) in limits.entries("tiered_limits", as_object)? {
-        demand(
-            plain.is_none(),
-            "tiered_limits excludes other limits of JetStream",
-        )?;
         demand(!name.is_empty(), "a tier has no name")?;
         tiers.insert(name, stream_limits(tier)?);
     }
+    // Go's library drops the plain limits beside tiers.
+    let plain = Some(stream_limits(limits)?).filter(|it| tiers.is_empty() && has_storage(it));
     let tiered = tiers
         .values()
         .any(has_storage)

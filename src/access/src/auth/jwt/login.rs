@@ -261,10 +261,6 @@ fn check_standing(user: &Origin, account: &AccountTerms) -> Result<(), (Notice, 
         _ if user.is_bearer && !account.allows_bearer => {
             (Notice::Violation, "the account has disallow_bearer")
         }
-        _ if account.limits_data => (
-            Notice::Violation,
-            "the account's limit in data is not supported",
-        ),
         _ if !user.is_kept_from_service && is_kept_from_service(&user.key, account) => {
             (Notice::Silence, "it now needs the auth service")
         }

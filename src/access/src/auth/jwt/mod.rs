@@ -13,6 +13,7 @@ mod account;
 mod answer;
 mod denial;
 mod fields;
+mod flaws;
 mod login;
 mod operator;
 mod restrictions;

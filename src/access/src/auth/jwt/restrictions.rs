@@ -30,9 +30,6 @@ pub(super) fn check(nats: Fields<'_>, login: &Circumstances) -> Result<Duration,
     if nats.flag("proxy_required")? {
         return Err(Denial::fault("proxy_required is not supported"));
     }
-    if nats.number("data")? > 0 {
-        return Err(Denial::fault("a limit in data is not supported"));
-    }
     check_connection_type(&nats.texts("allowed_connection_types")?, login.kind)?;
     let networks = match nats.text("src") {
         Ok(text) => text

@@ -282,7 +282,12 @@ fn activation(token: &str, import: &ImportSpec, importer: &str) -> Result<Activa
     )?;
     let subject = nats.text("subject")?;
     let includes = is_valid_subscription(subject.as_bytes()) && covers(subject, &import.subject);
-    demand(includes, "subject does not include the import")?;
+    // An import with an invalid subject is left out anyway.
+    let is_usable = is_valid_subscription(import.subject.as_bytes());
+    demand(
+        includes || !is_usable,
+        "subject does not include the import",
+    )?;
     Ok(Activation {
         label: claims.label()?,
         times: [fields.number("nbf")?, expiry(fields)?],

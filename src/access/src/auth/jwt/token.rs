@@ -54,7 +54,9 @@ impl Claims {
         }
         let issuer = fields.text("iss")?;
         let key = decode_key("iss", issuer_kind, issuer)?;
-        let signature = BASE64URL_NOPAD.decode(signature).unwrap_or_default();
+        let signature = BASE64URL_NOPAD
+            .decode(&nkey::without_line_ends(signature))
+            .unwrap_or_default();
         if !nkey::verify(&key, &token[..header.len() + 1 + body.len()], &signature) {
             return Err(Denial::fault(format!(
                 "the signature is not that of {issuer}"

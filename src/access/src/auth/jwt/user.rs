@@ -137,8 +137,9 @@ fn access_lists(
     };
     let allow = entries("allow")?;
     let deny = entries("deny")?;
-    // As in nats-server, an empty list allows nothing beside a denial, and is ignored without one.
-    let has_allow = !lists.list("allow")?.is_empty() || !deny.is_empty() && lists.has("allow");
+    // As in nats-server, an empty list is ignored, except beside a denial in `pub`.
+    let has_allow =
+        !lists.list("allow")?.is_empty() || side == "pub" && !deny.is_empty() && lists.has("allow");
     Ok(AccessLists {
         allow: has_allow.then_some(allow),
         deny,

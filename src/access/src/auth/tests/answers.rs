@@ -110,7 +110,6 @@ fn each_broken_or_unfulfilled_field_of_the_user_refuses() {
         ["nats.issuer_account", PARTIES.issuer.public(), "operator"],
         ["nats.proxy_required", true, "not supported"],
         ["nats.Proxy_Required", true, "not supported"],
-        ["nats.data", 1, "not supported"],
         ["nats.subs", -2, "subs is below"],
         ["nats.payload", 1.5, "payload has the wrong type"],
         ["nats.pub", ["a"], "pub has the wrong type"],
@@ -186,6 +185,12 @@ fn missing_values_mean_what_they_mean_in_go() {
         .rules
         .unwrap();
     assert_eq!(rules.publish.allow, Some(Vec::new()));
+    let rules = rights("nats.sub", json!({"allow": [], "deny": ["a"]})).rules;
+    assert_eq!(rules.unwrap().subscribe.allow, None);
+    assert_eq!(
+        rights("nats.data", json!(1)),
+        rights("nats.data", json!(-1))
+    );
     let rules = rights("nats.resp", json!({"max": -1})).rules.unwrap();
     assert_eq!(rules.publish.allow, Some(Vec::new()));
     assert_eq!(

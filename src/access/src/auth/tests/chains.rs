@@ -193,12 +193,11 @@ fn each_broken_field_of_the_account_refuses() {
         ["nats.revocations.*", 99, "admitted"],
         ["nats.revocations.*", "now", "wrong type"],
         ["nats.limits.conn", -2, "conn is below -1"],
-        ["nats.limits.data", 1, "data is not supported"],
+        ["nats.limits.data", 1, "admitted"],
         ["nats.limits.imports", 1, "more than 1 imports"],
-        ["nats.limits.tiered_limits.R1", {}, "excludes"],
+        ["nats.limits.tiered_limits.R1", {}, "admitted"],
         ["nats.default_permissions.pub.deny", ["a..b"], "invalid"],
         ["nats.mappings.old.0.weight", 356, "total weight"],
-        ["nats.mappings.old.0.subject", "a b", "mapping"],
         ["nats.authorization.auth_users", ["$SIGNER"], "invalid"],
         ["nats.authorization.allowed_accounts", ["*"], "needs"],
         ["nats.authorization.xkey", "$USER", "xkey is invalid"],
@@ -207,7 +206,6 @@ fn each_broken_field_of_the_account_refuses() {
         ["nats.imports.0.account", "$G", "account is invalid"],
         ["nats.imports.0.account", "$STRANGER", "not from the"],
         ["nats.imports.0.subject", "data.*.b", "does not include"],
-        ["nats.imports.0.local_subject", "in.$2", "local subject"],
         ["nats.imports.0.to", "x", "both local_subject and to"],
         ["nats.imports.0.share", true, "only a service"],
     ]);
@@ -215,10 +213,46 @@ fn each_broken_field_of_the_account_refuses() {
 }
 
 #[test]
+fn unusable_entry_grants_nothing_and_hides_no_revocation() {
+    let rest = |chain: Chain| {
+        assert!(refusal(chain.clone().with("account.nats.revocations.*", 100)).contains("revoked"));
+        let Admitted {
+            account, warnings, ..
+        } = chain.log_in().unwrap();
+        assert!(
+            warnings.concat().contains("1 of its exports"),
+            "{warnings:?}"
+        );
+        assert!(account.answers_imports());
+        let maps = account.map(b"old", |_| 0, &mut Vec::new());
+        format!("streams {}, maps {maps}", account.streams().len())
+    };
+    let (no_mapping, no_import) = ("streams 1, maps false", "streams 0, maps true");
+    let table = json!([
+        ["mappings.old.0.subject", "a b", no_mapping],
+        ["mappings.old.0.subject", "{{account-hash()}}", no_mapping],
+        ["mappings.old.0.subject", "x".repeat(1025), no_mapping],
+        ["imports.0.local_subject", "in.$2", no_import],
+        ["imports.0.subject", "other.>.b", no_import],
+    ]);
+    Chain::named("plain").check_rows("account.nats", &table, rest);
+    let table = json!([
+        ["subject", "", no_import],
+        ["subject", "data.>.b", no_import]
+    ]);
+    Chain::named("plain").check_rows("exporter.nats.exports.0", &table, rest);
+}
+
+#[test]
+fn line_ends_after_signatures_are_skipped() {
+    let tokens = Chain::named("plain").tokens().map(|it| it + "\r\n");
+    assert!(log_in_with(&tokens, &(key("$USER").sign(NONCE) + "\n")).is_ok());
+}
+
+#[test]
 fn each_broken_field_of_an_export_refuses() {
     let table = json!([
         ["limits.exports", 2, "forbid wildcards"],
-        ["exports.0.subject", "", "invalid subject"],
         ["exports.0.response_type", "Stream", "no responses"],
         ["exports.0", {"type": "service", "subject": "own.x"}, "contains another"],
         ["exports.1.response_type", "Many", "unknown"],

@@ -60,8 +60,12 @@ impl Draft {
         };
         for (key, jwt) in &resolver.preload {
             let text = match AccountJwt::read(jwt, trust, Timestamp::now()) {
-                Ok(jwt) if jwt.terms().limits_data => "a limit in data is not supported".to_owned(),
-                Ok(_) => continue,
+                Ok(jwt) => {
+                    if let Some(flaws) = jwt.flaws() {
+                        findings.ignore(position, &format!("account {key} is valid, but {flaws}"));
+                    }
+                    continue;
+                }
                 Err(denial) => denial.to_string(),
             };
             let text = format!("the JWT of account {key} admits nobody: {text}");
