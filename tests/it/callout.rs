@@ -207,14 +207,18 @@ fn logins_beyond_the_limit_are_refused_at_once_and_the_service_still_gets_in() {
 }
 
 #[test]
-fn streams_in_the_account_of_the_requests_cause_a_warning() {
+fn remote_in_the_account_of_the_requests_causes_a_warning() {
     let builder = Server::with(Driver::Epoll);
-    let streams = format!("jetstream {{ store_dir: {:?} }}", builder.path("store"));
-    let conf = conf(2, "A {}").replace("AUTH {", "AUTH { jetstream: true,") + &streams;
+    let hub = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let remote = format!(
+        "url: \"nats://{}\", account: AUTH",
+        hub.local_addr().unwrap()
+    );
+    let conf = conf(2, "A {}") + &format!("leafnodes {{ remotes: [{{ {remote} }}] }}");
     builder
         .conf(&conf)
         .start()
-        .wait_log("a stream could store the passwords", TIMEOUT);
+        .wait_log("could read the passwords", TIMEOUT);
 }
 
 #[test]

@@ -166,16 +166,19 @@ fn tls_and_logins(
         }
         PortKind::Client => {
             let maps = maps(&options.tls);
-            let logins = options
-                .authorization
-                .for_port(ConnectionType::Standard, maps);
+            let logins = port_logins(
+                options,
+                &options.authorization,
+                ConnectionType::Standard,
+                maps,
+            );
             (options.tls.clone(), Authenticator::new(&logins, maps))
         }
         PortKind::WebSocket => {
             let port = options.websocket.as_ref()?;
             let maps = maps(&port.tls);
             let logins = port.logins(&options.authorization);
-            let logins = logins.for_port(ConnectionType::WebSocket, maps);
+            let logins = port_logins(options, &logins, ConnectionType::WebSocket, maps);
             (
                 port.tls.as_ref().map(before_info),
                 Authenticator::new(&logins, maps),
@@ -233,6 +236,24 @@ fn verifies_alike(a: &TlsOptions, b: &TlsOptions) -> bool {
         && a.pinned_certs == b.pinned_certs
 }
 
+/// Returns those of the `logins` that work on a port, which `maps` certificates or does not.
+fn port_logins(
+    options: &Options,
+    logins: &Authorization,
+    kind: ConnectionType,
+    maps: bool,
+) -> Authorization {
+    let mut logins = logins.for_port(kind, maps);
+    if !maps
+        && logins.can_map_certificates()
+        && options.maps_single_user(&options.authorization, &logins.user)
+    {
+        // The name of a single user whom a certificate identifies is no secret.
+        logins.users.get_or_insert_default();
+    }
+    logins
+}
+
 /// Builds the authenticator for leaf nodes, given the logins of `clients`.
 fn leaf_authenticator(
     options: &Options,
@@ -241,13 +262,7 @@ fn leaf_authenticator(
     kind: ConnectionType,
 ) -> Result<Authenticator, String> {
     let maps = block.maps_certificates();
-    let maps_clients = options.tls.iter().any(|it| it.verify_and_map)
-        || options.websocket.iter().any(|it| it.maps_certificates());
-    let mut logins = block.logins(clients).for_port(kind, maps);
-    if maps_clients && !maps && logins.can_map_certificates() {
-        // The name of a single user whom a certificate identifies is no secret.
-        logins.users.get_or_insert_default();
-    }
+    let logins = port_logins(options, &block.logins(clients), kind, maps);
     let mut authenticator = Authenticator::new(&logins, maps)?;
     if let Some(account) = &block.account {
         authenticator.admit_all_into(account);

@@ -99,14 +99,22 @@ fn compile_accounts(options: &Options, previous: &Accounts) -> Result<Arc<Accoun
     accounts.map_err(|errors| errors.into_iter().map(|error| error.reason).collect())
 }
 
-/// Returns a warning if a client could read the passwords of others through a stream.
+/// Returns a warning if clients of other servers could read the passwords in a callout.
 fn callout_warning(options: &Options, accounts: &Accounts) -> Option<String> {
-    let callout = options.authorization.callout.as_ref()?;
-    let has_streams =
-        options.jetstream.is_some() && accounts.named(callout.account.as_bytes())?.has_jetstream();
-    let text = "The account of auth_callout has JetStream, so a stream could store the passwords \
-                in the requests: set an xkey, or give the service an account of its own";
-    (has_streams && callout.xkey.is_none()).then(|| text.to_owned())
+    let callout = options.authorization.callout.as_ref();
+    let account = accounts.named(callout.filter(|it| it.xkey.is_none())?.account.as_bytes())?;
+    let mut remotes = options.remotes().iter();
+    let reader = if remotes.any(|it| it.remote.account == *account.name()) {
+        "a remote, so clients of the hub"
+    } else if options.cluster.is_some() && options.jetstream.is_some() && account.has_jetstream() {
+        "JetStream, so a stream on a nats-server member"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "The account of auth_callout has {reader} could read the passwords in the requests: \
+         set an xkey, or give the service an account of its own"
+    ))
 }
 
 /// Returns a warning if logins decide about the accounts of leaves, although the block names one.

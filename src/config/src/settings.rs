@@ -238,6 +238,16 @@ impl Options {
             .any(|it| Some(&it.remote.account) == system)
     }
 
+    /// Returns whether a port identifies its single `user` by a certificate, given the logins of
+    /// `clients`.
+    pub(crate) fn maps_single_user(&self, clients: &Authorization, user: &str) -> bool {
+        let is_user = |logins: &Authorization| logins.user == user && logins.users.is_none();
+        let (mut websocket, mut leaves) = (self.websocket.iter(), self.leaves.iter());
+        self.tls.iter().any(|it| it.verify_and_map) && is_user(clients)
+            || websocket.any(|it| it.maps_certificates() && is_user(&it.logins(clients)))
+            || leaves.any(|it| it.maps_certificates() && is_user(&it.logins(clients)))
+    }
+
     /// Returns whether the server has the ports for connections of this `kind`.
     pub(super) fn accepts(&self, kind: ConnectionType) -> bool {
         self.address(kind.port()).is_some()

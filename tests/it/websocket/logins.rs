@@ -126,12 +126,14 @@ fn an_nkey_signs_the_nonce_of_the_websocket_port() {
 
 #[test]
 fn a_user_of_a_certificate_cannot_log_in_by_name_on_the_other_port() {
+    check_user_of_a_certificate("authorization { timeout: 30, users: [{user: \"a@test\"}] }");
+    check_user_of_a_certificate("authorization { timeout: 30, user: \"a@test\" }");
+}
+
+fn check_user_of_a_certificate(users: &str) {
     both_drivers(|driver| {
         let authority = Authority::new();
-        let (mapping, users) = (
-            TLS.replace('}', ", verify_and_map: true }"),
-            "authorization { timeout: 30, users: [{user: \"a@test\"}] }",
-        );
+        let mapping = TLS.replace('}', ", verify_and_map: true }");
         let server = with_certificates(builder(driver, &mapping, users), &authority).start();
         let answers = ["a@test", "b@test"].map(|email| {
             let identity = authority.client(Subject {

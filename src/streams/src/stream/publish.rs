@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
+use gnatsd_core::auth::CALLOUT_SUBJECT;
+
 use super::batch_checks::CheckedBatch;
 use super::checks::{check_discard_new, check_headers, check_size};
 use super::counters::{self, Counter};
@@ -110,6 +112,10 @@ impl Intake {
         message: Message<'_>,
         buffers: &mut Buffers,
     ) -> Result<(), Fault> {
+        // The requests to an auth service have the passwords of other clients.
+        if message.subject == CALLOUT_SUBJECT.as_bytes() {
+            return Ok(());
+        }
         let subject = self.transformed(message.subject, &mut buffers.subject);
         let record = contents.next_record(subject, message.headers, message.payload);
         let result = if message.reply.ends_with(FAST_BATCH_END) {

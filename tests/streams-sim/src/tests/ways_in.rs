@@ -172,3 +172,17 @@ fn each_way_obeys_each_rule_or_has_a_reason() {
     }
     assert_eq!(faults, []);
 }
+
+#[test]
+fn no_stream_stores_the_requests_to_an_auth_service() {
+    let mut server = Server::default();
+    let transform = json!({"src": "$SYS.REQ.USER.*", "dest": "s.$1"});
+    let config =
+        json!({"subjects": ["$SYS.REQ.USER.*"], "no_ack": true, "subject_transform": transform});
+    server.add_stream("S", config);
+    for name in ["AUTH", "OTHER"] {
+        server.send(&Message::new(&format!("$SYS.REQ.USER.{name}"), name));
+    }
+    server.advance(SECOND);
+    assert_eq!(server.payloads("S"), ["OTHER"]);
+}

@@ -43,13 +43,16 @@ pub(crate) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> {
     if has_plain {
         warnings.push(PLAINTEXT.to_owned());
     }
+    let maps_certificates = draft
+        .options
+        .maps_single_user(&draft.logins.authorization, user);
     let tls = draft.options.tls.as_ref();
-    let maps_certificates = tls.is_some_and(|tls| tls.verify_and_map);
     let websocket = draft.options.websocket.as_ref();
-    let skips_certificate = websocket.is_some_and(|port| {
-        let logins = port.logins(&draft.logins.authorization);
-        !port.maps_certificates() && logins.user == *user && logins.can_map_certificates()
-    });
+    let skips_certificate = tls.is_none_or(|tls| !tls.verify_and_map)
+        || websocket.is_some_and(|port| {
+            let logins = port.logins(&draft.logins.authorization);
+            !port.maps_certificates() && logins.user == *user && logins.can_map_certificates()
+        });
     let text = match users {
         // The users of the list are checked when the file is read.
         Some(_) => None,
@@ -57,9 +60,7 @@ pub(crate) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> {
         None if !token.is_empty() => hash_warning("token", token),
         None if !user.is_empty() && password.is_empty() && maps_certificates => skips_certificate
             .then(|| {
-                format!(
-                    "user {user:?} has no password, the name is enough to log in over WebSocket"
-                )
+                format!("user {user:?} has no password, and can only log in with verify_and_map")
             }),
         None if !user.is_empty() && password.is_empty() => Some(format!(
             "user {user:?} has no password, the name is enough to log in"

@@ -125,7 +125,7 @@ fn user_of_a_certificate_is_reported_if_websocket_asks_for_none() {
         let text = format!("authorization {{ user: joe }}\n{tls}\nwebsocket {{ port: 1, {keys} }}");
         warned(&text, &[])
     };
-    let expected = "user \"joe\" has no password, the name is enough to log in over WebSocket";
+    let expected = "user \"joe\" has no password, and can only log in with verify_and_map";
     assert_eq!(with("no_tls: true"), [format!("t.conf:1:1: {expected}")]);
     assert_eq!(with(tls), [""; 0]);
     assert_eq!(with("no_tls: true, authorization { token: t }"), [""; 0]);
