@@ -59,7 +59,7 @@ use listeners::Listeners;
 use monitoring::{Monitor, active_config};
 use notify::ServiceManager;
 use open_files::{log_open_files_limit, raise_open_files_limit};
-use pid_file::{remove_pid_file, write_pid_file};
+use pid_file::{listen_with_pid_file, remove_pid_file};
 use placement::PlacementThread;
 use ports_file::PortsFile;
 use reload::Reloads;
@@ -250,14 +250,14 @@ impl Server {
         let (listeners, acceptors) = (&mut self.listeners, &mut self.acceptors);
         let (info, ports) = (&self.config.engine.info, &prepared.ports);
         log_server_id(&info.server_id);
-        listeners.listen_for_clients()?;
+        let pid_file = self.options.pid_file.as_deref();
+        listen_with_pid_file(pid_file, || listeners.listen_for_clients())?;
         if let Some(jetstream) = &self.jetstream {
             jetstream.handle().end_loading();
         }
         self.monitor.health().check();
         // Until here, a request for `/healthz` waits in the backlog, except during a long load.
         listeners.serve(|kind| kind == PortKind::Monitor, acceptors, ports)?;
-        write_process_id(&self.options)?;
         listeners.serve(PortKind::has_clients, acceptors, ports)?;
         self.ports_file = PortsFile::write(prepared, &listeners.addresses());
         info!("Server is ready");
@@ -384,12 +384,6 @@ fn watch_certificates(prepared: &Prepared, shards: &[Handle<Control>]) -> Option
     started
         .inspect_err(|e| error!("Certificates are not watched: {}", error_text(e)))
         .ok()
-}
-
-/// Writes the PID file. Call this only after opening all ports, so that a failed startup cannot
-/// overwrite a running server's PID file.
-fn write_process_id(options: &Options) -> Result<(), String> {
-    options.pid_file.as_deref().map_or(Ok(()), write_pid_file)
 }
 
 fn log_start(prepared: &Prepared) {

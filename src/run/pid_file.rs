@@ -34,6 +34,27 @@ pub(super) fn write_pid_file(path: &Path) -> Result<(), String> {
     })
 }
 
+/// Writes the file before the client port listens, because scripts read it as soon as they can
+/// connect. If another server has taken the port meanwhile, the file gets its content back.
+///
+/// # Errors
+///
+/// Returns an error message to log.
+pub(super) fn listen_with_pid_file(
+    path: Option<&Path>,
+    listen: impl FnOnce() -> Result<(), String>,
+) -> Result<(), String> {
+    let Some(path) = path else {
+        return listen();
+    };
+    let previous = path.is_file().then(|| files::read(path, FILE_BYTES_MAX));
+    write_pid_file(path)?;
+    listen().inspect_err(|_| match previous {
+        Some(Ok(id)) => drop(files::create(path, FILE_MODE).and_then(|mut it| it.write_all(&id))),
+        _ => remove_pid_file(path),
+    })
+}
+
 /// Returns whether the file contains anything other than a process ID. NUL bytes are ignored,
 /// because a system crash can leave them behind.
 fn has_other_content(path: &Path) -> bool {
@@ -104,5 +125,21 @@ mod tests {
         remove_pid_file(folder.path());
         remove_pid_file(Path::new("/dev/null"));
         assert!(folder.path().exists() && Path::new("/dev/null").exists());
+    }
+
+    #[test]
+    fn file_precedes_the_port_and_a_failure_restores_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pid");
+        let content = || fs::read_to_string(&path).ok();
+        let fail = || {
+            assert_eq!(content(), Some(own_id()));
+            Err("taken".to_owned())
+        };
+        listen_with_pid_file(Some(&path), fail).unwrap_err();
+        assert_eq!(content(), None);
+        fs::write(&path, "4711").unwrap();
+        listen_with_pid_file(Some(&path), fail).unwrap_err();
+        assert_eq!(content().unwrap(), "4711");
     }
 }
