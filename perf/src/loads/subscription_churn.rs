@@ -7,7 +7,7 @@
 //! little to their latency.
 
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::event::PollFlags;
 
@@ -32,6 +32,9 @@ const SUBSCRIPTIONS_EACH: usize = 10;
 /// Total SUB/UNSUB writes per second across all connections. The rate is prime so that the writes
 /// do not fall into step with the requests.
 const WRITES_PER_SECOND: f64 = 4219.0;
+/// Shortest phase that must reach the rate of changes. In a shorter one, a single pause of this
+/// thread before the end would look like a slow server.
+const JUDGED_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// Number of requests sent per second to measure latency.
 const REQUESTS_PER_SECOND: f64 = 1000.0;
@@ -146,7 +149,7 @@ impl Churn {
         if let Some(progress) = &mut progress {
             progress.finish();
         }
-        if let Some((_, changes)) = &schedules {
+        if let Some((_, changes)) = schedules.filter(|_| begin.elapsed() >= JUDGED_TIME_MIN) {
             let (due, done) = (changes.due(Instant::now()), self.changes - before);
             if done < due / 10 * 9 {
                 return Err(format!("only {done} of {due} subscriptions came and went").into());
