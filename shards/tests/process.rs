@@ -39,6 +39,9 @@ fn run_alone() -> MutexGuard<'static, ()> {
 
 /// Measures this process's CPU usage over the given number of seconds, as a percentage of one CPU.
 fn idle_percent(seconds: u64) -> f64 {
+    // The setup must not count. The clock adds the time of another thread only when that sleeps or
+    // gets a tick, and the harness starts the thread of the next test at about this moment.
+    thread::sleep(Duration::from_millis(100));
     let begin = (Instant::now(), support::cpu_time());
     thread::sleep(Duration::from_secs(seconds));
     let spent = support::cpu_time() - begin.1;
