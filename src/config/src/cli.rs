@@ -35,7 +35,7 @@ pub enum ValueKind {
     Bool,
     /// Boolean whose value may also be the next argument, as in `--no_advertise true`.
     BoolOrWord,
-    /// Whole number.
+    /// The flag takes a whole number.
     Int,
     /// Any text.
     Text,

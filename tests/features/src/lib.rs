@@ -1,4 +1,4 @@
-//! Gives the dependencies the same features in the tests of each package. This crate has no code.
+//! A crate without code, through which the tests of all packages share one build of dependencies.
 //!
 //! Cargo enables the features that the selected packages ask for. `cargo test -p gnatsd-core` would
 //! therefore compile some dependencies again after `cargo test --workspace`, and all above them.

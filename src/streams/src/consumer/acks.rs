@@ -182,6 +182,11 @@ impl AckState {
         self.deaths.park(number, runtime)
     }
 
+    /// See [`Deaths::end_series`].
+    pub(super) fn end_series(&mut self) {
+        self.deaths.end_series();
+    }
+
     /// See [`Deaths::unpark`].
     pub(super) fn unpark(&mut self, runtime: &Runtime) {
         self.deaths.unpark(runtime);

@@ -153,7 +153,10 @@ impl Consumer {
         }
         self.check_parking(context);
         let Some((sequence, first)) = self.acks.deaths().next(0) else {
-            self.sender.stall = None;
+            // The waiting messages were removed, and a backup may bring them back.
+            if self.sender.stall.take().is_some() {
+                self.acks.end_series();
+            }
             self.sender.lacks_storage = false;
             return Ok(false);
         };

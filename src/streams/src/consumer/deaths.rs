@@ -86,6 +86,11 @@ impl Deaths {
         Some(sequence)
     }
 
+    /// Gives later deaths another series, so that their receipts count for no earlier one.
+    pub(super) fn end_series(&mut self) {
+        self.series = None;
+    }
+
     /// Lets the parked messages wait for their turn again, behind all others.
     pub(super) fn unpark(&mut self, runtime: &Runtime) {
         for (_, sequence) in std::mem::take(&mut self.parked) {

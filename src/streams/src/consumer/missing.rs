@@ -49,7 +49,7 @@ impl Missing {
         !self.deaths.contains_key(&sequence) && self.suspended.remove(&sequence).is_some()
     }
 
-    /// Takes the first suspended message out.
+    /// Removes and returns the first suspended message.
     pub(super) fn resume(&mut self) -> Option<(u64, Unacknowledged, Option<Death>)> {
         let (sequence, message) = self.suspended.pop_first()?;
         Some((sequence, message, self.deaths.remove(&sequence)))

@@ -356,8 +356,8 @@ impl Contents {
         self.runtime.pace(8 + work).await;
     }
 
-    /// Takes a message from the store. If its subject has a full history, that has replaced all
-    /// older lost values, which must not return in its place.
+    /// Removes a message from the store. A subject with a full history has displaced its older lost
+    /// messages, so they must not return in place of this one.
     async fn remove_beside_losses(&mut self, entry: &Entry) {
         let count = self.store.subjects().get(entry.subject).count;
         let filter = Filter::literal(self.store.subjects().name(entry.subject));

@@ -146,7 +146,7 @@ impl Contents {
         self.secure_files(directory, &verdicts).await
     }
 
-    /// Takes the consumers out of the journal.
+    /// Creates the consumers from their states, which it removes from `journal`.
     async fn load_consumers(
         &mut self,
         journal: &mut Journal,

@@ -1,4 +1,4 @@
-//! Who may send dead letters to a stream, and storing them.
+//! Checks the right to send dead letters to a stream, and stores them.
 
 use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
 
@@ -15,6 +15,10 @@ use crate::store::Fault;
 
 /// Key in the metadata of a stream. It names the streams whose dead letters anybody may send to it.
 const CONSENT_KEY: &str = "gnatsd.dead_letters_from";
+
+/// Bytes by which letters that replace their originals may exceed the quota. A letter is larger
+/// than its original, so a full account with only dead messages would otherwise never drain.
+const OVERDRAFT_BYTES: u64 = 64 << 10;
 
 /// Checks that `caller` may give a consumer of `origin` the subject for dead letters in `config`.
 pub(super) fn check_right(
@@ -134,7 +138,8 @@ async fn store(
         intake.check_allowance(contents, Demand::Definition, Receipts::STATE_BYTES)?;
     }
     let mut buffer = Vec::new();
-    let mut freed = 0;
+    let frees_quota = letters.is_move && letters.storage == contents.config().storage;
+    let mut freed = if frees_quota { OVERDRAFT_BYTES } else { 0 };
     for letter in &letters.list {
         let mut result = Ok(());
         if letter.number > contents.receipts().last(key) {

@@ -13,12 +13,18 @@ pub(super) fn begin(server: &mut Server) -> Value {
 
 /// Receives the archive, and then deletes the stream.
 pub(super) fn download(server: &mut Server) -> Vec<u8> {
+    let archive = save(server);
+    server.api("STREAM.DELETE.S", Value::Null);
+    archive
+}
+
+/// Works like [`download`], but keeps the stream.
+pub(super) fn save(server: &mut Server) -> Vec<u8> {
     let (inbox, mut archive) = (server.subscribe("to"), Vec::new());
     for _ in 0..1000 {
         for chunk in server.received(inbox) {
             if chunk.payload.is_empty() {
                 assert_eq!(chunk.status(), "204");
-                server.api("STREAM.DELETE.S", Value::Null);
                 return archive;
             }
             server.send(&Message::new(&chunk.reply, ""));

@@ -2,7 +2,7 @@
 
 use gnatsd_streams::simulated::Fault;
 
-use super::backups::{begin, download, restore};
+use super::backups::{begin, download, restore, save};
 use super::*;
 
 fn worker(subject: &str) -> Value {
@@ -376,4 +376,33 @@ fn letter_above_half_of_the_quota_moves_or_lets_others_pass() {
         assert_eq!(server.state("D")["messages"], letters);
         assert!(server.report().usage.storage <= 10_000);
     }
+}
+
+#[test]
+fn full_account_with_only_dead_messages_drains() {
+    let mut server = with_queue("file");
+    server.set_quota(2000);
+    server.add_stream("D", json!({"max_msgs": 2}));
+    while server.code(Message::new("s.a", "")) == 0 {}
+    let jobs = answer(&mut server, "S.C", "+TERM");
+    assert_eq!(server.state("D")["last_seq"], jobs.len());
+    assert_eq!(server.state("S")["messages"], 0);
+}
+
+#[test]
+fn purged_dead_message_gets_its_letter_after_a_restore() {
+    let mut server = with_queue("file");
+    server.fill([0]);
+    answer(&mut server, "S.C", "+TERM");
+    let request = begin(&mut server);
+    let archive = save(&mut server);
+    server.api("STREAM.PURGE.S", Value::Null);
+    server.add_stream("D", json!({}));
+    server.fill([1]);
+    answer(&mut server, "S.C", "+TERM");
+    server.advance(2 * SECOND);
+    server.api("STREAM.DELETE.S", Value::Null);
+    assert_eq!(restore(&mut server, &request, &archive), 0);
+    server.advance(2 * SECOND);
+    assert_eq!(texts(&server.read_all("D")), ["1", "0"]);
 }
