@@ -69,6 +69,14 @@ groups:
           summary: "{{ $labels.server_id }}: A stream is offline or refuses changes{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The log has the reason. Repair the disk or the files and restart the server, or delete the stream and restore a backup."
 
+      - alert: GnatsdResolverSilent
+        expr: gnatsd_health_cause{cause="resolver_silent"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The resolver does not answer{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Check the disk of its directory. After a restart, push the latest JWTs again."
+
       - alert: GnatsdDiskFull
         expr: gnatsd_health_cause{cause="disk_full"} == 1
         for: 0m
@@ -187,7 +195,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: The resolver cannot take new JWTs{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Repair its directory and push again, or preload the system account."
+          description: "Repair its directory, or preload the system account."
+
+      - alert: GnatsdJwtNotApplied
+        expr: gnatsd_health_cause{cause="jwt_not_applied"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Older rights of an account may be in force{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Push a valid JWT of the account, or delete it again, while all members are up."
 
       - alert: GnatsdJwtExpiring
         expr: gnatsd_health_cause{cause="jwt_expiring"} == 1

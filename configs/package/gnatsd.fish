@@ -39,7 +39,7 @@ reload\t''
 ldm\t''"
 complete -c gnatsd -l sd -l store_dir -d 'The same as `jetstream.store_dir`.' -r -f -a "(__fish_complete_directories)"
 complete -c gnatsd -l tls -d 'Enables TLS with the certificate that other flags name. `--tls=false` disables TLS.'
-complete -c gnatsd -l tlsverify -d 'Whether clients must present a certificate. Routes always need one, and the monitoring port never asks for one.'
+complete -c gnatsd -l tlsverify -d 'Whether clients must present a certificate. With `optional`, they may connect without one, but not with an untrusted one. Routes always need one, and the monitoring port never asks for one.'
 complete -c gnatsd -s s -l syslog -d 'Whether to log to the syslog daemon of the machine. A log file takes precedence.'
 complete -c gnatsd -s T -l logtime -d 'Whether log lines start with the time.'
 complete -c gnatsd -l logtime_utc -d 'Whether the time in log lines is UTC instead of local time.'

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_host::published::Published;
-use gnatsd_streams::interface::{Input, Options, Quota, Report, ReportRequest};
+use gnatsd_streams::interface::{Input, Narrowing, Options, Quota, Report, ReportRequest};
 
 use super::disk::{RealDisk, SyncStats};
 use super::gauges::{FreeSpace, JobTimes};
@@ -80,6 +80,14 @@ impl StreamsHandle {
     /// account.
     pub fn set_quota(&self, account: &str, quota: Option<Quota>) {
         self.send(Input::Quota(account.to_owned(), quota.map(Box::new)));
+    }
+
+    /// Ends the pull requests that users could no longer make. The shards must have their new
+    /// permissions.
+    pub fn end_denied_pulls(&self, changes: Vec<Narrowing>) {
+        if !changes.is_empty() {
+            self.send(Input::Narrowed(changes));
+        }
     }
 
     /// Lets the mirrors and sources that get nothing from their external origins try again. This

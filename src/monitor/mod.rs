@@ -36,7 +36,7 @@ use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::time::Time;
 
-pub use health::{Health, ResolverFacts};
+pub use health::Health;
 pub use http::Port;
 pub use pages::{AccountStats, Messages, Pages, type_name};
 pub use query::Query;

@@ -33,13 +33,12 @@ impl Server {
 
     /// Starts the resolver, if there is one, and waits until its first accounts are in effect.
     fn start_resolver(&mut self) -> Result<(), String> {
-        let Some(options) = &self.options.resolver else {
+        if self.options.resolver.is_none() {
             return Ok(());
-        };
+        }
         let (to_main, new_accounts) = bounded(1);
         let streams = self.jetstream.as_ref().map(|it| Arc::clone(it.handle()));
         let (resolver, started) = Resolver::start(
-            options,
             &self.monitor.pages,
             self.runtime.handles(),
             streams,

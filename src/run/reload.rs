@@ -11,6 +11,7 @@ use std::{env, mem, thread};
 
 use crossbeam_channel::{Receiver, after, bounded, never};
 use gnatsd_config::{ConfigSource, Options, Prepared};
+use gnatsd_core::accounts::Narrowing;
 use gnatsd_core::port::PortKind;
 use gnatsd_edge::shard::roll_out;
 use gnatsd_host::logging::{Log, PreparedLog};
@@ -51,6 +52,8 @@ pub(super) struct Reloads {
     pub(super) applied: Receiver<Infallible>,
     /// New options of the streams, which wait until the shards have the new accounts.
     stream_options: Option<gnatsd_streams::interface::Options>,
+    /// What users lose with the reload. The streams learn it together with their options.
+    narrowings: Vec<Narrowing>,
 }
 
 /// The server's current options and listeners, which a reload may replace.
@@ -82,6 +85,7 @@ impl Reloads {
             timeout: never(),
             applied: never(),
             stream_options: None,
+            narrowings: Vec::new(),
         }
     }
 
@@ -242,6 +246,12 @@ impl Server {
         self.serve_new_ports(|kind| kind == PortKind::Monitor);
         self.ports_file = PortsFile::rewrite(self.ports_file.take(), prepared, &bound);
         self.reloads.stream_options = self.jetstream.as_ref().map(|it| it.options(prepared));
+        if self.jetstream.is_some() {
+            self.reloads.narrowings = self
+                .options
+                .authorization
+                .narrowings(&old.authorization, &prepared.accounts);
+        }
         self.reloads.applied = self.roll_out_reload(&old, prepared);
     }
 
@@ -276,6 +286,9 @@ impl Server {
         if let (Some(jetstream), Some(options)) =
             (&self.jetstream, self.reloads.stream_options.take())
         {
+            jetstream
+                .handle()
+                .end_denied_pulls(std::mem::take(&mut self.reloads.narrowings));
             jetstream.reconfigure(options);
         }
         self.monitor.set_load_time(self.clock.now());

@@ -13,6 +13,7 @@ use gnatsd_config::{ConfigSource, Options, Prepared};
 use gnatsd_core::port::PortKind;
 use gnatsd_host::files;
 use gnatsd_host::text::error_text;
+use gnatsd_logins::resolver::is_account_key;
 use rustix::fs::{Access, Mode, OFlags, access};
 use rustix::process::{
     DumpableBehavior, Gid, Uid, getegid, geteuid, getgroups, set_dumpable_behavior,
@@ -87,7 +88,18 @@ fn folder(file: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
+/// Returns whether this user owns `path`, a link on the way to it, or the directory that hides it.
+fn is_own(path: &Path) -> bool {
+    let mut parts = path.ancestors().flat_map(fs::symlink_metadata).enumerate();
+    parts.any(|(depth, it)| it.uid() == geteuid().as_raw() && (depth == 0 || it.is_symlink()))
+}
+
+/// Checks that this user has the `rights`. Its own files pass, because it could otherwise keep the
+/// next start root.
 fn check(path: &Path, rights: Access) -> Result<(), String> {
+    if is_own(path) {
+        return Ok(());
+    }
     access(path, rights).map_err(|error| format!("{path:?}: {}", error_text(&error.into())))
 }
 
@@ -104,10 +116,10 @@ fn check_files(options: &Options) -> Result<(), String> {
     for file in options.log_file.iter().chain(&options.pid_file) {
         check_writing(file)?;
     }
-    let rotated = options
-        .log_file
-        .as_deref()
-        .filter(|_| options.log_size_limit > 0);
+    // Another program can rotate the log, too.
+    let rotated = options.log_file.as_deref().filter(|it| {
+        fs::symlink_metadata(it).is_ok_and(|it| it.is_file()) || options.log_size_limit > 0
+    });
     for folder in rotated
         .map(folder)
         .into_iter()
@@ -128,9 +140,16 @@ fn check_files(options: &Options) -> Result<(), String> {
         return Ok(());
     };
     let describe = |error| format!("{root:?}: {}", error_text(&error));
-    let store = jetstream::Place::find(&root).map_err(describe)?;
+    let store = match jetstream::Place::find(&root) {
+        // The start reports it.
+        Err(_) if is_own(&root) || is_own(&root.join("jetstream")) => return Ok(()),
+        found => found.map_err(describe)?,
+    };
     walk(&store.shared(), &mut |path| check(path, Access::READ_OK))?;
-    store.create().map_err(describe)?;
+    store
+        .create()
+        .or_else(|error| is_own(&store.own()).then_some(()).ok_or(error))
+        .map_err(describe)?;
     walk(&store.own(), &mut |path| {
         check(path, Access::READ_OK | Access::WRITE_OK)
     })
@@ -173,7 +192,7 @@ impl User {
             .and_then(|()| set_thread_res_uid(uid, uid, saved))
             .map_err(|error| {
                 format!(
-                    "cannot become user {}: {}",
+                    "it cannot become user {}: {}",
                     self.0,
                     error_text(&error.into())
                 )
@@ -193,24 +212,45 @@ impl User {
         result
     }
 
-    /// Makes this user the owner of the store, the log file and the PID file, where root owns them.
-    /// Errors are left to the check that follows, and to the start.
+    /// Makes this user the owner of the store, the JWTs, the log file and the PID file, where root
+    /// owns them. Errors are left to the check that follows, and to the start.
     fn take_files(self, options: &Options) -> Result<(), String> {
         for (file, mode) in [(&options.log_file, 0o640), (&options.pid_file, 0o644)] {
             if let Some(file) = file
                 && self.attempt(|| check_writing(file))?.is_err()
-                && !self.has_link_in(file)
+                && !Self::has_link_in(file)
                 && !fs::symlink_metadata(file).is_ok_and(|it| !it.is_file())
             {
                 let _ = files::append(file, mode).and_then(|file| self.take_open(&file));
             }
         }
+        if let Some(jwts) = options
+            .resolver
+            .as_ref()
+            .and_then(|it| it.directory.as_deref())
+        {
+            self.take_directory(jwts, |name| {
+                name.split_once(".jwt")
+                    .is_some_and(|it| is_account_key(it.0))
+            });
+        }
+        if let Some(log) = options.log_file.as_deref().filter(|it| it.is_file())
+            && let Some(own) = log.file_name()
+            && self
+                .attempt(|| check(folder(log), Access::WRITE_OK))?
+                .is_err()
+        {
+            self.take_directory(folder(log), |name| {
+                name.starts_with(&*own.to_string_lossy())
+            });
+        }
         let Some(root) = options.jetstream.as_ref().map(|it| it.directory()) else {
             return Ok(());
         };
         let place = jetstream::Place::find(&root).ok();
-        let is_direct =
-            |it: &jetstream::Place| !self.has_link_in(&it.own()) && !self.has_link_in(&it.shared());
+        let is_direct = |it: &jetstream::Place| {
+            !Self::has_link_in(&it.own()) && !Self::has_link_in(&it.shared())
+        };
         let Some(place) = place.filter(is_direct) else {
             return Ok(());
         };
@@ -229,10 +269,33 @@ impl User {
         Ok(())
     }
 
-    /// Returns whether a path passes a link of this user, who could point it at any files of root.
-    fn has_link_in(self, path: &Path) -> bool {
+    /// Takes a directory if each name in it `belongs` to the server. Its owner could replace other
+    /// files, too.
+    fn take_directory(self, directory: &Path, belongs: impl Fn(&str) -> bool) {
+        if Self::has_link_in(directory) || fs::create_dir_all(directory).is_err() {
+            return;
+        }
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let entries = Vec::from_iter(entries.filter(|it| it.file_name() != "lost+found"));
+        if entries
+            .iter()
+            .all(|it| belongs(&it.file_name().to_string_lossy()))
+        {
+            for path in entries
+                .iter()
+                .map(fs::DirEntry::path)
+                .chain([directory.join(".")])
+            {
+                let _ = self.take(&path);
+            }
+        }
+    }
+
+    /// Returns whether a path passes a link whose owner is not root, and could have pointed it at
+    /// any files of root.
+    fn has_link_in(path: &Path) -> bool {
         let mut parts = path.ancestors().flat_map(fs::symlink_metadata);
-        parts.any(|it| it.is_symlink() && it.uid() == self.0)
+        parts.any(|it| it.is_symlink() && it.uid() != 0)
     }
 
     fn take(self, path: &Path) -> io::Result<()> {

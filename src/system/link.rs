@@ -199,19 +199,21 @@ fn take_operations(input: &mut Vec<u8>, mut handle: impl FnMut(Operation<'_>)) -
 pub(super) struct Output(Vec<u8>);
 
 impl Output {
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
     pub(super) fn publish(&mut self, subject: &[u8], payload: &[u8]) {
         protocol::publish(&mut self.0, subject, payload);
     }
 
     /// Publishes a message with a reply subject. `headers` is a header block, or empty.
-    pub(super) fn request(&mut self, subject: &str, reply: &str, headers: &[u8], payload: &[u8]) {
+    pub(super) fn request(
+        &mut self,
+        subject: impl AsRef<[u8]>,
+        reply: impl AsRef<[u8]>,
+        headers: &[u8],
+        payload: &[u8],
+    ) {
         let message = Message {
-            subject: subject.as_bytes(),
-            reply: reply.as_bytes(),
+            subject: subject.as_ref(),
+            reply: reply.as_ref(),
             headers,
             payload,
         };

@@ -67,13 +67,13 @@ impl Listener {
                     let leaves = SystemControl::MemberLeaves(id);
                     self.route_shard.offer(Control::System(leaves));
                 }
-                if config.accounts.has_resolver()
+                if let Some(resolver) = shared.resolver.get()
                     && let Some(name) = subject
                         .strip_prefix("$SYS.SERVER.ACCOUNT.")
                         .and_then(|it| it.strip_suffix(".CONNS"))
                     && config.accounts.named(name.as_bytes()).is_none()
                 {
-                    shared.send(Command::Want(name.to_owned()));
+                    resolver.suggest(name);
                 }
                 let event = (event, payload);
                 let new =

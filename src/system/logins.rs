@@ -21,7 +21,7 @@ use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::login_queue::{LoginJob, LoginQueue, overloaded};
 use gnatsd_edge::shard::logins::LoginService;
 use gnatsd_shards::Handle;
-use jiff::Timestamp;
+use jiff::{Timestamp, Zoned};
 
 use super::callout;
 use super::resolver::Resolver;
@@ -104,11 +104,18 @@ impl Checker {
             Ok(user) => user,
             Err(denial) => return refuse(job, &denial),
         };
+        let Some(job) = job.with_bytes(user.memory_bytes()) else {
+            return;
+        };
         let (clock, to_callout) = (self.pages.clock().clone(), self.to_callout.clone());
         self.resolver.find(user.account().into(), move |account| {
             let admitted = account.and_then(|account| {
                 Ok((
-                    user.admit(&account, &job.client.circumstances(), clock.now())?,
+                    user.admit(
+                        &account,
+                        &job.client.circumstances(Zoned::now()),
+                        clock.now(),
+                    )?,
                     user.is_sentinel(&account),
                 ))
             });

@@ -126,7 +126,9 @@ impl System {
 
     /// Lets the services pass the accounts that other servers announce to the `resolver`.
     pub fn set_resolver(&self, resolver: &resolver::Resolver) {
-        self.send(Command::Resolver(resolver.clone()));
+        if let Some(shared) = &self.shared {
+            shared.resolver.get_or_init(|| resolver.clone());
+        }
     }
 
     /// Tells the services that the resolver has loaded or changed these accounts.

@@ -1,7 +1,7 @@
 //! The thread that publishes for the internal client: events first, and then one answer at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select, Sender};
@@ -41,10 +41,6 @@ pub(super) enum Command {
     Greet(String),
     /// The accounts may have changed, or events of other servers may have been lost.
     Reconfigure,
-    /// Another server has clients in this account, which the resolver has not loaded.
-    Want(String),
-    /// The resolver has started.
-    Resolver(Resolver),
     /// The resolver has loaded or changed these accounts.
     Accounts(Vec<AccountId>),
     /// The reload for the request with this reply subject has ended.
@@ -57,6 +53,8 @@ pub(super) enum Command {
 pub(super) struct Shared {
     pub(super) pages: Arc<Pages>,
     pub(super) link: Arc<Link>,
+    /// Empty until the resolver has started.
+    pub(super) resolver: OnceLock<Resolver>,
     requests: Mutex<FairQueue<Request>>,
     peers: Mutex<Peers>,
     commands: Sender<Command>,
@@ -73,6 +71,7 @@ impl Shared {
         Shared {
             pages,
             link,
+            resolver: OnceLock::new(),
             requests: Mutex::default(),
             peers: Mutex::default(),
             commands,
@@ -113,7 +112,6 @@ pub(super) struct Worker {
     shared: Arc<Shared>,
     answers: Answers,
     output: Output,
-    resolver: Option<Resolver>,
     /// Time of the next heartbeat, and the pause before it. `None` while there is no audience.
     heartbeat: Option<(Instant, Duration)>,
     /// Accounts whose last event had connections, with their number and the time of that event.
@@ -132,7 +130,6 @@ impl Worker {
             answers: Answers::new(Arc::clone(&shared.pages), shards, reloads, Arc::new(done)),
             shared,
             output: Output::default(),
-            resolver: None,
             heartbeat: None,
             announced: BTreeMap::new(),
         }
@@ -178,10 +175,13 @@ impl Worker {
     fn handle(&mut self, command: Command) -> bool {
         match command {
             Command::Answer => {}
-            Command::Want(name) => self.resolver.iter().for_each(|it| it.suggest(&name)),
             Command::Greet(id) if !self.is_member(&id) => {}
             Command::Greet(_) => {
-                self.resolver.iter().for_each(Resolver::note_new_member);
+                self.shared
+                    .resolver
+                    .get()
+                    .into_iter()
+                    .for_each(Resolver::note_new_member);
                 self.publish_statistics();
                 self.request_counts(self.shared.pages.config().accounts.iter());
             }
@@ -190,7 +190,6 @@ impl Worker {
                 self.shared.peers().count_all(accounts);
                 self.request_counts(accounts.iter());
             }
-            Command::Resolver(resolver) => self.resolver = Some(resolver),
             Command::Accounts(changed) => {
                 let accounts = &self.shared.pages.config().accounts;
                 self.request_counts(changed.into_iter().filter_map(|id| accounts.get(id)));
@@ -220,13 +219,20 @@ impl Worker {
                 SystemEvent::Seats(account) => drop(changed.insert(account)),
                 // The next step of the loop starts the heartbeat.
                 SystemEvent::SystemLogin => {}
-                SystemEvent::WantedAccount(name) => {
-                    self.resolver.iter().for_each(|it| it.suggest(&name))
-                }
+                SystemEvent::WantedAccount(name) => self
+                    .shared
+                    .resolver
+                    .get()
+                    .into_iter()
+                    .for_each(|it| it.suggest(&name)),
                 SystemEvent::LeafJoined => {
                     retry_origins(&self.shared.pages);
                     if self.shared.pages.config().options.has_system_remote() {
-                        self.resolver.iter().for_each(Resolver::note_new_member);
+                        self.shared
+                            .resolver
+                            .get()
+                            .into_iter()
+                            .for_each(Resolver::note_new_member);
                     }
                     // The other server learns of this one from the heartbeat.
                     if let Some((due, _)) = &mut self.heartbeat {

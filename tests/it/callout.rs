@@ -233,10 +233,7 @@ fn block_must_name_existing_accounts_and_users() {
             valid.replace("account: AUTH", "account: Z"),
             "unknown account \"Z\"",
         ),
-        (
-            valid.replace("[auth]", "[auth, z]"),
-            "unknown user in entry 2",
-        ),
+        (valid.replace("[auth]", "[auth, '']"), "no name in entry 2"),
         (
             valid.replace("[auth]", "[]"),
             "needs an issuer and auth_users",
@@ -308,5 +305,41 @@ fn service_decides_about_a_leaf_node() {
         );
         let line = leaf.line();
         assert!(line.contains(answer), "{line}");
+    }
+}
+
+#[test]
+fn exporter_learns_name_and_tags_but_no_importer_gets_passwords() {
+    let accounts = "A { imports: [{service: {account: B, subject: help}, share: true}] }
+        B { exports: [{service: help}], imports: [{stream: {account: AUTH, subject: '>'}, prefix: x}] }";
+    let text = conf(30, accounts).replace("AUTH { users", "AUTH { exports: [{stream: '>'}], users");
+    let server = Server::with(Driver::Epoll).conf(&text).start();
+    let mut service = Service::start(&server);
+    let mut exporter = server.bare_client();
+    exporter.send("CONNECT {\"verbose\":false,\"headers\":true}\r\n");
+    let request = service.request();
+    service.grant(&request, json!({"aud": "B"}));
+    exporter.subscribe("x.$SYS.REQ.>", 1);
+    exporter.subscribe("help", 2);
+    let mut user = service.admit(
+        &server,
+        json!({"aud": "A", "name": "ann", "nats": {"tags": ["red"]}}),
+    );
+    user.send("PUB help r 0\r\n\r\n");
+    user.ping();
+    let seen = exporter.ping_and_read();
+    assert!(
+        seen.starts_with("HMSG help") && seen.contains(r#""tags":["red"],"name_tag":"ann""#),
+        "{seen}"
+    );
+}
+
+#[test]
+fn service_decides_about_another_password_of_an_exempt_user() {
+    for password in ["other".to_owned(), format!("$2a$04${}", ".".repeat(53))] {
+        let accounts = format!("A {{}}, B {{ users: [{{user: guest, password: '{password}'}}] }}");
+        let text = conf(30, &accounts).replace("[auth]", "[auth, gone], allowed_accounts: [A]");
+        let server = Server::with(Driver::Epoll).conf(&text).start();
+        Service::start(&server).admit(&server, json!({"aud": "A"}));
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of operator mode together with other features.
 //! `src/access/src/auth/tests/chains.rs` has the checks.
 
+mod ends;
 mod logins;
 mod resolver;
 

@@ -298,7 +298,8 @@ pub(super) fn finish(
     let mut errors = logins::check_passwords(&draft);
     errors.extend(logins::check_name(&draft));
     errors.extend(draft.operator_conflicts());
-    errors.extend(callout::check_names(&draft));
+    errors.extend(callout::check_names(&draft, &mut findings));
+    draft.warn_of_unused_logins(&mut findings);
     if !errors.is_empty() {
         return Err(FinishError::File(errors));
     }

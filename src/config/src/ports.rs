@@ -214,6 +214,7 @@ fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
 fn without_verification(tls: &TlsOptions) -> TlsOptions {
     TlsOptions {
         verify: false,
+        verifies_optionally: false,
         verify_and_map: false,
         pinned_certs: Vec::new(),
         ..tls.clone()
@@ -349,7 +350,7 @@ fn tls_warnings<'a>(kind: PortKind, port: &'a PortTls, options: &Options) -> Vec
 fn client_checks(tls: &TlsOptions, logins: &Authorization) -> Vec<(bool, &'static str)> {
     vec![
         (
-            tls.verify && tls.ca_file.is_none(),
+            (tls.verify || tls.verifies_optionally) && tls.ca_file.is_none(),
             "Clients are verified with the authorities of the system, because there is no 'ca_file'",
         ),
         (
@@ -358,7 +359,7 @@ fn client_checks(tls: &TlsOptions, logins: &Authorization) -> Vec<(bool, &'stati
              them to",
         ),
         (
-            !tls.pinned_certs.is_empty() && !tls.verify,
+            !tls.pinned_certs.is_empty() && !tls.verify && !tls.verifies_optionally,
             "No client can connect with TLS, because 'pinned_certs' needs 'verify'",
         ),
     ]

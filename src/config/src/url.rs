@@ -92,7 +92,9 @@ pub(super) fn parse_hub(text: &str) -> Result<HubUrl, &'static str> {
         _ => return Err("the scheme is none of nats, tls, ws, wss"),
     };
     let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    if path.contains(|c: char| !c.is_ascii_graphic() || "@?#".contains(c)) {
+    if path
+        .contains(|c: char| !c.is_ascii_graphic() || "@#".contains(c) || c == '?' && !is_websocket)
+    {
         return Err("special characters need percent-encoding");
     }
     let url = match Url::parse(&format!("//{authority}")) {
@@ -105,7 +107,7 @@ pub(super) fn parse_hub(text: &str) -> Result<HubUrl, &'static str> {
     Ok(HubUrl {
         address: Address { host, port },
         requires_tls,
-        websocket_path: is_websocket.then(|| path.trim_end_matches('/').to_owned()),
+        websocket_path: is_websocket.then(|| path.to_owned()),
         credentials: user.map(|(name, password)| (Secret::new(name), password)),
     })
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use gnatsd_config::UnservedStreams;
 use gnatsd_core::route::{DownRoute, MemberState, Membership};
 use gnatsd_host::text::host_port;
+use gnatsd_logins::resolver::DISK_TIMEOUT;
 use gnatsd_streams::interface::StreamFaults;
 use jiff::Timestamp;
 
@@ -137,6 +138,22 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         section: "streams",
         alert: Some(("GnatsdStreamFailed", "1m")),
         find: |facts, found| add_streams(facts, &facts.report.failures, "has failed", found),
+        ..Kind::NEW
+    },
+    Kind {
+        name: "resolver_silent",
+        gravity: Gravity::Critical,
+        title: "the resolver does not answer",
+        remedy: "Check the disk of its directory. After a restart, push the latest JWTs again.",
+        alert: Some(("GnatsdResolverSilent", "1m")),
+        find: |facts, found| {
+            let busy = facts
+                .resolver
+                .busy_since
+                .map(|since| facts.now.since(since));
+            let text = "The resolver or its directory hangs, so new JWTs are not stored.";
+            found.add_if(busy > Some(DISK_TIMEOUT) && !facts.is_stopping, text);
+        },
         ..Kind::NEW
     },
     Kind {
@@ -342,7 +359,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "resolver_failing",
         title: "the resolver cannot take new JWTs",
-        remedy: "Repair its directory and push again, or preload the system account.",
+        remedy: "Repair its directory, or preload the system account.",
         alert: Some(("GnatsdResolverFailing", "0m")),
         find: |facts, found| {
             if let Some(reason) = &facts.resolver.write_error {
@@ -350,6 +367,21 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
             }
             let text = "The system account has no valid JWT, so nobody can push here.";
             found.add_if(facts.resolver.lacks_system_account, text);
+        },
+        ..Kind::NEW
+    },
+    Kind {
+        name: "jwt_not_applied",
+        title: "older rights of an account may be in force",
+        remedy: "Push a valid JWT of the account, or delete it again, while all members are up.",
+        alert: Some(("GnatsdJwtNotApplied", "0m")),
+        find: |facts, found| {
+            for (key, reason) in &facts.resolver.unapplied {
+                found.add(
+                    key,
+                    format!("Account {key} is out of date, because {reason}."),
+                );
+            }
         },
         ..Kind::NEW
     },

@@ -7,6 +7,7 @@ use gnatsd_core::accounts::AccountId;
 use gnatsd_core::engine::snapshot::RemoteSnapshot;
 use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
+use gnatsd_logins::resolver::Facts as ResolverFacts;
 use gnatsd_streams::interface::Report;
 
 use crate::jetstream::StreamsHandle;
@@ -37,22 +38,6 @@ pub(super) struct Facts<'a> {
     pub(super) has_report: bool,
     /// Messages that the stream thread has refused.
     pub(super) refused: Events,
-}
-
-/// What the resolver has reported.
-#[derive(Debug, Default)]
-pub struct ResolverFacts {
-    /// Why a change of its directory has failed, if no JWT has been stored since.
-    pub write_error: Option<String>,
-    /// Whether the system account has no valid JWT.
-    pub lacks_system_account: bool,
-    /// The accounts that expire first, each after its Unix time.
-    pub expiries: Vec<(i64, Arc<str>)>,
-}
-
-impl ResolverFacts {
-    /// Most entries in `expiries`.
-    pub const EXPIRIES_MAX: usize = 16;
 }
 
 /// What the shards have reported.

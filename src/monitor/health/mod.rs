@@ -29,6 +29,7 @@ use gnatsd_core::accounts::AccountId;
 use gnatsd_edge::shard::clock::Clock;
 use gnatsd_edge::shard::control::ShardReport;
 use gnatsd_host::published::Published;
+use gnatsd_logins::resolver::Facts as ResolverFacts;
 use gnatsd_streams::interface::{Report, ReportRequest};
 
 use super::ActiveConfig;
@@ -36,7 +37,6 @@ use super::shards::{ShardQueries, ShardUnavailable, sum};
 use crate::jetstream::StreamsHandle;
 use cause_log::CauseLog;
 pub(super) use causes::{KINDS, unexplained_routes};
-pub use facts::ResolverFacts;
 use facts::{Events, Facts, ShardFacts};
 pub(super) use kind::{Cause, Gravity, state};
 use probes::Probes;

@@ -1,22 +1,14 @@
-//! The resolver: keeps the JWTs of an operator's accounts, and loads each at its first use.
+//! The threads of the [resolver](gnatsd_logins::resolver).
 //!
 //! ```text
 //!   logins, routes, reloads ──> worker <── link in the system account: pushes, lookups, sync
-//!                   store <──────┘ └──> tenants ──> main thread ──> all shards, and then streams
+//!               directory <──────┘ └──> main thread ──> all shards, and then streams
 //! ```
 //!
-//! One thread works in steps. A step handles what has arrived, puts all its changes into effect at
-//! once, and only then answers. A login to a loaded account does not wait for this thread.
-//!
-//! - `store` knows all JWTs and decides which one wins. `directory` has their files.
-//! - `tenants` has the loaded accounts, and compiles those that a change concerns.
-//! - `requests` answers the system account, and `lookups` waits for other members.
+//! `directory` has a thread of its own, so a hanging disk stops nothing else. A login to a loaded
+//! account waits for neither thread.
 
 mod directory;
-mod lookups;
-mod requests;
-mod store;
-mod tenants;
 mod worker;
 
 use std::convert::Infallible;
@@ -25,23 +17,28 @@ use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use gnatsd_access::auth::jwt::Denial;
-use gnatsd_config::ResolverOptions;
 use gnatsd_core::accounts::Accounts;
 use gnatsd_core::auth::AccountTerms;
 use gnatsd_edge::shard::control::Control;
 use gnatsd_host::published::Published;
 use gnatsd_host::text::error_text;
+use gnatsd_logins::resolver::{Input, is_account_key};
 use gnatsd_shards::Handle;
 
 use crate::jetstream::StreamsHandle;
 use crate::monitor::Pages;
 pub use worker::NewAccounts;
-use worker::{Command, Worker};
+use worker::{Command, Waiter, Worker};
+
+/// Most hints that wait for the thread. Announcements are repeated, and a sync brings all JWTs.
+const HINTS_MAX: usize = 16 * 1024;
 
 /// Handle to the resolver.
 #[derive(Clone, Debug)]
 pub struct Resolver {
     commands: Sender<Command>,
+    /// Input that may be dropped.
+    hints: Sender<Input<Waiter>>,
     /// The accounts that all shards have applied.
     in_effect: Arc<Published<Accounts>>,
 }
@@ -53,7 +50,6 @@ impl Resolver {
     /// # Errors
     /// Returns a fatal error message for the caller to log.
     pub fn start(
-        options: &Arc<ResolverOptions>,
         pages: &Arc<Pages>,
         shards: &[Handle<Control>],
         streams: Option<Arc<StreamsHandle>>,
@@ -61,17 +57,18 @@ impl Resolver {
     ) -> Result<(Self, Receiver<Infallible>), String> {
         let failure = |reason: String| format!("Can't start the resolver: {reason}");
         let in_effect = Arc::new(Published::new(Accounts::clone(&pages.config().accounts)));
-        let worker =
-            Worker::new(options, pages, shards, streams, to_main, &in_effect).map_err(failure)?;
+        let worker = Worker::new(pages, shards, streams, to_main, &in_effect).map_err(failure)?;
         let (commands, received) = unbounded();
+        let (hints, hinted) = bounded(HINTS_MAX);
         let (starting, started) = bounded(0);
         let builder = thread::Builder::new().name("resolver".to_owned());
         builder
-            .spawn(move || worker.run(&received, starting))
+            .spawn(move || worker.run(&received, &hinted, starting))
             .map_err(|error| failure(error_text(&error)))?;
         Ok((
             Resolver {
                 commands,
+                hints,
                 in_effect,
             },
             started,
@@ -98,12 +95,14 @@ impl Resolver {
 
     /// Loads an account now, or when its JWT arrives.
     pub(super) fn suggest(&self, name: &str) {
-        self.send(Command::Want(name.into()));
+        if is_account_key(name) {
+            let _ = self.hints.try_send(Input::Announced(name.into()));
+        }
     }
 
     /// Asks the other members again for the accounts that are missing.
     pub(super) fn note_new_member(&self) {
-        self.send(Command::NewMember);
+        let _ = self.hints.try_send(Input::NewPeer);
     }
 
     /// Applies the options of a reload once `rollout` has disconnected, and reads the directory
@@ -115,7 +114,7 @@ impl Resolver {
     ) -> Receiver<Infallible> {
         let (running, done) = bounded(0);
         self.send(Command::Reload {
-            settings: Arc::clone(settings),
+            table: Arc::clone(settings),
             rollout,
             running,
         });

@@ -1,4 +1,4 @@
-//! The thread of the resolver.
+//! The thread of the resolver, which gives it its input and carries out its effects.
 
 use std::collections::{HashSet, VecDeque};
 use std::convert::Infallible;
@@ -6,41 +6,36 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Select, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, Select, Sender, bounded, never, unbounded};
 use gnatsd_access::auth::jwt::Denial;
-use gnatsd_config::ResolverOptions;
 use gnatsd_core::accounts::Accounts;
+use gnatsd_core::auth::AccountTerms;
 use gnatsd_core::link::protocol::Operation;
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::links::LinkOwner;
 use gnatsd_host::logging::LimitedLog;
 use gnatsd_host::published::Published;
+use gnatsd_host::text::error_text;
+use gnatsd_logins::resolver::{
+    DiskJob, DiskResult, Input, Key, Message, Moment, Network, Resolver, Settings, Setup, Update,
+};
 use gnatsd_shards::Handle;
 use jiff::Timestamp;
-use log::{error, warn};
+use log::warn;
 
-use super::directory::is_account_key;
-use super::lookups::{Lookups, Waiter};
-use super::requests::{self, Received, Requests};
-use super::store::Store;
-use super::tenants::Tenants;
+use super::directory::Directory;
 use crate::jetstream::StreamsHandle;
-use crate::monitor::{Pages, ResolverFacts};
+use crate::monitor::Pages;
+use crate::system::envelope::Envelopes;
 use crate::system::link::{HandOver, Link, LinkReader, Output, REOPEN_PAUSE};
 
-/// Time after which a step takes no more commands, and then no more messages.
+/// Time after which a step takes no more input.
 const STEP_TIME: Duration = Duration::from_millis(20);
-/// Number of unsent bytes from which requests are dropped, because shard 0 does not keep up.
-const OUTPUT_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Longest sleep before a JWT expires. The system's clock may be set meanwhile.
-const CLOCK_PERIOD: Duration = Duration::from_secs(10);
 /// Longest wait for the subscriptions of the streams of one account.
 const SUBSCRIPTION_TIME: Duration = Duration::from_secs(1);
 /// Stands for the number of servers behind leaf connections. A lookup there ends with a JWT, or at
 /// its deadline.
 const UNKNOWN_SERVERS: usize = 65_536;
-/// Last token of the reply subject for a sync. That for a lookup is the account.
-const SYNC_TOKEN: &str = "SYNC";
 
 /// A table that the main thread must send to the shards.
 #[derive(Debug)]
@@ -51,14 +46,14 @@ pub struct NewAccounts {
     pub rollout: Sender<Receiver<Infallible>>,
 }
 
-/// Task that another thread gives to the resolver.
+/// The rest of a login, which needs the JWT of its account.
+pub(super) type Waiter = Box<dyn FnOnce(Result<Arc<AccountTerms>, Denial>) + Send>;
+
+/// Task that another thread waits for. The queue of the logins limits their number.
 pub(super) enum Command {
-    Find(Arc<str>, Waiter),
-    Want(Arc<str>),
-    /// A new member or hub can be asked for JWTs.
-    NewMember,
+    Find(Key, Waiter),
     Reload {
-        settings: Arc<Accounts>,
+        table: Arc<Accounts>,
         rollout: Receiver<Infallible>,
         /// It is dropped when the reload is in effect.
         running: Sender<Infallible>,
@@ -67,33 +62,51 @@ pub(super) enum Command {
 
 /// State of the thread.
 pub(super) struct Worker {
+    resolver: Resolver<Waiter>,
     pages: Arc<Pages>,
     streams: Option<Arc<StreamsHandle>>,
     to_main: Sender<NewAccounts>,
     in_effect: Arc<Published<Accounts>>,
     /// Accounts without JetStream that may have streams.
-    unserved: HashSet<Arc<str>>,
-    store: Store,
-    tenants: Tenants,
-    requests: Requests,
-    lookups: Lookups,
-    /// Logins that continue at the end of the step, or when their exporters have been looked up.
-    found: Vec<(Arc<str>, Waiter)>,
+    unserved: HashSet<Key>,
+    /// The ways to the thread of the directory and back.
+    disk: (Sender<DiskJob>, Receiver<DiskResult>),
     /// `None` if the server has no system account.
     link: Option<(Arc<Link>, LinkReader, Receiver<HandOver>)>,
-    /// The unhandled messages of one hand-over.
-    received: VecDeque<Received>,
-    output: Output,
-    /// Start of the own reply subjects.
-    inbox: String,
-    /// Number of other members, if this step has asked for it.
-    members: Option<usize>,
-    synced_at: Instant,
+    /// The unhandled messages of one hand-over. Further ones stay on shard 0, which bounds them.
+    received: VecDeque<Message>,
+    /// It is dropped when the running reload is in effect.
+    reload: Option<Sender<Infallible>>,
+    envelopes: Envelopes,
     log: LimitedLog,
 }
 
-fn unix_now() -> i64 {
-    Timestamp::now().as_second()
+fn now(pages: &Pages) -> Moment {
+    Moment {
+        time: pages.clock().now(),
+        wall: Timestamp::now(),
+    }
+}
+
+/// Returns the present settings. Accounts with their own routes or remotes are needed.
+fn settings(pages: &Pages, table: &Accounts) -> Settings {
+    let config = pages.config();
+    let pinned = config
+        .options
+        .cluster
+        .iter()
+        .flat_map(|it| &it.pinned_accounts);
+    let remotes = config
+        .options
+        .remotes()
+        .iter()
+        .map(|it| Arc::clone(&it.remote.account));
+    Settings {
+        options: config.options.resolver.clone().unwrap_or_default(),
+        table: table.clone(),
+        needed: pinned.map(|it| it.as_str().into()).chain(remotes).collect(),
+        has_peers: config.route_port().is_some() || config.options.has_system_remote(),
+    }
 }
 
 /// Returns the number of servers that may answer a lookup. Leaves alone are not asked, but they
@@ -112,9 +125,32 @@ fn answering_servers(pages: &Pages) -> usize {
     }
 }
 
+/// Stores the preloaded JWTs, and starts the thread for all later jobs of the directory.
+fn start_directory(
+    directory: Directory,
+    resolver: &mut Resolver<Waiter>,
+    pages: &Pages,
+) -> Result<(Sender<DiskJob>, Receiver<DiskResult>), String> {
+    while let Some(job) = resolver.start_job(now(pages)) {
+        let result = directory.run(job);
+        if let Some((_, reason)) = result.failures.first() {
+            return Err(reason.clone());
+        }
+        resolver.handle(Input::Disk(result), now(pages));
+    }
+    let ((to_disk, jobs), (to_resolver, results)) = (bounded(1), bounded(1));
+    let builder = thread::Builder::new().name("resolver-disk".to_owned());
+    builder
+        .spawn(move || {
+            jobs.iter()
+                .try_for_each(|job| to_resolver.send(directory.run(job)))
+        })
+        .map_err(|error| error_text(&error))?;
+    Ok((to_disk, results))
+}
+
 impl Worker {
     pub(super) fn new(
-        options: &Arc<ResolverOptions>,
         pages: &Arc<Pages>,
         shards: &[Handle<Control>],
         streams: Option<Arc<StreamsHandle>>,
@@ -122,47 +158,64 @@ impl Worker {
         in_effect: &Arc<Published<Accounts>>,
     ) -> Result<Self, String> {
         let config = pages.config();
-        let store = Store::open(
-            options,
-            config
+        let unserved = HashSet::from_iter(
+            streams
+                .iter()
+                .flat_map(|it| it.unserved_accounts())
+                .map(Key::from),
+        );
+        let mut settings = settings(pages, &config.accounts);
+        settings.needed.extend(unserved.iter().cloned());
+        let directory = settings
+            .options
+            .directory
+            .as_deref()
+            .map(Directory::open)
+            .transpose()?;
+        let files = match &directory {
+            Some(directory) => directory.run(DiskJob {
+                reads: directory.list()?,
+                ..DiskJob::default()
+            }),
+            None => DiskResult::default(),
+        };
+        let setup = Setup {
+            trust: config
                 .options
                 .authorization
                 .trust
                 .clone()
                 .unwrap_or_default(),
-            config.options.accounts.system.clone().unwrap_or_default(),
-        )?;
-        let inbox = format!("$SYS._INBOX.{}.", config.info.server_id);
-        let mut subjects = requests::subjects(options.directory.is_some());
-        subjects.extend(options.directory.as_ref().map(|_| format!("{inbox}*")));
+            inbox: format!("$SYS._INBOX.{}.", config.info.server_id),
+        };
+        let mut resolver = Resolver::new(setup, &settings, files, now(pages));
+        let disk = match directory {
+            Some(directory) => start_directory(directory, &mut resolver, pages)?,
+            None => (bounded(0).0, never()),
+        };
         let link = config.accounts.system().map(|system| {
             let (to_reader, hand_overs) = unbounded();
             let (link, reader) = Link::open(
                 shards,
                 LinkOwner::Resolver,
                 system.name(),
-                &subjects,
+                &resolver.subjects(),
                 to_reader,
             );
             (link, reader, hand_overs)
         });
         Ok(Worker {
+            resolver,
             pages: Arc::clone(pages),
             streams,
             to_main,
             in_effect: Arc::clone(in_effect),
-            unserved: HashSet::new(),
-            store,
-            tenants: Tenants::new(Accounts::clone(&config.accounts)),
-            requests: Requests::new(pages),
-            lookups: Lookups::default(),
-            found: Vec::new(),
+            unserved,
+            disk,
             link,
             received: VecDeque::new(),
-            output: Output::default(),
-            inbox,
-            members: None,
-            synced_at: Instant::now(),
+            reload: None,
+            envelopes: Envelopes::default(),
             log: LimitedLog::default(),
         })
     }
@@ -171,367 +224,142 @@ impl Worker {
     pub(super) fn run(
         mut self,
         commands: &Receiver<Command>,
+        hints: &Receiver<Input<Waiter>>,
         starting: Sender<Infallible>,
     ) -> Option<Infallible> {
-        self.want_configured();
-        self.unserved = self
-            .streams
-            .iter()
-            .flat_map(|it| it.unserved_accounts())
-            .map(Arc::from)
-            .collect();
-        self.unserved
-            .clone()
-            .iter()
-            .for_each(|account| self.want(account));
-        self.finish_step()?;
-
+        self.step()?;
         drop(starting);
         loop {
-            self.wait(commands);
+            self.wait(commands, hints);
             let start = Instant::now();
             while start.elapsed() < STEP_TIME {
-                match commands.try_recv() {
-                    Ok(command) => self.handle(command)?,
-                    Err(error) if error.is_empty() => break,
-                    Err(_) => return None,
+                let inputs = [
+                    poll(&self.disk.1)?.map(Input::Disk),
+                    poll(commands)?.map(|it| self.input_of(it)),
+                    poll(hints)?,
+                    self.next_message()?.map(Input::Message),
+                ];
+                if inputs.iter().all(Option::is_none) {
+                    break;
+                }
+                for input in inputs.into_iter().flatten() {
+                    self.resolver.handle(input, now(&self.pages));
                 }
             }
-            self.handle_messages()?;
-            self.handle_timers();
-            self.finish_step()?;
+            self.step()?;
         }
     }
 
     /// Waits until there may be work.
-    fn wait(&self, commands: &Receiver<Command>) {
-        if !self.received.is_empty()
-            || self.store.has_noticed()
-            || self.requests.has_packs() && self.output.len() == 0
-        {
-            return;
-        }
+    fn wait(&self, commands: &Receiver<Command>, hints: &Receiver<Input<Waiter>>) {
         let mut select = Select::new();
         select.recv(commands);
+        select.recv(hints);
+        select.recv(&self.disk.1);
         if let Some((_, _, hand_overs)) = &self.link {
             select.recv(hand_overs);
         }
-        let expiries = [
-            self.tenants.next_timer(),
-            self.store.expiries().next().map(|it| it.0),
-        ];
-        let expiry = expiries.into_iter().flatten().min().map(|second| {
-            let left = second
-                .saturating_mul(1000)
-                .saturating_sub(Timestamp::now().as_millisecond());
-            Instant::now() + Duration::from_millis(left.try_into().unwrap_or(0)).min(CLOCK_PERIOD)
-        });
-        let times = [
-            expiry,
-            self.next_sync(),
-            self.lookups.first().map(|it| it.0),
-        ];
-        match times.into_iter().flatten().min() {
-            Some(deadline) => drop(select.ready_deadline(deadline)),
+        match self.resolver.next_deadline(now(&self.pages)) {
+            _ if !self.received.is_empty() => {}
+            Some(deadline) => drop(select.ready_deadline(self.pages.clock().instant_at(deadline))),
             None => drop(select.ready()),
         }
     }
 
-    fn handle(&mut self, command: Command) -> Option<()> {
+    fn input_of(&mut self, command: Command) -> Input<Waiter> {
         match command {
-            Command::Find(account, waiter) => match self.load(&account) {
-                Ok(()) => self.found.push((account, waiter)),
-                Err(denial) if self.member_count() == 0 => waiter(Err(denial)),
-                Err(_) => self.look_up(&account, Some(waiter)),
-            },
-            Command::NewMember => self.tenants.seek_missing(),
-            Command::Want(account) => self.want(&account),
+            Command::Find(account, waiter) => Input::Login(account, waiter),
             Command::Reload {
-                settings,
+                table,
                 rollout,
                 running,
             } => {
                 let _ = rollout.recv();
-                self.reload(&settings);
-                self.finish_step()?;
-                drop(running);
+                self.reload = Some(running);
+                self.warn_of_remotes(&self.in_effect.read(), &table);
+                Input::Reload(Box::new(settings(&self.pages, &table)))
             }
         }
-        Some(())
     }
 
-    fn want(&mut self, account: &Arc<str>) {
-        if is_account_key(account) {
-            self.tenants.want(account);
-        }
-    }
-
-    /// Wants the system account, the preloaded ones, and those with their own routes or remotes.
-    fn want_configured(&mut self) {
-        let (config, options) = (self.pages.config(), Arc::clone(self.store.options()));
-        let pinned = config
-            .options
-            .cluster
-            .iter()
-            .flat_map(|it| &it.pinned_accounts);
-        let remotes = config
-            .options
-            .remotes()
-            .iter()
-            .map(|it| Arc::clone(&it.remote.account));
-        let names = options
-            .preload
-            .keys()
-            .chain(pinned)
-            .map(|it| it.as_str().into());
-        for account in config
-            .options
-            .accounts
-            .system
-            .clone()
-            .into_iter()
-            .chain(names)
-            .chain(remotes)
+    /// Returns the next message if one has arrived, or `None` if shard 0 has ended.
+    fn next_message(&mut self) -> Option<Option<Message>> {
+        if self.received.is_empty()
+            && let Some((link, reader, hand_overs)) = &mut self.link
+            && let Some((_, events)) = poll(hand_overs)?
         {
-            self.want(&account);
-        }
-    }
-
-    /// Loads an account from the store, unless it is loaded.
-    fn load(&mut self, account: &Arc<str>) -> Result<(), Denial> {
-        if self.tenants.terms(account).is_none() {
-            let jwt = self.store.load(account)?;
-            self.tenants.load(jwt, unix_now());
-        }
-        self.tenants
-            .terms(account)
-            .map(drop)
-            .ok_or_else(|| Denial::fault("the account has expired"))
-    }
-
-    fn reload(&mut self, settings: &Accounts) {
-        self.tenants.adopt_settings(settings);
-        let options = self
-            .pages
-            .config()
-            .options
-            .resolver
-            .clone()
-            .unwrap_or_default();
-        if let Err(reason) = self.store.reload(&options) {
-            return error!("The resolver keeps its accounts and options, because it {reason}");
-        }
-        self.apply_noticed(true);
-        self.want_configured();
-    }
-
-    /// Applies the JWTs that have changed in the configuration or in the directory. In a reload, an
-    /// invalid one closes its account, because it may have revocations. At other times, its file
-    /// may be incomplete.
-    fn apply_noticed(&mut self, is_reload: bool) {
-        for account in self.store.take_noticed() {
-            if !self.tenants.is_wanted(&account) {
-                continue;
-            }
-            match self.store.load(&account) {
-                Ok(jwt) => self.tenants.update(jwt, unix_now()),
-                Err(denial) if self.store.has(&account) => {
-                    self.complain(format!(
-                        "The new JWT of account {account} is invalid: {denial}"
-                    ));
-                    if is_reload {
-                        self.tenants.close(&account);
-                    }
+            let is_open = reader.read(events, |operation| {
+                if let Operation::Message(_, message) = operation {
+                    self.received.push_back(Message {
+                        subject: message.subject.into(),
+                        reply: message.reply.into(),
+                        payload: message.payload.into(),
+                        field: None,
+                    });
                 }
-                Err(_) if self.store.options().directory.is_none() => self.tenants.remove(&account),
-                Err(_) if self.tenants.terms(&account).is_none() => {}
-                Err(_) => self.complain(format!(
-                    "Account {account} has lost its file, and ends at a restart"
-                )),
+            });
+            if !is_open {
+                thread::sleep(REOPEN_PAUSE);
+                link.replace();
             }
         }
+        Some(self.received.pop_front())
     }
 
-    fn complain(&mut self, line: String) {
-        self.log.error(line, "JWTs of accounts", Instant::now());
-    }
-
-    /// Returns the number of servers that can be asked for JWTs.
-    fn member_count(&mut self) -> usize {
-        if self.next_sync().is_none() || self.output.len() >= OUTPUT_BYTES_MAX {
-            return 0;
+    /// Makes a step of the resolver, and carries out its effects. Returns `None` if the server
+    /// stops.
+    fn step(&mut self) -> Option<()> {
+        let now = now(&self.pages);
+        let mut facts = self.resolver.facts();
+        facts.busy_since.get_or_insert(now.time);
+        self.pages.health().set_resolver(facts);
+        let network = Network {
+            has_room: self.link.as_ref().is_none_or(|it| it.0.has_room()),
+            count_peers: &|| answering_servers(&self.pages),
+        };
+        let effects = self.resolver.step(now, &network);
+        if let Some(job) = effects.job {
+            self.disk.0.send(job).ok()?;
         }
-        *self
-            .members
-            .get_or_insert_with(|| answering_servers(&self.pages))
-    }
-
-    /// Returns the time of the next sync, or `None` if this server shares no JWTs.
-    fn next_sync(&self) -> Option<Instant> {
-        let options = self.store.options();
-        let config = self.pages.config();
-        let has_others = config.route_port().is_some() || config.options.has_system_remote();
-        let shares = options.directory.is_some() && has_others;
-        shares.then(|| self.synced_at + options.interval)
-    }
-
-    fn look_up(&mut self, account: &Arc<str>, waiter: Option<Waiter>) {
-        let (members, deadline) = (
-            self.member_count(),
-            Instant::now() + self.store.options().timeout,
-        );
-        if self.lookups.join(account, waiter, members, deadline) {
-            let reply = format!("{}{account}", self.inbox);
-            self.output
-                .request(&requests::lookup_subject(account), &reply, b"", b"");
+        for line in effects
+            .errors
+            .iter()
+            .chain(effects.update.iter().flat_map(|it| &it.warnings))
+        {
+            self.log.error(line, "JWTs of accounts", Instant::now());
         }
-    }
-
-    fn end_lookup(&mut self, account: &Arc<str>) {
-        let result = self.load(account);
-        for waiter in self.lookups.end(account) {
-            match &result {
-                Ok(()) => self.found.push((Arc::clone(account), waiter)),
-                Err(denial) => waiter(Err(denial.clone())),
+        if let Some(update) = effects.update {
+            self.apply(update)?;
+        }
+        self.pages.health().set_resolver(self.resolver.facts());
+        for (waiter, result) in effects.logins {
+            waiter(result);
+        }
+        let mut output = Output::default();
+        for mut message in effects.messages {
+            if let Some(field) = message.field {
+                message.payload = self
+                    .envelopes
+                    .wrap(&self.pages.config(), &[(field, &message.payload)]);
             }
+            output.request(message.subject, message.reply, b"", &message.payload);
         }
-    }
-
-    /// Handles the next few messages. Further ones stay on shard 0, which bounds their memory.
-    fn handle_messages(&mut self) -> Option<()> {
-        let start = Instant::now();
-        while start.elapsed() < STEP_TIME {
-            let Some(message) = self.received.pop_front() else {
-                if self.receive()? {
-                    continue;
-                }
-                break;
-            };
-            match message.subject.strip_prefix(&self.inbox) {
-                Some(SYNC_TOKEN) => {
-                    // The next sync must not begin while this one still arrives.
-                    self.synced_at = start;
-                    if let Some((account, jwt)) = message.text().split_once('|') {
-                        self.take_offer(account, jwt);
-                    }
-                }
-                Some(account) => {
-                    let is_taken = self.take_offer(account, message.text());
-                    if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account))
-                    {
-                        self.end_lookup(&account.into());
-                    }
-                }
-                None if self.output.len() >= OUTPUT_BYTES_MAX => {}
-                None => self.requests.handle(
-                    &message,
-                    &mut self.store,
-                    &mut self.tenants,
-                    &mut self.output,
-                ),
-            }
+        if let Some((link, ..)) = &self.link {
+            link.send(&mut output);
         }
+        self.reload.take_if(|_| effects.is_reloaded);
         Some(())
     }
 
-    /// Reads one hand-over. Returns whether there was one, or `None` if shard 0 has ended.
-    fn receive(&mut self) -> Option<bool> {
-        let Some((link, reader, hand_overs)) = &mut self.link else {
-            return Some(false);
-        };
-        let events = match hand_overs.try_recv() {
-            Ok((_, events)) => events,
-            Err(error) => return error.is_empty().then_some(false),
-        };
-        let is_open = reader.read(events, |operation| {
-            if let Operation::Message(_, message) = operation {
-                self.received.push_back(Received::new(message));
-            }
-        });
-        if !is_open {
-            thread::sleep(REOPEN_PAUSE);
-            link.replace();
-        }
-        Some(true)
-    }
-
-    /// Applies the JWT of another member if it is better than the own. Returns whether it was.
-    fn take_offer(&mut self, account: &str, text: &str) -> bool {
-        if text.is_empty() || !is_account_key(account) {
-            return false;
-        }
-        let taken = self.store.offer(account, text).unwrap_or_else(|denial| {
-            self.complain(format!(
-                "Another member's JWT of account {account} is not used: {denial}"
-            ));
-            None
-        });
-        taken
-            .map(|jwt| self.tenants.update(jwt, unix_now()))
-            .is_some()
-    }
-
-    fn handle_timers(&mut self) {
-        let (now, second) = (Instant::now(), unix_now());
-        self.store.expire(second);
-        self.apply_noticed(false);
-        for account in self.tenants.expire(second) {
-            warn!("The JWT of account {account} has expired");
-        }
-        while let Some((_, account)) = self.lookups.first().filter(|it| it.0 <= now).cloned() {
-            self.end_lookup(&account);
-        }
-        if self.next_sync().is_some_and(|due| due <= now) {
-            self.synced_at = now;
-            let reply = format!("{}{SYNC_TOKEN}", self.inbox);
-            self.output
-                .request(requests::PACK, &reply, b"", self.store.hash());
-        }
-    }
-
-    /// Puts all changes into effect, and then answers. Returns `None` if the server stops.
-    fn finish_step(&mut self) -> Option<()> {
-        self.apply_noticed(false);
-        while let Some(account) = self.tenants.pop_unsought() {
-            match self.load(&account) {
-                Ok(()) => {}
-                Err(_) if self.member_count() > 0 => self.look_up(&account, None),
-                Err(denial) => self.complain(format!("Account {account} is not loaded: {denial}")),
-            }
-        }
-        self.members = None;
-        self.apply_changes()?;
-        self.report_health();
-        let is_complete = |(account, _): &mut (Arc<str>, Waiter)| {
-            self.tenants
-                .jwt(account)
-                .is_none_or(|jwt| !jwt.exporters().any(|it| self.lookups.has(it)))
-        };
-        for (account, waiter) in self.found.extract_if(.., is_complete) {
-            let terms = self.tenants.terms(&account).cloned();
-            waiter(terms.ok_or_else(|| Denial::fault("the account has expired or was removed")));
-        }
-        self.requests
-            .continue_packs(&mut self.store, &mut self.output);
-        if let Some((link, ..)) = self.link.as_ref().filter(|it| it.0.has_room()) {
-            link.send(&mut self.output);
-        }
-        Some(())
-    }
-
-    fn apply_changes(&mut self) -> Option<()> {
-        let Some(update) = self.tenants.compile(unix_now()) else {
-            return Some(());
-        };
-        update
-            .warnings
-            .into_iter()
-            .for_each(|line| self.complain(line));
+    /// Waits until the shards, and then the streams, have the new accounts.
+    fn apply(&mut self, update: Update) -> Option<()> {
+        self.warn_of_remotes(&update.table, &self.in_effect.read());
         let (rollout, started) = bounded(1);
         let table = Arc::new(update.table.clone());
         self.to_main.send(NewAccounts { table, rollout }).ok()?;
         let _ = started.recv().ok()?.recv();
         if let Some(streams) = &self.streams {
+            streams.end_denied_pulls(update.narrowings);
             let mut returns = 0;
             for (account, quota) in update.quotas {
                 match quota {
@@ -548,18 +376,31 @@ impl Worker {
         Some(())
     }
 
-    fn report_health(&self) {
-        let system = self.pages.config().options.accounts.system.clone();
-        self.pages.health().set_resolver(ResolverFacts {
-            write_error: self.store.write_error().map(str::to_owned),
-            lacks_system_account: system
-                .is_some_and(|it| self.tenants.terms(&it).is_none() && is_account_key(&it)),
-            expiries: self
-                .store
-                .expiries()
-                .take(ResolverFacts::EXPIRIES_MAX)
-                .cloned()
-                .collect(),
-        });
+    /// Warns of each account that sends the requests of its auth service to a hub, unless it has
+    /// done so in the table `old`.
+    fn warn_of_remotes(&self, new: &Accounts, old: &Accounts) {
+        for options in self.pages.config().options.remotes() {
+            let account = &options.remote.account;
+            let is_exposed = |table: &Accounts| {
+                let service = table
+                    .named(account.as_bytes())
+                    .and_then(|it| it.terms()?.service.as_ref());
+                service.is_some_and(|it| it.xkey.is_none())
+            };
+            if is_exposed(new) && !is_exposed(old) {
+                warn!(
+                    "Account {account} has an auth service and a remote, so clients of the hub could read the \
+                   passwords in the requests: set an xkey"
+                );
+            }
+        }
     }
+}
+
+/// Returns the next item if one waits, or `None` if the sender has ended.
+fn poll<T>(channel: &Receiver<T>) -> Option<Option<T>> {
+    channel.try_recv().map_or_else(
+        |error| error.is_empty().then_some(None),
+        |item| Some(Some(item)),
+    )
 }

@@ -1,6 +1,6 @@
 //! The logins of leaves, and the accounts that they select.
 
-use gnatsd_support::{Driver, Nkey, Server, both_drivers};
+use gnatsd_support::{Driver, Nkey, Server, TIMEOUT, both_drivers};
 
 use super::pair::{
     ACCOUNTS, VIOLATION, expect_joined, expect_path, expect_refused, hub, leaf, url,
@@ -75,4 +75,23 @@ fn login_of_one_url_serves_the_others_unless_it_would_lose_tls() {
     };
     expect_joined(beside("nats"), &hub, "a");
     expect_refused(beside("tls"), VIOLATION);
+}
+
+#[test]
+fn silent_connections_leave_most_descriptors_to_others() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+    let hub = hub(Driver::Epoll, "authorization { timeout: 600 }", "").start();
+    let limit = Rlimit {
+        current: Some(160),
+        maximum: Some(160),
+    };
+    prlimit(
+        Pid::from_raw(hub.pid().cast_signed()),
+        Resource::Nofile,
+        limit,
+    )
+    .unwrap();
+    let mut silent = [(); 21].map(|()| std::net::TcpStream::connect(url("", &hub)).unwrap());
+    silent[0].set_read_timeout(Some(TIMEOUT)).unwrap();
+    std::io::read_to_string(&mut silent[0]).expect("the end of the oldest connection");
 }

@@ -31,7 +31,9 @@ fn start_leaf(conf: &str) -> Server {
 }
 
 fn start_hub() -> Server {
-    let hub = hub(Driver::Epoll, "", &full("@DIR@/jwt".as_ref(), "")).start();
+    let hub = hub(Driver::Epoll, "", &full("@DIR@/jwt".as_ref(), ""))
+        .monitor()
+        .start();
     push(&hub, &A.jwt(json!({})));
     hub
 }
@@ -80,4 +82,18 @@ fn empty_answer_of_a_leaf_does_not_count_as_that_of_a_member() {
     watcher.message();
     member.signal(Signal::CONT);
     client.expect("PONG\r\n");
+}
+
+#[test]
+fn remote_ends_with_its_local_account_and_warns_of_an_auth_service() {
+    let hub = start_hub();
+    let leaf = start_leaf(&conf(&hub, &[A], "1h"));
+    push(
+        &leaf,
+        &A.jwt(json!({"nats": {"authorization": {"auth_users": [Nkey::new(9).public()]}}})),
+    );
+    leaf.wait_log("could read the passwords", TIMEOUT);
+    wait_until(TIMEOUT, "the leaf", || hub.varz()["leafnodes"] == 1);
+    push(&leaf, &A.jwt(json!({"exp": 1})));
+    wait_until(TIMEOUT, "its end", || hub.varz()["leafnodes"] == 0);
 }

@@ -47,7 +47,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 29] = [
+const CASES: [(&str, Case); 31] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -74,6 +74,8 @@ const CASES: [(&str, Case); 29] = [
     ("dead_letters_waiting", dead_letters_waiting),
     ("callout_failing", callout_failing),
     ("resolver_failing", resolver_failing),
+    ("resolver_silent", resolver_silent),
+    ("jwt_not_applied", jwt_not_applied),
     ("jwt_expiring", jwt_expiring),
     ("reload_failed", reload_failed),
     ("certificate_expiring", |cause| certificate(cause, 9)),
@@ -314,6 +316,33 @@ fn resolver_failing(cause: &str) {
     watched.expect(cause, Effect::None);
     fs::create_dir(&directory).unwrap();
     push(&watched.server, &A.jwt(json!({})));
+    watched.expect_end(cause);
+}
+
+fn resolver_silent(cause: &str) {
+    let watched = Watched::start(with_conf(&operator::full("@DIR@/jwt".as_ref(), "")));
+    push(&watched.server, &A.jwt(json!({})));
+    if let Some(frozen) = Frozen::new(&watched.server, "resolver-disk") {
+        let _first_login = A.knock(&watched.server);
+        watched.expect(cause, Effect::None);
+        A.client(&watched.server);
+        drop(frozen);
+        watched.expect_end(cause);
+    }
+}
+
+fn jwt_not_applied(cause: &str) {
+    let watched = Watched::start(with_conf(&operator::full("@DIR@/jwt".as_ref(), "")));
+    push(&watched.server, &A.jwt(json!({})));
+    assert!(
+        try_push(
+            &watched.server,
+            &A.jwt(json!({"nats": {"signing_keys": ["x"]}}))
+        )
+        .contains("invalid")
+    );
+    watched.expect(cause, Effect::None);
+    push(&watched.server, &A.revoking(1));
     watched.expect_end(cause);
 }
 

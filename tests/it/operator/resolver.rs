@@ -88,7 +88,9 @@ fn older_preload_does_not_revive_an_expired_account() {
     let mut client = A.client(&server);
     push(&server, &A.jwt(json!({"iat": 2, "exp": ahead(1)})));
     client.expect_last(EXPIRED);
-    assert!(file(&directory, A, "jwt.expired").exists());
+    wait_until(TIMEOUT, "the file is set aside", || {
+        file(&directory, A, "jwt.expired").exists()
+    });
     server.kill();
     A.knock(&start(&text)).expect_last(VIOLATION);
 }
@@ -216,33 +218,33 @@ fn push_that_closes_a_cycle_loses_its_own_import_until_the_cycle_ends() {
 }
 
 #[test]
-fn streamed_responses_end_with_the_right_to_their_import() {
+fn deleted_account_stays_deleted_despite_its_preload() {
     let directory = TempDir::new().unwrap();
-    let server = start(&full(directory.path(), ""));
-    let exporter = |mut export: Value| {
-        export["type"] = "service".into();
-        export["subject"] = "feed".into();
-        export["response_type"] = "Stream".into();
-        A.jwt(json!({"nats": {"exports": [export]}}))
-    };
-    let claims = json!({"nats": {"kind": "service", "subject": "feed"}});
-    let token = issue("activation", &B.id(), claims, &A.key());
-    let import = json!({"type": "service", "account": A.id(), "subject": "feed", "token": token});
-    let importer = B.jwt(json!({"nats": {"imports": [import]}}));
-    let revoking = exporter(json!({"token_req": true, "revocations": {"*": 1}}));
-    for end in [revoking, A.jwt(json!({})), B.jwt(json!({}))] {
-        push(&server, &exporter(json!({})));
-        push(&server, &importer);
-        let (mut a, mut b) = (A.client(&server), B.client(&server));
-        a.subscribe("feed", 2);
-        b.send("PUB feed r 0\r\n\r\n");
-        let response = format!("PUB {} 1\r\n!\r\n", a.message().reply.unwrap());
-        push(&server, &exporter(json!({"token_req": true})));
-        a.send(&response);
-        b.expect("MSG r 1 1\r\n!\r\n");
-        push(&server, &end);
-        a.send(&response);
-        a.ping();
-        b.ping();
+    let resolver = format!(
+        "{{ type: full, dir: {:?}, allow_delete: true }}",
+        directory.path()
+    );
+    let text = conf(&resolver, &[(A, &A.jwt(json!({})))]);
+    assert_eq!(delete(&start(&text), A), "");
+    let server = start(&text);
+    A.knock(&server).expect_last(VIOLATION);
+    push(&server, &A.jwt(json!({})));
+    A.client(&server);
+}
+
+#[test]
+fn odd_files_of_nats_server_start_and_open_no_door() {
+    let text = full("@DIR@/jwt".as_ref(), "limit: -1, ttl: 1");
+    for text in [
+        text.split("resolver_preload").next().unwrap().to_owned() + "authorization { timeout: 30 }",
+        text.replace(&format!("{}:", SYSTEM.id()), "LABEL:"),
+        text.replace("timeout: 30", "timeout: 30, token: t"),
+    ] {
+        let server = start(&text);
+        push(&server, &A.jwt(json!({})));
+        A.client(&server);
+        let mut guest = server.bare_client();
+        guest.send("CONNECT {\"auth_token\":\"t\"}\r\n");
+        guest.expect_last(VIOLATION);
     }
 }

@@ -25,7 +25,9 @@ const GENERATED_FOLDERS: [&str; 5] = [
 const SCRIPT_FOLDERS: [&str; 2] = [".ci", "scripts"];
 
 /// Identifiers banned in the core crate, each paired with what to use instead.
-const BANNED_IN_CORE: [(&str, &str); 10] = [
+const BANNED_IN_CORE: [(&str, &str); 12] = [
+    ("Timestamp::now", "take `now` as an argument"),
+    ("Zoned::now", "take `now` as an argument"),
     ("TcpStream", "sockets belong to `shard`, use `Edge`"),
     ("TcpListener", "sockets belong to `shard`, use `Edge`"),
     ("UdpSocket", "sockets belong to `shard`, use `Edge`"),
@@ -214,7 +216,7 @@ fn has_word(text: &str, word: &str) -> bool {
 fn core_does_not_use_sockets_clocks_threads_or_files() {
     let mut findings = Vec::new();
     for source in sources().iter().filter(|source| {
-        ["src/core/src/", "src/streams/src/"]
+        ["src/core/src/", "src/logins/src/", "src/streams/src/"]
             .iter()
             .any(|folder| source.is_product_code_in(folder))
     }) {
@@ -295,6 +297,7 @@ fn unsafe_code_is_only_in_shards() {
         "src/core/src/lib.rs",
         "src/edge/src/lib.rs",
         "src/host/src/lib.rs",
+        "src/logins/src/lib.rs",
         "src/streams/src/lib.rs",
         "perf/src/main.rs",
     ] {

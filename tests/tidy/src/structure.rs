@@ -7,13 +7,14 @@ use std::path::Path;
 use super::{TextFile, assert_no_findings, sources};
 
 /// For each workspace package, its source folder and the file that documents its module layers.
-const PACKAGES: [(&str, &str); 11] = [
+const PACKAGES: [(&str, &str); 12] = [
     ("src/", "src/lib.rs"),
     ("src/access/src/", "src/access/src/lib.rs"),
     ("src/config/src/", "src/config/src/lib.rs"),
     ("src/core/src/", "src/core/src/lib.rs"),
     ("src/edge/src/", "src/edge/src/lib.rs"),
     ("src/host/src/", "src/host/src/lib.rs"),
+    ("src/logins/src/", "src/logins/src/lib.rs"),
     ("src/streams/src/", "src/streams/src/lib.rs"),
     ("shards/src/", "shards/src/lib.rs"),
     ("perf/src/", "perf/src/main.rs"),

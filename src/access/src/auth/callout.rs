@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gnatsd_core::accounts::{Accounts, DEFAULT_ACCOUNT};
-use gnatsd_core::auth::User;
+use gnatsd_core::auth::{Origin, User};
 use gnatsd_core::permissions::Rules;
 use gnatsd_core::time::Time;
 
@@ -75,8 +75,13 @@ impl Callout {
         let Admission {
             name,
             account,
+            mut label,
             rights,
         } = admission;
+        // The name of the user differs if that of the JWT repeats a secret.
+        if label.name != name {
+            label.name.clear();
+        }
         // With `no_system_account`, the streams still have such an account for themselves.
         let hidden = accounts
             .system()
@@ -89,7 +94,13 @@ impl Callout {
         let account = (account != DEFAULT_ACCOUNT).then(|| Arc::clone(found.name()));
         Ok(User {
             name: name.into(),
-            terms: Some(rights.terms(None, now)),
+            terms: Some(rights.terms(
+                Origin {
+                    label,
+                    ..Origin::default()
+                },
+                now,
+            )),
             permissions: self.rules(account.as_deref(), rights.rules).map(compile),
             account,
         })

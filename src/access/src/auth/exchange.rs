@@ -70,10 +70,10 @@ impl PendingClient {
         }
     }
 
-    /// Returns the facts of a login at this moment.
-    pub fn circumstances(&self) -> Circumstances {
+    /// Returns the facts of a login at the time `now`, which has the zone of the server.
+    pub fn circumstances(&self, now: Zoned) -> Circumstances {
         Circumstances {
-            now: Zoned::now(),
+            now,
             ip: self.ip,
             kind: self.kind,
             find_zone: |name| TimeZone::get(name).ok(),

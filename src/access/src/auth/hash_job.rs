@@ -76,7 +76,7 @@ impl HashJob {
 
     /// Returns the user to authenticate the client as if the password matches, or `None` for a
     /// dummy job that always fails.
-    pub(super) fn user(&self) -> Option<&Arc<User>> {
+    pub fn user(&self) -> Option<&Arc<User>> {
         self.user.as_ref()
     }
 

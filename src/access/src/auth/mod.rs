@@ -125,6 +125,8 @@ pub struct Authenticator {
     costs: Vec<u32>,
     rules: AuthRules,
     callout: Option<Arc<Callout>>,
+    /// The `no_auth_user`, also if it needs the auth service.
+    no_auth_user: Option<Arc<User>>,
 }
 
 /// How clients authenticate.
@@ -197,6 +199,7 @@ impl Authenticator {
             Some(name) => method.anonymous(name)?,
         };
         let callout = authorization.callout.clone();
+        let no_auth_user = anonymous.clone();
         let anonymous = anonymous.filter(|user| callout.as_ref().is_none_or(|it| it.exempts(user)));
         Ok(Authenticator {
             dummy_digest: digester.digest(""),
@@ -209,6 +212,7 @@ impl Authenticator {
             },
             method,
             callout,
+            no_auth_user,
             digester,
         })
     }
@@ -261,7 +265,12 @@ impl Authenticator {
         if let Some(callout) = &self.callout {
             let mut names = [&shown.user, &shown.nkey].into_iter().flatten();
             match self.claimed_user(shown, certificate) {
-                Some(user) if callout.exempts(user) => {}
+                Some(user) if callout.exempts(user) => {
+                    return match self.check_configured(shown, nonce, certificate) {
+                        Check::Refused(_) if self.asks_service_about(user) => Check::Callout,
+                        check => check,
+                    };
+                }
                 // This port does not admit that auth user.
                 None if names.any(|name| callout.is_auth_user(name)) => {
                     return Check::refused(None);
@@ -269,6 +278,40 @@ impl Authenticator {
                 _ => return Check::Callout,
             }
         }
+        self.check_configured(shown, nonce, certificate)
+    }
+
+    /// Returns whether the auth service decides about a client that fails to log in as `user`.
+    pub fn asks_service_about(&self, user: &User) -> bool {
+        self.callout
+            .as_ref()
+            .is_some_and(|it| !it.is_auth_user(&user.name))
+    }
+
+    /// Sets the user that the auth service learns: that of the `certificate`, or the
+    /// `no_auth_user`. No client can claim a name that stands for another certificate.
+    pub fn name_for_service(&self, shown: &mut Credentials, certificate: Option<&PeerNames>) {
+        let user = match &self.method {
+            Method::Users(users) if users.use_certificates() => {
+                shown.user.take_if(|name| users.by_name(name).is_some());
+                certificate
+                    .and_then(|it| users.by_certificate(it))
+                    .map(|it| &it.user)
+            }
+            _ => self.no_auth_user.as_ref().filter(|_| shown.is_empty()),
+        };
+        if let Some(user) = user {
+            shown.user = Some(user.name.clone());
+        }
+    }
+
+    /// Checks a client against the configured users alone.
+    fn check_configured(
+        &self,
+        shown: &Credentials,
+        nonce: Option<&Nonce>,
+        certificate: Option<&PeerNames>,
+    ) -> Check {
         let password = shown.password.as_ref();
         match &self.method {
             Method::Open(user) => Check::Granted(Arc::clone(user)),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use gnatsd_core::auth::{CALLOUT_INBOX, CALLOUT_SUBJECT, User};
+use gnatsd_core::auth::{AuthService, CALLOUT_INBOX, CALLOUT_SUBJECT, User};
 use gnatsd_core::permissions::{Entry, Permissions, Rules};
 
 pub(super) fn compile(rules: Rules) -> Arc<Permissions> {
@@ -14,10 +14,33 @@ pub(super) fn with_rules(user: &Arc<User>, rules: Option<Rules>) -> Arc<User> {
     if rules.as_ref() == user.permissions.as_ref().map(|it| it.rules()) {
         return Arc::clone(user);
     }
-    Arc::new(User {
-        permissions: rules.map(compile),
-        ..User::clone(user)
-    })
+    with_permissions(user, rules.map(compile))
+}
+
+/// Works like [`with_rules`] for permissions that are compiled.
+pub(super) fn with_permissions(
+    user: &Arc<User>,
+    permissions: Option<Arc<Permissions>>,
+) -> Arc<User> {
+    match permissions == user.permissions {
+        true => Arc::clone(user),
+        false => Arc::new(User {
+            permissions,
+            ..User::clone(user)
+        }),
+    }
+}
+
+/// Compiles the permissions of a user whose account may have an auth `service`.
+pub(super) fn compile_beside(
+    mut rules: Option<Rules>,
+    service: Option<&AuthService>,
+    is_auth_user: bool,
+) -> Option<Arc<Permissions>> {
+    if service.is_some() {
+        protect_requests(&mut rules, is_auth_user);
+    }
+    rules.map(compile)
 }
 
 /// Adds the denials for a user in the account of an auth service, whose requests contain passwords.

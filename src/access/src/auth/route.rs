@@ -60,6 +60,7 @@ impl Authenticator {
             digester,
             costs: Vec::new(),
             callout: None,
+            no_auth_user: None,
             rules: AuthRules {
                 is_required: true,
                 has_users: false,

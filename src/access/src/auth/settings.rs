@@ -1,14 +1,17 @@
 //! Login settings from the configuration file and the flags.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gnatsd_core::accounts::{Accounts, DEFAULT_ACCOUNT, Narrowing};
 use gnatsd_core::auth::Secret;
 use gnatsd_core::permissions::Rules;
 
 use super::callout::Callout;
 use super::connection_type::ConnectionType;
 use super::jwt::Trust;
+use super::permissions::compile;
 use super::verifier::fingerprint;
 
 /// Default timeout for a client to send CONNECT. Source: nats-server 2.x.
@@ -111,6 +114,52 @@ impl Authorization {
             users: Some(users),
             ..Authorization::default()
         }
+    }
+
+    /// Returns what connected users may lose if these logins replace the `old` ones.
+    pub fn narrowings(&self, old: &Authorization, accounts: &Accounts) -> Vec<Narrowing> {
+        let known = old
+            .users
+            .iter()
+            .flatten()
+            .map(|it| (&it.name, it.permissions.as_ref()));
+        let known: HashMap<_, _> = known.collect();
+        let users = self.users.iter().flatten().filter_map(|it| {
+            let account = it.account.as_deref().unwrap_or(DEFAULT_ACCOUNT);
+            // Without a list, a client had no restrictions, whoever it becomes now.
+            let before = known
+                .get(&it.name)
+                .copied()
+                .or(known.is_empty().then_some(None))?;
+            Some((account, before, it.permissions.as_ref()?))
+        });
+        let defaults = self
+            .callout
+            .iter()
+            .flat_map(|it| &it.default_permissions)
+            .map(|(account, new)| {
+                (
+                    &**account,
+                    old.callout
+                        .as_ref()
+                        .and_then(|it| it.default_permissions.get(account)),
+                    new,
+                )
+            });
+        let mut changed = Vec::from_iter(
+            users
+                .chain(defaults)
+                .filter(|(_, old, new)| *old != Some(new)),
+        );
+        changed.dedup();
+        let changes = changed.into_iter().filter_map(|(account, old, new)| {
+            Some(Narrowing::all(
+                accounts.named(account.as_bytes())?,
+                old.cloned().map(compile).as_ref(),
+                &compile(new.clone()),
+            ))
+        });
+        changes.flatten().collect()
     }
 
     /// Replaces all plaintext passwords and tokens with fingerprints. A fingerprint is enough to

@@ -23,6 +23,8 @@ pub struct TlsOptions {
     pub ca_file: Option<String>,
     /// Whether clients must present a TLS certificate.
     pub verify: bool,
+    /// Whether the certificates of those clients are verified that choose to present one.
+    pub verifies_optionally: bool,
     /// Whether to identify users by their client certificates. Implies `verify`.
     pub verify_and_map: bool,
     /// Whether the certificate of an inbound route must name the host of a configured route
@@ -100,6 +102,7 @@ impl Default for TlsOptions {
             certs: Vec::new(),
             ca_file: None,
             verify: false,
+            verifies_optionally: false,
             verify_and_map: false,
             checks_known_urls: false,
             insecure: false,
@@ -125,6 +128,7 @@ impl PartialEq for TlsOptions {
             certs,
             ca_file,
             verify,
+            verifies_optionally,
             verify_and_map,
             checks_known_urls,
             insecure,
@@ -143,6 +147,7 @@ impl PartialEq for TlsOptions {
             && *certs == other.certs
             && *ca_file == other.ca_file
             && *verify == other.verify
+            && *verifies_optionally == other.verifies_optionally
             && *verify_and_map == other.verify_and_map
             && *checks_known_urls == other.checks_known_urls
             && *insecure == other.insecure

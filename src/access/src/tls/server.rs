@@ -154,7 +154,10 @@ impl TlsServer {
             return Ok(());
         };
         let Some([certificate, sent @ ..]) = session.tls.peer_certificates() else {
-            return Err(failure::NO_CERTIFICATE.to_owned());
+            return match verifier.is_mandatory {
+                true => Err(failure::NO_CERTIFICATE.to_owned()),
+                false => session.check_pinned(&loaded.policy),
+            };
         };
         let purpose = match session.tls {
             Endpoint::Server(_) => Purpose::Client,
@@ -188,7 +191,8 @@ impl Loaded {
         let random = provider.secure_random.fill(&mut [0]);
         random.map_err(|_| "the system has no random numbers")?;
         let certificates = Arc::new(Certificates::load(options, &provider, warnings)?);
-        let wants_certificate = options.verify || options.verify_and_map;
+        let is_mandatory = options.verify || options.verify_and_map;
+        let wants_certificate = is_mandatory || options.verifies_optionally;
         // The client chooses the keys in its chain, so its verification can always be slow.
         let is_slow = wants_certificate || certificates.is_slow();
         // The file is also loaded if no client certificates are required, so that an invalid file
@@ -202,7 +206,9 @@ impl Loaded {
                 warnings.push(VERSION_1_WARNING.to_owned());
             }
             let algorithms = provider.signature_verification_algorithms;
-            Arc::new(Verifier::new(Arc::new(trusted), algorithms))
+            let mut verifier = Verifier::new(Arc::new(trusted), algorithms);
+            verifier.is_mandatory = is_mandatory;
+            Arc::new(verifier)
         });
         let for_odd_names = Arc::new(odd_names::provider(&provider));
         let config = |provider| {

@@ -34,6 +34,8 @@ pub(super) fn take_refusal() -> Option<String> {
 pub(super) struct Verifier {
     trusted: Arc<TrustStore>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// Whether a client must present a certificate.
+    pub(super) is_mandatory: bool,
 }
 
 impl Verifier {
@@ -41,12 +43,13 @@ impl Verifier {
         Verifier {
             trusted,
             algorithms,
+            is_mandatory: true,
         }
     }
 
     /// Returns whether both verifiers trust the same authorities and certificates.
     pub(super) fn has_same_trust(&self, other: &Verifier) -> bool {
-        *self.trusted == *other.trusted
+        *self.trusted == *other.trusted && self.is_mandatory == other.is_mandatory
     }
 
     /// Checks whether the peer's certificate is trusted. `sent` holds the additional certificates
@@ -118,6 +121,10 @@ impl fmt::Debug for Verifier {
 }
 
 impl ClientCertVerifier for Verifier {
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.trusted.hints()
     }

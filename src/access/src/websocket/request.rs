@@ -19,9 +19,11 @@ impl LeafRequest {
     /// Creates the request for the `host` and the `path` of a hub's URL.
     pub fn new(host: &str, path: &str) -> Self {
         let key = new_key();
+        let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
+        let path = path.trim_end_matches('/');
         LeafRequest {
             text: format!(
-                "GET {path}{LEAF_PATH} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\n\
+                "GET {path}{LEAF_PATH}{query} HTTP/1.1\r\nHost: {host}\r\nUpgrade: websocket\r\n\
                  Connection: Upgrade\r\nSec-WebSocket-Key: {key}\r\nSec-WebSocket-Version: 13\r\n\r\n"
             ),
             accept: accept_value(key.as_bytes()),

@@ -68,6 +68,7 @@ fn dropped_settings(file_tls: &TlsOptions, now: &TlsOptions) -> String {
         ca_file,
         verify,
         verify_and_map,
+        verifies_optionally,
         // These apply only to routes.
         checks_known_urls: _,
         insecure: _,
@@ -84,7 +85,10 @@ fn dropped_settings(file_tls: &TlsOptions, now: &TlsOptions) -> String {
     let lost = [
         ("certs", certs.len() > 1),
         ("ca_file", ca_file.is_some() && now.ca_file.is_none()),
-        ("verify", *verify && !verify_and_map && !now.verify),
+        (
+            "verify",
+            (*verify || *verifies_optionally) && !verify_and_map && !now.verify,
+        ),
         ("verify_and_map", *verify_and_map),
         ("cipher_suites", !cipher_suites.is_empty()),
         ("curve_preferences", !curve_preferences.is_empty()),

@@ -132,8 +132,9 @@ pub(super) fn read(logins: &mut Logins, entry: &Entry, findings: &mut Findings) 
     logins.authorization.callout = Some(Arc::new(callout));
 }
 
-/// Returns an error for each account or user that the block names, and that does not exist.
-pub(crate) fn check_names(draft: &Draft) -> Vec<ConfigError> {
+/// Returns an error for each unknown account that the block names. An unknown user gets a warning,
+/// and cannot log in.
+pub(crate) fn check_names(draft: &Draft, findings: &mut Findings) -> Vec<ConfigError> {
     let logins = &draft.logins.authorization;
     let Some(callout) = &logins.callout else {
         return Vec::new();
@@ -154,9 +155,11 @@ pub(crate) fn check_names(draft: &Draft) -> Vec<ConfigError> {
     let users = logins.users.iter().flatten().map(|user| &user.name);
     let users = users.chain([&logins.user]).chain(of_websocket);
     for (number, name) in (1..).zip(&callout.auth_users) {
-        if name.is_empty() || users.clone().all(|user| user != name) {
-            texts.push(format!(
-                "names an unknown user in entry {number} of auth_users"
+        if name.is_empty() {
+            texts.push(format!("has no name in entry {number} of auth_users"));
+        } else if users.clone().all(|user| user != name) {
+            findings.add_ignored(format!(
+                "auth_callout names an unknown user in entry {number} of auth_users"
             ));
         }
     }

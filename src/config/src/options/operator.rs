@@ -14,7 +14,7 @@ use gnatsd_host::files;
 
 use crate::block::{Change, Effect, Opt};
 use crate::draft::Draft;
-use crate::entries::{self, STRICT};
+use crate::entries::{self, Unknown};
 use crate::error::Reason;
 use crate::findings::Findings;
 use crate::settings::{ResolverOptions, VERSION};
@@ -64,7 +64,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[fails(
             "resolver_preload { A: b }",
-            "1:23: resolver_preload needs the JWT of the account that the key names, in version 2",
+            "1:23: resolver_preload needs the JWT of an account",
         )],
         ..Opt::NEW
     },
@@ -117,10 +117,10 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["limit"],
-        about: "Most JWTs.",
+        about: "Most JWTs in the directory. 0 and -1 mean no limit.",
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {
-            resolver.limit = values::positive_or(values::int(value)?, usize::MAX)?;
+            resolver.limit = values::positive_or(values::int(value)?.max(0), usize::MAX)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -266,7 +266,7 @@ fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     let name = match &entry.value.value {
         _ if entry.is_variable => return,
         Value::Map(map) => {
-            entries::apply(&[RESOLVER], STRICT, map, &mut options, findings);
+            entries::apply(&[RESOLVER], Unknown::Warn, map, &mut options, findings);
             let named = map
                 .iter()
                 .filter(|it| it.key.eq_ignore_ascii_case("type"))
@@ -303,15 +303,25 @@ fn read_preload(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     {
         let jwt = text(&item.value.value).unwrap_or_default().trim();
         let outline = Outline::of(jwt);
-        if outline.is_account && outline.key.as_ref() == Some(&item.key) {
-            draft
-                .operator
-                .preload
-                .insert(item.key.clone(), jwt.to_owned());
-        } else {
-            let text =
-                "resolver_preload needs the JWT of the account that the key names, in version 2";
-            findings.refuse(&item.value.position, mistake(text));
+        let Some(key) = outline.key.filter(|_| outline.is_account) else {
+            findings.refuse(
+                &item.value.position,
+                mistake("resolver_preload needs the JWT of an account"),
+            );
+            continue;
+        };
+        if key != item.key {
+            findings.warn(
+                &item.value.position,
+                &format!(
+                    "this is the JWT of account {key}, whatever its key in resolver_preload says"
+                ),
+            );
+        }
+        // An account may now be there twice, and the younger JWT has all revocations.
+        let known = draft.operator.preload.entry(key).or_default();
+        if known.is_empty() || Outline::of(known).issued_at <= outline.issued_at {
+            jwt.clone_into(known);
         }
     }
 }

@@ -237,12 +237,15 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
             "    --tlsverify",
             "Enable TLS, verify client certificates",
         )),
-        about: "Whether clients must present a certificate. Routes always need one, and the monitoring port \
+        about: "Whether clients must present a certificate. With `optional`, they may connect without one, but not \
+                with an untrusted one. Routes always need one, and the monitoring port \
                 never asks for one.",
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|tls, value| {
-            tls.verify = bool(value)?;
+            tls.verifies_optionally =
+                text(value).is_ok_and(|it| it.eq_ignore_ascii_case("optional"));
+            tls.verify = !tls.verifies_optionally && bool(value)?;
             Ok(())
         }),
         #[cfg(test)]

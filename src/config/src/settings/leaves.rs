@@ -46,7 +46,11 @@ impl LeafOptions {
 
     /// Returns the logins of leaves, given those of `clients`. Users in the block replace them all.
     pub fn logins(&self, clients: &Authorization) -> Authorization {
-        let own = self.authorization.users.as_ref();
+        let own = self
+            .authorization
+            .users
+            .as_ref()
+            .filter(|_| clients.trust.is_none());
         Authorization {
             timeout: self.authorization.timeout,
             ..own.map_or_else(|| clients.clone(), |users| clients.replaced_by(users))

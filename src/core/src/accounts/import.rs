@@ -8,6 +8,7 @@ use super::spec::{
     DEFAULT_RESPONSE_THRESHOLD, ExportSpec, ImportSpec, Latency, LocalSubject, ResponseType,
 };
 use super::transform::{Renaming, Transform};
+use crate::auth::CALLOUT_SUBJECT;
 use crate::subject::has_wildcard;
 
 /// Time for which a request waits for the responses of all members. It is short, because no
@@ -46,10 +47,12 @@ impl StreamImport {
     /// Appends the local subject for a published subject that matches a shadow.
     ///
     /// Returns `false` and appends nothing if the result would be invalid, for example with an
-    /// empty token or a control character. Such a message is not imported.
+    /// empty token or a control character. Such a message is not imported. Neither is a request to
+    /// an auth service, which has passwords, unless the import has exactly that subject.
     #[must_use]
     pub fn translate(&self, published: &[u8], out: &mut Vec<u8>) -> bool {
-        self.renaming.to_local.rename(published, out)
+        (published != CALLOUT_SUBJECT.as_bytes() || *self.renaming.local == *published)
+            && self.renaming.to_local.rename(published, out)
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `compile.rs`, `exports.rs`, `chains.rs`, `error.rs` | compilation and its checks |
 //! | `import.rs`, `mapping.rs`, `built_in.rs` | imports and mappings |
 //! | `transform.rs`, `function.rs` | rewriting of one subject |
+//! | `narrowing.rs` | subjects that a change of permissions takes away, also behind imports |
 //! | `pattern.rs`, `index.rs` | relations between patterns, and the search for patterns |
 
 mod account;
@@ -23,6 +24,7 @@ mod id;
 mod import;
 mod index;
 mod mapping;
+mod narrowing;
 mod pattern;
 mod seats;
 mod slots;
@@ -39,7 +41,8 @@ pub use compile::check_account;
 pub use error::{AccountError, Part};
 pub use id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT};
 pub use import::{ServiceImport, StreamImport};
-pub use pattern::{intersection, is_clean};
+pub use narrowing::Narrowing;
+pub use pattern::{intersection, is_clean, literal_prefix};
 pub use seats::Seats;
 pub use spec::{
     AccountLimits, AccountSpec, AccountsSpec, DEFAULT_RESPONSE_THRESHOLD, DestinationSpec,

@@ -36,7 +36,7 @@ pub fn intersection(a: &[u8], b: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the text before the first wildcard, or all of a pattern without wildcards.
-pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let literals = tokens(pattern).take_while(|token| generality(token) == 0);
     let len: usize = literals.map(|token| token.len() + 1).sum();
     &pattern[..len.min(pattern.len())]

@@ -6,7 +6,7 @@ use super::account::Account;
 use super::built_in::{BuiltInImports, Role};
 use super::compile::{Settings, compile, update};
 use super::error::AccountError;
-use super::id::{AccountId, DEFAULT_ACCOUNT, Names};
+use super::id::{AccountId, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT, Names};
 use super::import::ServiceImport;
 use super::slots::Slots;
 use super::spec::{AccountSpec, AccountsSpec};
@@ -101,6 +101,13 @@ impl Accounts {
     /// Returns the sorted numbers of the accounts that were added, replaced or removed since `old`.
     pub fn changed_since(&self, old: &Accounts) -> Vec<AccountId> {
         self.by_id.differences(&old.by_id)
+    }
+
+    /// Returns whether an account may have connections. An expired one stays only for its streams.
+    pub fn is_open(&self, account: &Account) -> bool {
+        !self.has_resolver()
+            || account.terms().is_some()
+            || matches!(&**account.name(), DEFAULT_ACCOUNT | DEFAULT_SYSTEM_ACCOUNT)
     }
 
     /// Returns whether a resolver updates the accounts. A new table then reaches the shards without

@@ -7,6 +7,9 @@ use crate::subject::{TOKEN_SEPARATOR, matches, tokens};
 
 /// Length in bytes to which a subject may grow. It is half of the longest line on a route.
 const SUBJECT_BYTES_MAX: usize = 32 * 1024;
+/// Most bytes that the functions of a [`SubjectTransform`] may scan for one subject. Any user with
+/// JetStream can write such a rule, and all streams wait for it.
+const SCANNED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Rule that rewrites the subjects that match a pattern, which is called its *source*.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,10 +56,11 @@ impl SubjectTransform {
     /// Appends the new subject. `seed` decides the results of the function `random`.
     ///
     /// Returns `false` and appends nothing if `subject` does not match the source, or if the result
-    /// is too long, or has an empty token, a blank or a control character.
+    /// is too long or too much work, or has an empty token, a blank or a control character.
     pub fn apply(&self, subject: &[u8], seed: u64, out: &mut Vec<u8>) -> bool {
         let mut rng = Rng::new(seed);
-        matches(self.source.as_bytes(), subject)
+        self.transform.0.len() * subject.len() <= SCANNED_BYTES_MAX
+            && matches(self.source.as_bytes(), subject)
             && self.transform.apply(subject, |bound| rng.below(bound), out)
     }
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::Serialize;
-use serde_json::{Map, Value};
 
-use crate::permissions::Rules;
+use crate::permissions::Permissions;
 use crate::time::Time;
 
 /// Limits that a JWT gives to its user. Those of the account and of the server apply, too.
@@ -20,12 +19,14 @@ pub struct Terms {
     pub payload_bytes_max: Option<usize>,
     /// Whether the JWT has no permissions, so that the defaults of the account apply.
     pub uses_default_permissions: bool,
-    /// `None` outside of operator mode.
-    pub origin: Option<Arc<Origin>>,
+    /// Who the user is. Outside of operator mode, this is only its name and its tags.
+    pub origin: Arc<Origin>,
+    /// Log text about an entry of the permissions that cannot be used. It has no secret.
+    pub flaw: Option<Box<str>>,
 }
 
 /// The facts of a login that each later JWT of its account must allow.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// Public key of the user.
     pub key: String,
@@ -42,6 +43,16 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Returns the approximate memory of the texts in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        let tags = self
+            .label
+            .tags
+            .iter()
+            .map(|it| it.len() + 2 * size_of::<String>());
+        self.public_jwt.len() + self.label.name.len() + tags.sum::<usize>()
+    }
+
     /// Returns the fields that pages, events and shared requests have about the user.
     pub fn shown(&self) -> ShownOrigin {
         ShownOrigin {
@@ -57,6 +68,7 @@ impl Origin {
 pub struct ShownOrigin {
     #[serde(skip_serializing_if = "String::is_empty")]
     jwt: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     issuer_key: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<String>,
@@ -76,7 +88,7 @@ pub struct Label {
 }
 
 /// What the JWT of an account demands of its users.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct AccountTerms {
     /// The JWT, which has no secrets.
     pub jwt: String,
@@ -91,7 +103,9 @@ pub struct AccountTerms {
     /// Whether a JWT without a signature of the nonce may admit.
     pub allows_bearer: bool,
     /// Permissions of the users who have none of their own.
-    pub default_permissions: Option<Rules>,
+    pub default_permissions: Option<Arc<Permissions>>,
+    /// Replaces `default_permissions` for the auth users of `service`.
+    pub auth_user_permissions: Option<Arc<Permissions>>,
     /// The service that decides about the logins.
     pub service: Option<AuthService>,
 }
@@ -99,12 +113,12 @@ pub struct AccountTerms {
 /// The permissions and limits of all users of one signing key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Scope {
-    /// JSON in the form of the claims of a user.
-    pub template: Map<String, Value>,
+    /// JSON in the form of the claims of a user. A parsed one could be 80 times larger.
+    pub template: String,
     /// Name of the account if the template uses it, or else empty.
-    pub account_name: String,
+    pub account_name: Arc<str>,
     /// Tags of the account if the template uses them, or else empty.
-    pub account_tags: Vec<String>,
+    pub account_tags: Arc<[String]>,
 }
 
 /// Public keys or `*`, each with the Unix time up to which its JWTs are revoked.

@@ -241,6 +241,14 @@ impl Engine {
         });
     }
 
+    /// Closes the connection with the id `cid` if it has not sent CONNECT, to free its socket.
+    pub fn end_if_silent(&mut self, key: ConnKey, cid: u64, now: Time) {
+        self.parts.cx.now = now;
+        self.parts
+            .connections
+            .end_if_silent(&mut self.parts.cx, ConnRef::new(key, cid));
+    }
+
     /// Applies the final result of a login that was [`Login::Pending`]. Does nothing if the
     /// connection with the id `cid` has ended.
     pub fn handle_login_result(

@@ -52,7 +52,7 @@ pub struct HubUrl {
     pub address: Address,
     /// Whether the scheme is `tls` or `wss`.
     pub requires_tls: bool,
-    /// Path of a WebSocket URL, without `/leafnode`. `None` for other URLs.
+    /// Path and query of a WebSocket URL, without `/leafnode`. `None` for other URLs.
     pub websocket_path: Option<String>,
     /// Decoded user and password. A user without a password may be a token.
     pub credentials: Option<(Secret, Option<Secret>)>,

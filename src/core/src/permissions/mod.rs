@@ -197,6 +197,8 @@ impl fmt::Debug for Permissions {
     }
 }
 
+impl Eq for Permissions {}
+
 impl PartialEq for Permissions {
     fn eq(&self, other: &Self) -> bool {
         self.rules == other.rules

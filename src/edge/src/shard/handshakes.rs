@@ -37,6 +37,7 @@ use self::places::Places;
 use super::config::ShardConfig;
 use super::handshake::{Ending, Handshake, Part, Progress, SlowStep};
 use super::leaf_socket::LeafSocket;
+use super::newcomers;
 use super::peer_name::PeerName;
 use super::sockets::Socket;
 
@@ -64,10 +65,6 @@ const FREED_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Maximum number of WebSocket handshakes on a shard that have begun beyond the limit of
 /// connections. A further one ends the oldest of them.
 const SURPLUS_MAX: usize = 256;
-/// Replaces [`SURPLUS_MAX`] for accepted routes, which the limit of connections does not cover.
-const ROUTES_MAX: usize = 1024;
-/// Replaces [`SURPLUS_MAX`] for leaf nodes, of which thousands may come back at once.
-const LEAVES_MAX: usize = 8192;
 /// Error message for a stalled handshake that is aborted to make room for waiting ones.
 const TOO_SLOW: &str = "too slow, and others are waiting";
 
@@ -203,10 +200,9 @@ impl Handshakes {
         self.ids.insert(token.index(), cid);
         self.pending.insert(cid, pending);
         match connection.kind {
-            PortKind::Route if connection.dial.is_none() => {
-                self.add_surplus(&connection, ROUTES_MAX)
+            kind @ (PortKind::Route | PortKind::Leaf) if connection.dial.is_none() => {
+                self.add_surplus(&connection, newcomers::limit(kind))
             }
-            PortKind::Leaf => self.add_surplus(&connection, LEAVES_MAX),
             _ if connection.is_refused => self.add_surplus(&connection, SURPLUS_MAX),
             _ => {}
         }

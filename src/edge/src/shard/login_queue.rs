@@ -2,17 +2,21 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use gnatsd_access::auth::{PendingClient, client_network};
 use gnatsd_core::auth::{Login, Refusal, User};
+use gnatsd_host::logging::LimitedLog;
 
 /// Maximum memory of all waiting logins, in bytes.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory of a waiting login in bytes, without what its client has sent.
 const LOGIN_BYTES: usize = 1024;
+
+/// Log for the unusable entries in the permissions of admitted users.
+static FLAW_LOG: LazyLock<Mutex<LimitedLog>> = LazyLock::new(Mutex::default);
 
 /// Login that waits for the check of its JWT, or for an auth service.
 pub struct LoginJob {
@@ -26,18 +30,19 @@ pub struct LoginJob {
     share: Share,
 }
 
+impl AsRef<PendingClient> for LoginJob {
+    fn as_ref(&self) -> &PendingClient {
+        &self.client
+    }
+}
+
 impl LoginJob {
     /// Lets the login wait for the service of the account of its `sentinel`. It then counts apart
     /// from the other logins of its network. Returns `None` after a refusal.
     pub fn with_sentinel(mut self, sentinel: User) -> Option<Self> {
         let holder = (self.share.holder.0, sentinel.account.clone());
-        let Some(share) = Share::take(&self.share.usage, holder, self.share.bytes) else {
-            self.finish(overloaded(
-                "too many logins wait for the service of the account",
-            ));
-            return None;
-        };
-        self.share = share;
+        let bytes = sentinel.origin().map_or(0, |it| it.memory_bytes());
+        self = self.with_share(holder, bytes)?;
         // Its permissions never apply, and can be large.
         self.client.sentinel = Some(Arc::new(User {
             permissions: None,
@@ -46,14 +51,44 @@ impl LoginJob {
         Some(self)
     }
 
+    /// Counts further `bytes` that wait with the login. Returns `None` after a refusal.
+    pub fn with_bytes(self, bytes: usize) -> Option<Self> {
+        let holder = self.share.holder.clone();
+        self.with_share(holder, bytes)
+    }
+
+    fn with_share(mut self, holder: Holder, more_bytes: usize) -> Option<Self> {
+        let Some(share) = Share::take(&self.share.usage, holder, self.share.bytes + more_bytes)
+        else {
+            self.finish(overloaded(
+                "too many logins wait for an account or its service",
+            ));
+            return None;
+        };
+        self.share = share;
+        Some(self)
+    }
+
     /// Sends the result to the shard of the client.
     pub fn finish(self, login: Login) {
+        if let Login::Granted(user) = &login
+            && let Some(flaw) = user.terms.as_ref().and_then(|it| it.flaw.as_ref())
+        {
+            let line = format!(
+                "User {:?} has fewer rights than its JWT says: {flaw}",
+                user.name
+            );
+            FLAW_LOG
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .error(line, "entries of permissions", Instant::now());
+        }
         (self.decide)(login);
     }
 }
 
 /// Sending side of the queue.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LoginQueue {
     jobs: Sender<LoginJob>,
     usage: Arc<Mutex<Usage>>,

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use gnatsd_access::auth::{Check, HashPool, PeerState, PendingClient};
-use gnatsd_access::tls::SessionSummary;
+use gnatsd_access::tls::{Session, SessionSummary};
 use gnatsd_config::PortSettings;
 use gnatsd_core::auth::{Login, Nonce, Refusal};
 use gnatsd_core::client::Client;
@@ -71,22 +71,27 @@ impl LoginService {
         }
     }
 
-    /// Queues a login that JWTs decide. The JWT of the client counts only if it `has_operator`.
-    fn enqueue(&self, has_operator: bool, request: &LoginRequest<'_>) -> Login {
+    /// Returns a function that queues a login which JWTs decide. The JWT of the client counts only
+    /// if it `has_operator`.
+    fn submitter(
+        &self,
+        has_operator: bool,
+        request: &LoginRequest<'_>,
+    ) -> Result<impl FnOnce() -> Login + Send + use<>, Refusal> {
         let LoginRequest { socket, port, .. } = request;
         // While it waited, the connection would keep rights that a reload may have taken away.
         if request.client.is_connected {
-            return Login::Refused(Refusal::because("a JWT admits only new connections"));
+            return Err(Refusal::because("a JWT admits only new connections"));
         }
         // A connection that is already broken has no address.
         let Some((queue, peer)) = self.queue.get().zip(socket.peer()) else {
-            return Login::Refused(Refusal {
+            return Err(Refusal {
                 is_late: true,
                 ..Refusal::default()
             });
         };
         let Some(kind) = socket.connection_type() else {
-            return Login::Refused(Refusal::because("this port has no users"));
+            return Err(Refusal::because("this port has no users"));
         };
         let tls = port.tls.as_ref().map(|tls| &tls.server);
         let mut client = PendingClient {
@@ -101,19 +106,17 @@ impl LoginService {
                 .tls()
                 .map(|session| SessionSummary::new(session, tls)),
         };
-        if let Some(shown) = client
-            .connect
-            .credentials
-            .as_mut()
-            .filter(|_| !has_operator)
-        {
+        if !has_operator {
+            let shown = client.connect.credentials.get_or_insert_default();
             shown.jwt = None;
+            port.authenticator.name_for_service(
+                shown,
+                socket.layers.tls().and_then(Session::peer_names).as_ref(),
+            );
         }
-        queue.submit(
-            client,
-            port.authenticator.rules().timeout,
-            Box::new(self.decider(request)),
-        )
+        let (queue, decide) = (queue.clone(), self.decider(request));
+        let timeout = port.authenticator.rules().timeout;
+        Ok(move || queue.submit(client, timeout, Box::new(decide)))
     }
 
     /// Turns a credential check into a login result.
@@ -124,17 +127,30 @@ impl LoginService {
         let job = match check {
             Check::Granted(user) => return Login::Granted(user),
             Check::Refused(refusal) => return Login::Refused(refusal),
-            Check::Callout => return self.enqueue(false, &request),
-            Check::Jwt => return self.enqueue(true, &request),
+            Check::Callout | Check::Jwt => {
+                let submitter = self.submitter(matches!(check, Check::Jwt), &request);
+                return submitter.map_or_else(Login::Refused, |submit| submit());
+            }
             Check::Hash(job) => job,
         };
         let decide = self.decider(&request);
         let is_guess = job.is_guess();
+        let asks_service = job
+            .user()
+            .is_some_and(|it| request.port.authenticator.asks_service_about(it));
+        let to_service = asks_service.then(|| self.submitter(false, &request));
         let done = move |mut login| {
             if let Login::Refused(refusal) = &mut login {
                 refusal.is_guess = is_guess;
+                if !refusal.is_late
+                    && let Some(Ok(submit)) = to_service
+                {
+                    login = submit();
+                }
             }
-            decide(login);
+            if login != Login::Pending {
+                decide(login);
+            }
         };
         let late = Login::Refused(Refusal {
             is_late: true,

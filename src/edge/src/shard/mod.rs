@@ -18,6 +18,7 @@ pub mod logins;
 mod long_turns;
 pub mod memory;
 pub mod moves;
+mod newcomers;
 mod pace;
 mod peer_name;
 mod planted;
@@ -38,6 +39,7 @@ use gnatsd_access::auth::new_nonce;
 use gnatsd_access::websocket::Sizes;
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{self, Batch, Engine, NewConnection};
+use gnatsd_core::interest::ConnKey;
 use gnatsd_core::leaf::HubGreeting;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::route::{Dial, DialId};
@@ -61,6 +63,7 @@ use logins::LoginService;
 use long_turns::LongTurns;
 use memory::ClientMemory;
 use moves::MovePort;
+use newcomers::Newcomers;
 use pace::Pace;
 use planted::PlantedPanic;
 use recheck::CertificateRecheck;
@@ -79,6 +82,7 @@ struct ShardService {
     lanes: ShardLanes,
     services: Services,
     handshakes: Handshakes,
+    newcomers: Newcomers,
     clock: Clock,
     ready: Vec<Ready>,
     engine_ready: Vec<engine::Ready>,
@@ -120,6 +124,7 @@ impl ShardService {
                 late_time: Duration::MAX,
             },
             handshakes: Handshakes::new(shard, helpers),
+            newcomers: Newcomers::default(),
             engine,
             clock,
             ready: Vec::new(),
@@ -183,7 +188,21 @@ impl ShardService {
             return self.handshakes.begin(io, &config, socket, connection, dial);
         }
         let key = self.sockets.insert(socket, Layers::default());
+        self.pass_to_engine(io, key, connection);
+    }
+
+    /// Lets the engine serve a connection whose socket is ready for the protocol.
+    fn pass_to_engine(&mut self, io: &mut impl Io, key: ConnKey, connection: NewConnection) {
+        let overdue = match connection.kind {
+            kind @ (PortKind::Route | PortKind::Leaf) => {
+                self.newcomers.add(kind, key, connection.cid)
+            }
+            _ => None,
+        };
         let (engine, mut edge, now) = self.parts(io);
+        if let Some((key, cid)) = overdue {
+            engine.end_if_silent(key, cid, now);
+        }
         engine.open(&mut edge, key, connection, now);
     }
 
@@ -258,8 +277,7 @@ impl ShardService {
             Ending::Open(layers) => {
                 let key = self.sockets.insert(socket, layers);
                 self.sockets.flush_layers(io, token);
-                let (engine, mut edge, now) = self.parts(io);
-                engine.open(&mut edge, key, connection, now);
+                self.pass_to_engine(io, key, connection);
                 // The session may already have received data behind the end of the handshake.
                 return self.engine_ready.push(readable(token));
             }
@@ -292,9 +310,8 @@ impl ShardService {
         {
             return;
         }
-        let (engine, mut edge, now) = self.parts(io);
-        match leaf.attach(edge.io, edge.sockets) {
-            Ok((key, connection)) => engine.open(&mut edge, key, connection, now),
+        match leaf.attach(io, &mut self.sockets) {
+            Ok((key, connection)) => self.pass_to_engine(io, key, connection),
             Err(error) => log::error!("cannot watch the connection of a leaf node: {error}"),
         }
     }

@@ -41,9 +41,15 @@ impl RouteServices {
             .find(|it| it.remote == dial.remote)
             .cloned();
         let account = &dial.remote.account;
-        let options = match config.engine.accounts.named(account.as_bytes()) {
+        let accounts = &config.engine.accounts;
+        let options = match accounts
+            .named(account.as_bytes())
+            .filter(|it| accounts.is_open(it))
+        {
             Some(_) => options.ok_or_else(|| "the remote was removed".to_owned()),
-            None => Err(format!("the local account {account} is not loaded")),
+            None => Err(format!(
+                "the local account {account} is not loaded, or has expired"
+            )),
         };
         let connect = move || {
             let opened = options.and_then(|it| hub_dial::open(&dial, &it, &ids));

@@ -2,29 +2,34 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Instant;
 
-use gnatsd_access::auth::jwt::Denial;
-use gnatsd_core::auth::AccountTerms;
+use gnatsd_core::time::Time;
 
-/// The rest of a login, which needs the JWT of its account.
-pub(super) type Waiter = Box<dyn FnOnce(Result<Arc<AccountTerms>, Denial>) + Send>;
-
-struct Lookup {
-    deadline: Instant,
+struct Lookup<L> {
+    deadline: Time,
     /// Number of answers that may still arrive.
     silent: usize,
-    waiters: Vec<Waiter>,
+    waiters: Vec<L>,
 }
 
 /// At most one lookup for each account.
-#[derive(Default)]
-pub(super) struct Lookups {
-    by_account: HashMap<Arc<str>, Lookup>,
-    deadlines: BTreeSet<(Instant, Arc<str>)>,
+pub(super) struct Lookups<L> {
+    by_account: HashMap<Arc<str>, Lookup<L>>,
+    deadlines: BTreeSet<(Time, Arc<str>)>,
 }
 
-impl Lookups {
+impl<L> Lookups<L> {
+    pub(super) fn new() -> Self {
+        Lookups {
+            by_account: HashMap::new(),
+            deadlines: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.deadlines.len()
+    }
+
     /// Adds a waiter. Returns whether the `members` must be asked.
     ///
     /// A lookup without a waiter starts again. A new route may have caused it, before the route of
@@ -32,9 +37,9 @@ impl Lookups {
     pub(super) fn join(
         &mut self,
         account: &Arc<str>,
-        waiter: Option<Waiter>,
+        waiter: Option<L>,
         members: usize,
-        deadline: Instant,
+        deadline: Time,
     ) -> bool {
         let lookup = self
             .by_account
@@ -69,12 +74,12 @@ impl Lookups {
     }
 
     /// Returns the lookup that times out first.
-    pub(super) fn first(&self) -> Option<&(Instant, Arc<str>)> {
+    pub(super) fn first(&self) -> Option<&(Time, Arc<str>)> {
         self.deadlines.first()
     }
 
     /// Ends the lookup of an account, and returns its waiters.
-    pub(super) fn end(&mut self, account: &str) -> Vec<Waiter> {
+    pub(super) fn end(&mut self, account: &str) -> Vec<L> {
         let Some((account, lookup)) = self.by_account.remove_entry(account) else {
             return Vec::new();
         };
@@ -91,12 +96,12 @@ mod tests {
 
     #[test]
     fn first_login_asks_again_and_further_ones_share_its_request() {
-        let (mut lookups, account) = (Lookups::default(), Arc::from("A"));
-        let early = Instant::now();
+        let (mut lookups, account) = (Lookups::new(), Arc::from("A"));
+        let early = Time::ZERO;
         let late = early + Duration::from_secs(1);
         assert!(lookups.join(&account, None, 1, early));
-        assert!(lookups.join(&account, Some(Box::new(drop)), 1, late));
-        assert!(!lookups.join(&account, Some(Box::new(drop)), 1, late));
+        assert!(lookups.join(&account, Some(()), 1, late));
+        assert!(!lookups.join(&account, Some(()), 1, late));
         assert_eq!(lookups.first().unwrap().0, late);
         assert_eq!([(); 2].map(|()| lookups.count_answer("A")), [false, true]);
         assert_eq!(lookups.end("A").len(), 2);

@@ -1,23 +1,25 @@
 //! The requests of the system account to the resolver. Source: nats-server 2.15.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
 use gnatsd_access::auth::jwt::Outline;
-use gnatsd_core::link::protocol::Message;
-use gnatsd_host::logging::LimitedLog;
-use jiff::Timestamp;
+use gnatsd_core::time::Time;
 use log::{debug, info};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::directory::is_account_key;
+use super::interface::{Key, Message, Moment, State, is_account_key};
+use super::outbox::Outbox;
 use super::store::Store;
-use super::tenants::Tenants;
-use crate::monitor::Pages;
-use crate::system::envelope::{Envelopes, to_json};
-use crate::system::link::Output;
 
+/// Longest wait of an answer for the directory.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Most bytes of the answers that wait for the directory. Beyond them, the oldest is an error.
+const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Name of a push in answers.
+const PUSH: &str = "jwt update";
+/// Name of a deletion in answers.
+const DELETION: &str = "delete accounts request";
 /// Subject of the request for all JWTs.
 pub(super) const PACK: &str = "$SYS.REQ.CLAIMS.PACK";
 /// Most requests for all JWTs that are answered at the same time. Further ones get no answer.
@@ -44,111 +46,36 @@ pub(super) fn subjects(has_directory: bool) -> Vec<String> {
     subjects
 }
 
-/// A message that waits for its step.
-pub(super) struct Received {
-    pub(super) subject: String,
+/// The answer to a push or deletion, which waits until the change is durable.
+struct Answer {
     reply: Vec<u8>,
-    payload: Vec<u8>,
+    /// [`PUSH`] or [`DELETION`].
+    action: &'static str,
+    accounts: Vec<Key>,
+    result: Result<String, String>,
+    /// Number of its last change in the queue of the directory.
+    change: u64,
+    deadline: Time,
 }
 
-impl Received {
-    pub(super) fn new(message: Message<'_>) -> Self {
-        Received {
-            subject: String::from_utf8_lossy(message.subject).into_owned(),
-            reply: message.reply.to_vec(),
-            payload: message.payload.to_vec(),
-        }
+impl Answer {
+    /// Returns the approximate memory in bytes.
+    fn bytes(&self) -> usize {
+        512 + self.reply.len() + 96 * self.accounts.len()
     }
 
-    /// Returns the payload, or an empty text if it is not UTF-8.
-    pub(super) fn text(&self) -> &str {
-        str::from_utf8(self.payload.trim_ascii()).unwrap_or_default()
-    }
-}
-
-/// Answers the requests.
-pub(super) struct Requests {
-    pages: Arc<Pages>,
-    envelopes: Envelopes,
-    log: LimitedLog,
-    /// Reply subject and last sent account of each unfinished request for all JWTs.
-    packs: VecDeque<(Vec<u8>, Arc<str>)>,
-}
-
-impl Requests {
-    pub(super) fn new(pages: &Arc<Pages>) -> Self {
-        Requests {
-            pages: Arc::clone(pages),
-            envelopes: Envelopes::default(),
-            log: LimitedLog::default(),
-            packs: VecDeque::new(),
-        }
-    }
-
-    /// Carries out a request. Its answer must stay in `output` until the changes are in effect.
-    pub(super) fn handle(
-        &mut self,
-        request: &Received,
-        store: &mut Store,
-        tenants: &mut Tenants,
-        output: &mut Output,
-    ) {
-        let answer = match Vec::from_iter(request.subject.split('.'))[..] {
-            [.., "ACCOUNT", account, "CLAIMS", "UPDATE"] => {
-                let account = Some(account)
-                    .filter(|it| is_account_key(it))
-                    .unwrap_or_default();
-                self.result(
-                    "jwt update",
-                    account,
-                    push(account, request.text(), store, tenants),
-                )
-            }
-            [.., "UPDATE"] => {
-                let account = Outline::of(request.text()).key.unwrap_or_default();
-                self.result(
-                    "jwt update",
-                    &account,
-                    push(&account, request.text(), store, tenants),
-                )
-            }
-            [.., "DELETE"] => self.result(
-                "delete accounts request",
-                "",
-                delete(request.text(), store, tenants),
-            ),
-            _ if request.reply.is_empty() => return,
-            [.., account, "CLAIMS", "LOOKUP"] => store
-                .read(account)
-                .ok()
-                .flatten()
-                .unwrap_or_default()
-                .into_bytes(),
-            [.., "LIST"] => self.wrap("data", &store.accounts("").map(|it| &**it).collect()),
-            [.., "PACK"] if request.payload == store.hash() => Vec::new(),
-            [.., "PACK"]
-                if self.packs.len() < PACKS_MAX
-                    && self.packs.iter().all(|it| it.0 != request.reply) =>
-            {
-                return self.packs.push_back((request.reply.clone(), "".into()));
-            }
-            _ => return,
-        };
-        if !request.reply.is_empty() {
-            output.publish(&request.reply, &answer);
-        }
-    }
-
-    fn result(&mut self, action: &str, account: &str, result: Result<String, String>) -> Vec<u8> {
-        let (field, mut body) = match result {
+    fn send(self, outbox: &mut Outbox) {
+        let action = self.action;
+        let account = self
+            .accounts
+            .first()
+            .filter(|_| action == PUSH)
+            .map_or("", |it| it);
+        let (field, mut body) = match self.result {
             Ok(message) => ("data", json!({"code": 200, "message": message})),
             Err(reason) => {
                 let line = format!("The resolver has refused a {action} {account}");
-                self.log.error(
-                    format_args!("{}: {reason}", line.trim_end()),
-                    "requests to the resolver",
-                    Instant::now(),
-                );
+                outbox.log(format!("{}: {reason}", line.trim_end()));
                 let description = format!("{action} resulted in error - {reason}");
                 ("error", json!({"code": 500, "description": description}))
             }
@@ -156,74 +83,173 @@ impl Requests {
         if !account.is_empty() {
             body["account"] = account.into();
         }
-        self.wrap(field, &body)
+        outbox.send(Message {
+            field: Some(field),
+            ..Message::new(self.reply, body.to_string())
+        });
     }
+}
 
-    fn wrap(&mut self, field: &str, body: &Value) -> Vec<u8> {
-        self.envelopes
-            .wrap(&self.pages.config(), &[(field, &to_json(body))])
-    }
+/// An unfinished request for all JWTs.
+struct Pack {
+    reply: Vec<u8>,
+    /// The last account that was sent.
+    last: Key,
+    /// Whether another server asks. It also gets the expired JWTs, which outrank its older ones.
+    is_for_peer: bool,
+}
 
-    pub(super) fn has_packs(&self) -> bool {
-        !self.packs.is_empty()
-    }
+/// Answers the requests.
+#[derive(Default)]
+pub(super) struct Requests {
+    answers: VecDeque<Answer>,
+    /// Memory of `answers` in bytes.
+    waiting_bytes: usize,
+    packs: VecDeque<Pack>,
+}
 
-    /// Sends the next few JWTs to those who have asked for all. An empty message follows the last.
-    pub(super) fn continue_packs(&mut self, store: &mut Store, output: &mut Output) {
-        while output.len() < PACK_STEP_BYTES
-            && let Some((reply, last)) = self.packs.pop_front()
-        {
-            let Some(account) = store.accounts(&last).next().cloned() else {
-                output.publish(&reply, b"");
-                continue;
+impl Requests {
+    /// Carries out a request. Returns the account of a lookup, which the caller must answer.
+    pub(super) fn handle(
+        &mut self,
+        request: &Message,
+        store: &mut Store,
+        outbox: &mut Outbox,
+        now: Moment,
+    ) -> Option<Key> {
+        let (text, reply) = (request.text(), request.reply.clone());
+        let mut push = |account: &str| {
+            let account = Key::from(if is_account_key(account) { account } else { "" });
+            debug!("A JWT of account {account} was pushed");
+            let result = store.push(&account, text, now).map_err(|it| it.to_string());
+            (PUSH, vec![account], result)
+        };
+        let (action, accounts, result) =
+            match Vec::from_iter(str::from_utf8(&request.subject).ok()?.split('.'))[..] {
+                [.., "ACCOUNT", account, "CLAIMS", "UPDATE"] => push(account),
+                [.., "UPDATE"] => push(&Outline::of(text).key.unwrap_or_default()),
+                [.., "DELETE"] => match delete(text, store, now) {
+                    Ok(all) => (
+                        DELETION,
+                        all.clone(),
+                        Ok(format!("deleted {} accounts", all.len())),
+                    ),
+                    Err(reason) => (DELETION, Vec::new(), Err(reason)),
+                },
+                _ if reply.is_empty() => return None,
+                [.., account, "CLAIMS", "LOOKUP"] => return Some(account.into()),
+                [.., last] => {
+                    self.answer_query(last, request, store, outbox);
+                    return None;
+                }
+                [] => return None,
             };
-            if let Ok(Some(jwt)) = store.read(&account) {
-                output.publish(&reply, format!("{account}|{jwt}").as_bytes());
+        let answer = Answer {
+            reply,
+            action,
+            accounts,
+            result,
+            change: store.disk().last_change(),
+            deadline: now.time + ANSWER_TIMEOUT,
+        };
+        if answer.result.is_ok() {
+            self.waiting_bytes += answer.bytes();
+            self.answers.push_back(answer);
+        } else {
+            answer.send(outbox);
+        }
+        None
+    }
+
+    /// Answers a request about all accounts. `verb` is the last token of its subject.
+    fn answer_query(&mut self, verb: &str, request: &Message, store: &Store, outbox: &mut Outbox) {
+        let reply = request.reply.clone();
+        if verb == "LIST" {
+            let current = store.files("").filter(|it| it.1.state == State::Current);
+            let list = json!(Vec::from_iter(current.map(|it| &**it.0)));
+            outbox.send(Message {
+                field: Some("data"),
+                ..Message::new(reply, list.to_string())
+            });
+        } else if request.payload == store.hash() {
+            outbox.send(Message::new(reply, ""));
+        } else if self.packs.len() < PACKS_MAX && self.packs.iter().all(|it| it.reply != reply) {
+            self.packs.push_back(Pack {
+                reply,
+                last: "".into(),
+                is_for_peer: request.payload.len() == store.hash().len(),
+            });
+        }
+    }
+
+    /// Returns when [`step`](Self::step) has work without new input.
+    pub(super) fn next_deadline(&self, outbox: &Outbox) -> Option<Time> {
+        match !self.packs.is_empty() && outbox.bytes() == 0 {
+            true => Some(Time::ZERO),
+            false => self.answers.front().map(|it| it.deadline),
+        }
+    }
+
+    /// Sends the answers whose changes are durable, and the next few JWTs of each pack.
+    pub(super) fn step(&mut self, store: &Store, outbox: &mut Outbox, now: Time) {
+        let disk = store.disk();
+        while let Some(mut answer) = self.answers.pop_front_if(|it| {
+            disk.has_tried(it.change)
+                || it.deadline <= now
+                || self.waiting_bytes > WAITING_BYTES_MAX
+        }) {
+            self.waiting_bytes -= answer.bytes();
+            let failure = answer
+                .accounts
+                .iter()
+                .find_map(|it| disk.failures().get(it));
+            let late = (!disk.has_tried(answer.change)).then_some("waits for its directory");
+            if let Some(reason) = failure.map(String::as_str).or(late) {
+                answer.result = Err(format!(
+                    "it is in effect, but not stored, because the resolver {reason}"
+                ));
             }
-            self.packs.push_back((reply, account));
+            answer.send(outbox);
+        }
+        while outbox.bytes() < PACK_STEP_BYTES
+            && let Some(pack) = self.packs.pop_front()
+        {
+            let is_sent =
+                |state| state == State::Current || state == State::Expired && pack.is_for_peer;
+            match store.files(&pack.last).find(|it| is_sent(it.1.state)) {
+                Some((account, file)) => {
+                    outbox.send(Message::new(
+                        pack.reply.clone(),
+                        format!("{account}|{}", file.jwt),
+                    ));
+                    self.packs.push_back(Pack {
+                        last: account.clone(),
+                        ..pack
+                    });
+                }
+                None => outbox.send(Message::new(pack.reply, "")),
+            }
         }
     }
 }
 
-fn push(
-    account: &str,
-    text: &str,
-    store: &mut Store,
-    tenants: &mut Tenants,
-) -> Result<String, String> {
-    let jwt = store
-        .verify(account, text)
-        .map_err(|denial| denial.to_string())?;
-    let options = store.options();
-    if options.directory.is_none() && !options.preload.contains_key(account) {
-        return Ok("jwt update skipped".into());
-    }
-    let answer = match jwt.flaws() {
-        Some(flaws) => format!("jwt updated, but {flaws}"),
-        None => "jwt updated".into(),
-    };
-    store.push(&jwt)?;
-    tenants.update(jwt, Timestamp::now().as_second());
-    store.sync()?;
-    debug!("The JWT of account {account} was pushed");
-    Ok(answer)
-}
-
-fn delete(request: &str, store: &mut Store, tenants: &mut Tenants) -> Result<String, String> {
-    let accounts = store
-        .trust()
-        .check_deletion(request.as_bytes(), Timestamp::now());
-    let accounts = accounts.map_err(|denial| denial.to_string())?;
+fn delete(request: &str, store: &mut Store, now: Moment) -> Result<Vec<Key>, String> {
+    let accounts = store.trust().check_deletion(request.as_bytes(), now.wall);
+    let accounts = Vec::from_iter(
+        accounts
+            .map_err(|it| it.to_string())?
+            .into_iter()
+            .map(Key::from),
+    );
     if !store.options().allows_deletion {
         return Err("delete must be enabled in server config, with allow_delete".into());
-    } else if accounts.iter().any(|account| tenants.is_system(account)) {
+    } else if accounts.contains(store.system_account()) {
         return Err("not allowed to delete system account".into());
     }
+    let issued_at = Outline::of(request).issued_at;
     for account in &accounts {
-        store.delete(account)?;
-        tenants.remove(&account.as_str().into());
+        store.delete(account, issued_at);
         info!("Account {account} was deleted");
     }
-    store.sync()?;
-    Ok(format!("deleted {} accounts", accounts.len()))
+    Ok(accounts)
 }

@@ -1,92 +1,100 @@
-//! The JWTs of all accounts, in memory or in a directory, and the rules for replacing them.
+//! The JWTs of all accounts, and the rules for replacing them.
+//!
+//! The copies in memory decide, and the directory follows them. A revocation or an expiry therefore
+//! takes effect also while the disk hangs or fails.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use gnatsd_access::auth::jwt::{AccountJwt, Denial, Outline, Trust, hash_of};
 use gnatsd_config::ResolverOptions;
+use gnatsd_core::time::Time;
 use jiff::Timestamp;
-use log::{error, warn};
+use log::warn;
 
-use super::directory::{Directory, State};
+use super::disk_queue::DiskQueue;
+use super::interface::{DiskJob, DiskResult, Facts, File, Key, Moment, State};
 
-/// Time after a push or deletion in which other members may still send the JWT before it.
+/// Time after a push in which other members may still send the JWT before it.
 const SPREAD_TIME: Duration = Duration::from_secs(10);
-
-/// SHA-256 of a JWT, or the XOR of several.
-type Hash = [u8; 32];
+/// Most accounts in each list of the [`Facts`].
+const NAMED_MAX: usize = 16;
 
 #[derive(Debug)]
 struct Entry {
-    hash: Hash,
+    file: File,
+    /// See [`File::issued_at`].
+    issued_at: i64,
+    /// `nbf`, or 0.
+    starts: i64,
+    /// `exp`, or `i64::MAX`.
     expires: i64,
-    /// The JWT if there is no directory.
-    text: Option<String>,
+    pushed_at: Option<Time>,
+    /// Why the JWT is invalid. Strangers can ask for any account, so it is checked only once.
+    refusal: Option<Denial>,
 }
 
-/// All JWTs. Only those that have arrived through this server are known to be valid.
+/// A change by the operator that is not in effect on all members.
 #[derive(Debug)]
+struct Unapplied {
+    reason: String,
+    /// Lowest `iat` of a JWT that settles the matter.
+    issued_at: i64,
+    /// Time at which it counts as settled, unless it is noticed again.
+    until: Time,
+}
+
+/// All JWTs. Only those that have arrived in a message are known to be valid.
+#[derive(Debug, Default)]
 pub(super) struct Store {
     options: Arc<ResolverOptions>,
     trust: Arc<Trust>,
-    system_account: Arc<str>,
-    directory: Option<Directory>,
-    /// Accounts whose JWTs a reload or somebody else has changed.
-    noticed: BTreeSet<Arc<str>>,
-    entries: BTreeMap<Arc<str>, Entry>,
-    /// XOR of the hashes of all entries.
-    hash: Hash,
-    /// The entries that will expire, by that Unix time.
-    expiries: BTreeSet<(i64, Arc<str>)>,
-    /// Accounts with a recent push or deletion, each with its time and the `iat` that it outranks.
-    recent: HashMap<Arc<str>, (Instant, i64)>,
-    /// The keys of `recent`, oldest first.
-    recent_order: VecDeque<(Instant, Arc<str>)>,
-    /// Why the last change of the directory has failed.
-    write_error: Option<String>,
+    system_account: Key,
+    entries: BTreeMap<Key, Entry>,
+    /// Number of current JWTs.
+    count: usize,
+    /// XOR of the SHA-256 hashes of the current JWTs.
+    hash: [u8; 32],
+    /// The current JWTs that will expire, by that Unix time.
+    expiries: BTreeSet<(i64, Key)>,
+    /// The current JWTs with an `nbf` that no step has reached yet, by that Unix time.
+    starts: BTreeSet<(i64, Key)>,
+    /// Accounts whose JWTs have changed or become valid.
+    changed: BTreeSet<Key>,
+    unapplied: BTreeMap<Key, Unapplied>,
+    /// It stays empty without a directory.
+    disk: DiskQueue,
+}
+
+/// Returns what makes one JWT of an account outrank another. Tools issue several in one second, and
+/// the later ones have more revocations.
+fn rank(jwt: &AccountJwt) -> (i64, Option<i64>, usize) {
+    let revocations = &jwt.terms().revocations;
+    (
+        jwt.terms().label.issued_at,
+        revocations.values().copied().max(),
+        revocations.len(),
+    )
 }
 
 impl Store {
-    /// Reads the directory, and adds the preloaded JWTs.
-    pub(super) fn open(
-        options: &Arc<ResolverOptions>,
-        trust: Arc<Trust>,
-        system_account: Arc<str>,
-    ) -> Result<Self, String> {
-        let mut store = Store {
-            options: Arc::default(),
+    pub(super) fn new(trust: Arc<Trust>, system_account: Key) -> Self {
+        Store {
             trust,
             system_account,
-            noticed: BTreeSet::new(),
-            directory: options
-                .directory
-                .as_deref()
-                .map(Directory::open)
-                .transpose()?,
-            entries: BTreeMap::new(),
-            hash: Hash::default(),
-            expiries: BTreeSet::new(),
-            recent: HashMap::new(),
-            recent_order: VecDeque::new(),
-            write_error: None,
-        };
-        store.reload(options)?;
-        store.noticed.clear();
-        store.write_error.take().map_or(Ok(store), Err)
+            ..Store::default()
+        }
     }
 
-    /// Reads the directory again. A preloaded JWT that has not changed undoes no push or deletion.
-    pub(super) fn reload(&mut self, options: &Arc<ResolverOptions>) -> Result<(), String> {
-        let listed = self.directory.as_ref().map(Directory::list).transpose()?;
-        let old = std::mem::replace(&mut self.options, Arc::clone(options));
-        let known = self.entries.keys().map(ToString::to_string);
-        for account in BTreeSet::from_iter(known.chain(listed.into_iter().flatten())) {
-            if self.directory.is_none() && !options.preload.contains_key(&account) {
-                self.notice(&account, None);
-            } else if let Err(reason) = self.read(&account) {
-                error!("The resolver {reason}");
+    /// Applies new options. A preloaded JWT that has not changed undoes no push or deletion.
+    pub(super) fn configure(&mut self, options: &Arc<ResolverOptions>, now: Moment) {
+        let old = mem::replace(&mut self.options, Arc::clone(options));
+        for account in old.preload.keys() {
+            if !self.has_directory() && !options.preload.contains_key(account) {
+                self.record(&account.as_str().into(), None);
             }
         }
         for (account, jwt) in options
@@ -94,260 +102,418 @@ impl Store {
             .iter()
             .filter(|it| old.preload.get(it.0) != Some(it.1))
         {
-            self.noticed.insert(account.as_str().into());
-            if self.directory.is_none() {
-                self.record(account, Some(jwt));
-            } else if let Err(denial) = self.offer_with(account, jwt, 1) {
+            let account = &account.as_str().into();
+            if !self.has_directory() {
+                self.replace(account, State::Current, jwt);
+            } else if let Err(denial) = self.offer_from(false, account, jwt, now) {
                 warn!("The preloaded JWT of account {account} is not used: {denial}");
             }
         }
-        Ok(())
     }
 
-    pub(super) fn options(&self) -> &Arc<ResolverOptions> {
+    pub(super) fn options(&self) -> &ResolverOptions {
         &self.options
+    }
+
+    pub(super) fn has_directory(&self) -> bool {
+        self.options.directory.is_some()
     }
 
     pub(super) fn trust(&self) -> &Trust {
         &self.trust
     }
 
-    pub(super) fn has(&self, account: &str) -> bool {
-        self.entries.contains_key(account)
+    /// Returns the system account, or an empty text.
+    pub(super) fn system_account(&self) -> &Key {
+        &self.system_account
     }
 
     pub(super) fn hash(&self) -> &[u8] {
         &self.hash
     }
 
-    pub(super) fn write_error(&self) -> Option<&str> {
-        self.write_error.as_deref()
+    pub(super) fn disk(&self) -> &DiskQueue {
+        &self.disk
     }
 
-    /// Returns the sorted accounts that follow the name `after`.
-    pub(super) fn accounts(&self, after: &str) -> impl Iterator<Item = &Arc<str>> + use<'_> {
+    pub(super) fn file(&self, account: &str) -> Option<&File> {
+        self.entries.get(account).map(|it| &it.file)
+    }
+
+    /// Returns the sorted accounts that follow the name `after`, with their files.
+    pub(super) fn files(&self, after: &str) -> impl Iterator<Item = (&Key, &File)> + use<'_> {
         self.entries
             .range::<str, _>((Excluded(after), Unbounded))
-            .map(|it| it.0)
+            .map(|it| (it.0, &it.1.file))
     }
 
-    /// Returns the accounts that will expire, each after its Unix time, the earliest first.
-    pub(super) fn expiries(&self) -> impl Iterator<Item = &(i64, Arc<str>)> {
-        self.expiries.iter()
+    pub(super) fn has_expired(&self, account: &str, now: Moment) -> bool {
+        self.entries
+            .get(account)
+            .is_some_and(|it| it.expires <= now.second())
     }
 
-    /// Returns the unchecked JWT of an account.
-    pub(super) fn read(&mut self, account: &str) -> Result<Option<String>, String> {
-        let Some(directory) = &self.directory else {
-            return Ok(self.entries.get(account).and_then(|it| it.text.clone()));
-        };
-        let text = directory.read(account, State::Current)?;
-        self.notice(account, text.as_deref());
-        Ok(text)
-    }
-
-    /// Returns the latest JWT of an account, which may have expired.
-    pub(super) fn load(&mut self, account: &str) -> Result<AccountJwt, Denial> {
-        let text = self.read_latest(account).map_err(Denial::fault)?;
-        let text = text.ok_or_else(|| Denial::fault("the resolver does not have the account"))?;
-        self.verify(account, &text)
-            .map_err(|it| it.within("account JWT"))
-    }
-
-    fn read_latest(&mut self, account: &str) -> Result<Option<String>, String> {
-        match (self.read(account)?, &self.directory) {
-            (None, Some(directory)) => directory.read(account, State::Expired),
-            (text, _) => Ok(text),
+    /// Returns the JWT of an account, if it is valid now.
+    pub(super) fn load(&mut self, account: &Key, now: Moment) -> Result<AccountJwt, Denial> {
+        let entry = self.entries.get(account).filter(|it| !it.file.is_deleted());
+        let entry = entry.ok_or_else(|| Denial::fault("the resolver does not have the account"))?;
+        if entry.expires <= now.second() {
+            return Err(Denial::fault("the account has expired"));
+        } else if let Some(denial) = &entry.refusal {
+            return Err(denial.clone());
         }
+        let text = Arc::clone(&entry.file.jwt);
+        let result = self
+            .check(account, &text, now.wall)
+            .map_err(|it| it.within("account JWT"));
+        self.entry(account).refusal = result.as_ref().err().cloned();
+        result
     }
 
-    /// Checks a text that should be the JWT of `account`.
-    pub(super) fn verify(&self, account: &str, text: &str) -> Result<AccountJwt, Denial> {
-        let jwt = AccountJwt::read(text, &self.trust, Timestamp::now())?;
-        match **jwt.key() == *account {
-            true => Ok(jwt),
-            false => Err(Denial::fault(format!(
+    fn entry(&mut self, account: &str) -> &mut Entry {
+        self.entries.get_mut(account).expect("a stored account")
+    }
+
+    /// Checks a text that should be the JWT of `account`, and valid from the time `at` on.
+    fn verify(&self, account: &str, text: &str, at: Timestamp) -> Result<AccountJwt, Denial> {
+        let mut jwt = AccountJwt::read(text, &self.trust, at)?;
+        if **jwt.key() != *account {
+            return Err(Denial::fault(format!(
                 "sub is another account, {}",
                 jwt.key()
-            ))),
+            )));
+        } else if *self.system_account == *account {
+            jwt.add_system_exports();
         }
+        Ok(jwt)
     }
 
-    /// Stores a pushed JWT, even an older one: members that are nats-servers do so, too.
-    pub(super) fn push(&mut self, jwt: &AccountJwt) -> Result<(), String> {
-        let (account, issued_at) = (jwt.key(), jwt.terms().label.issued_at);
-        let old = self.read_latest(account).ok().flatten();
-        self.write(jwt)?;
-        if old.is_some_and(|old| Outline::of(&old).issued_at > issued_at) {
+    /// Works like [`verify`](Self::verify), and notes a refusal that may hide a revocation.
+    fn check(&mut self, account: &Key, text: &str, at: Timestamp) -> Result<AccountJwt, Denial> {
+        self.verify(account, text, at).inspect_err(|denial| {
+            let issued_at = Outline::of(text).issued_at;
+            let own = self
+                .entries
+                .get(account)
+                .filter(|it| it.file.state == State::Current);
+            if own.is_some_and(|it| it.issued_at <= issued_at)
+                && self.trust.has_signed(account, text)
+            {
+                let reason = format!("its youngest JWT is refused: {denial}");
+                self.unapplied.insert(
+                    account.clone(),
+                    Unapplied {
+                        reason,
+                        issued_at,
+                        until: Time::NEVER,
+                    },
+                );
+            }
+        })
+    }
+
+    /// Stores a pushed JWT, even an older one: members that are nats-servers do so, too. Returns
+    /// the text of the answer.
+    pub(super) fn push(
+        &mut self,
+        account: &Key,
+        text: &str,
+        now: Moment,
+    ) -> Result<String, Denial> {
+        let jwt = self.check(account, text, Timestamp::MAX)?;
+        if !self.has_directory() && !self.options.preload.contains_key(&**account) {
+            return Ok("jwt update skipped".into());
+        }
+        self.check_room(account)?;
+        if self
+            .entries
+            .get(account)
+            .is_some_and(|old| !old.file.is_deleted() && old.issued_at > rank(&jwt).0)
+        {
             warn!(
                 "The pushed JWT of account {account} replaces a younger one, with its revocations"
             );
         }
-        self.mark_recent(account, issued_at);
-        Ok(())
+        self.replace(account, State::Current, text);
+        self.unapplied.remove(account);
+        let entry = self.entry(account);
+        entry.pushed_at = Some(now.time);
+        Ok(match jwt.flaws() {
+            _ if entry.starts > now.second() => "jwt updated, but it is not valid yet".into(),
+            Some(flaws) => format!("jwt updated, but {flaws}"),
+            None => "jwt updated".into(),
+        })
     }
 
-    /// Stores and returns the JWT of another member, unless the own one is the same or younger.
-    pub(super) fn offer(
-        &mut self,
-        account: &str,
-        text: &str,
-    ) -> Result<Option<AccountJwt>, Denial> {
-        self.offer_with(account, text, 0)
+    /// Stores the JWT of another member, unless the own one outranks it. Returns whether it did.
+    pub(super) fn offer(&mut self, account: &Key, text: &str, now: Moment) -> Result<bool, Denial> {
+        self.offer_from(true, account, text, now)
     }
 
-    /// Like [`offer`](Self::offer), but the JWT must be younger by `lead` seconds.
-    fn offer_with(
+    /// Works like [`offer`](Self::offer). Only the JWT of a peer replaces one of equal rank.
+    fn offer_from(
         &mut self,
-        account: &str,
+        is_peer: bool,
+        account: &Key,
         text: &str,
-        lead: i64,
-    ) -> Result<Option<AccountJwt>, Denial> {
+        now: Moment,
+    ) -> Result<bool, Denial> {
         if self
-            .entries
-            .get(account)
-            .is_some_and(|it| it.hash == hash_of(text))
+            .file(account)
+            .is_some_and(|it| *it.jwt == *text && !it.is_deleted())
         {
-            return Ok(None);
+            return Ok(false);
         }
-        let jwt = self.verify(account, text)?;
-        let issued_at = jwt.terms().label.issued_at;
-        let own = self.read_latest(account).map_err(Denial::fault)?;
-        let own = own.and_then(|own| self.verify(account, &own).ok());
-        // Without a system account, nobody could push a better JWT.
-        let own = own.filter(|it| {
-            *self.system_account != *account
-                || it.terms().expires > Timestamp::now().as_second()
-                || it.terms().expires >= jwt.terms().expires
-        });
-        let keeps_own = own.is_some_and(|it| {
-            it.terms().jwt == text || it.terms().label.issued_at.saturating_add(lead) > issued_at
-        });
-        let is_outranked = self
-            .recent
-            .get(account)
-            .is_some_and(|(at, rank)| at.elapsed() < SPREAD_TIME && *rank >= issued_at);
-        if keeps_own || is_outranked {
-            return Ok(None);
-        }
-        self.write(&jwt).map_err(Denial::fault)?;
-        Ok(Some(jwt))
-    }
-
-    fn write(&mut self, jwt: &AccountJwt) -> Result<(), String> {
-        let (account, text) = (jwt.key(), &jwt.terms().jwt);
-        if self.entries.len() >= self.options.limit && !self.entries.contains_key(account) {
-            return Err(format!(
-                "the resolver is at its limit of {} JWTs",
-                self.options.limit
-            ));
-        }
-        self.change(|directory| directory.write(account, text))?;
-        self.write_error = None;
-        self.record(account, Some(text));
-        Ok(())
-    }
-
-    pub(super) fn delete(&mut self, account: &str) -> Result<(), String> {
-        let old = self.read(account).ok().flatten();
-        let state = (!self.options.deletes_files).then_some(State::Deleted);
-        self.change(|directory| directory.retire(account, state))?;
-        self.record(account, None);
-        if let Some(old) = old {
-            self.mark_recent(&account.into(), Outline::of(&old).issued_at);
-        }
-        Ok(())
-    }
-
-    /// Makes all changes so far durable.
-    pub(super) fn sync(&mut self) -> Result<(), String> {
-        self.change(Directory::sync)
-    }
-
-    /// Sets the files aside that have expired at the Unix time `now`. They outrank older JWTs.
-    pub(super) fn expire(&mut self, now: i64) {
-        while let Some(due) = self.expiries.first().filter(|it| it.0 <= now).cloned() {
-            let account = &due.1;
-            // Somebody may have replaced the file.
-            let is_read = self.read(account).is_ok();
-            if self.expiries.remove(&due)
-                && is_read
-                && self.directory.is_some()
-                && self
-                    .change(|it| it.retire(account, Some(State::Expired)))
-                    .is_ok()
-            {
-                self.record(account, None);
+        let jwt = self.check(account, text, Timestamp::MAX)?;
+        let is_live = |it: &AccountJwt| it.terms().expires > now.second();
+        let is_system = self.system_account == *account;
+        let is_better = match self.entries.get(account) {
+            None => true,
+            Some(own) if own.file.is_deleted() && own.issued_at >= rank(&jwt).0 => {
+                if is_peer && is_live(&jwt) {
+                    self.unapplied.insert(
+                        account.clone(),
+                        Unapplied {
+                            reason: "it is deleted here, but another server still has it".into(),
+                            issued_at: own.issued_at,
+                            // Each comparison asks only one of the members.
+                            until: now.time + self.options.interval.saturating_mul(10),
+                        },
+                    );
+                }
+                return is_peer
+                    .then_some(false)
+                    .ok_or_else(|| Denial::fault("the account was deleted"));
             }
-        }
-    }
-
-    fn change(
-        &mut self,
-        change: impl FnOnce(&Directory) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let result = self.directory.as_ref().map_or(Ok(()), change);
-        result.inspect_err(|reason| self.write_error = Some(reason.clone()))
-    }
-
-    fn mark_recent(&mut self, account: &Arc<str>, issued_at: i64) {
-        let now = Instant::now();
-        while let Some((at, old)) = self
-            .recent_order
-            .pop_front_if(|it| it.0 + SPREAD_TIME <= now)
-        {
-            if self.recent.get(&old).is_some_and(|it| it.0 == at) {
-                self.recent.remove(&old);
-            }
-        }
-        self.recent.insert(Arc::clone(account), (now, issued_at));
-        self.recent_order.push_back((now, Arc::clone(account)));
-    }
-
-    /// Removes and returns the accounts whose JWTs a reload or somebody else has changed.
-    pub(super) fn take_noticed(&mut self) -> BTreeSet<Arc<str>> {
-        std::mem::take(&mut self.noticed)
-    }
-
-    pub(super) fn has_noticed(&self) -> bool {
-        !self.noticed.is_empty()
-    }
-
-    fn notice(&mut self, account: &str, text: Option<&str>) {
-        if self.record(account, text) {
-            self.noticed.insert(account.into());
-        }
-    }
-
-    /// Updates the entry of an account. Returns whether it has changed.
-    fn record(&mut self, account: &str, text: Option<&str>) -> bool {
-        let hashes = [
-            self.entries.get(account).map(|it| it.hash),
-            text.map(hash_of),
-        ];
-        if hashes[0] == hashes[1] {
-            return false;
-        }
-        for hash in hashes.iter().flatten() {
-            self.hash = std::array::from_fn(|at| self.hash[at] ^ hash[at]);
-        }
-        if let Some((account, old)) = self.entries.remove_entry(account) {
-            self.expiries.remove(&(old.expires, account));
-        }
-        if let Some((text, hash)) = text.zip(hashes[1]) {
-            let (account, expires) = (Arc::<str>::from(account), Outline::of(text).expires);
-            self.expiries
-                .extend((expires != i64::MAX).then(|| (expires, Arc::clone(&account))));
-            let text = self.directory.is_none().then(|| text.to_owned());
-            self.entries.insert(
+            Some(own) => match self.verify(
                 account,
+                &own.file.jwt,
+                if is_system { now.wall } else { Timestamp::MAX },
+            ) {
+                // An older JWT must not undo the revocations in a refused one of the operator.
+                Err(_) => {
+                    is_system
+                        || own.issued_at <= rank(&jwt).0
+                        || !self.trust.has_signed(account, &own.file.jwt)
+                }
+                // Without a system account, nobody could push a better JWT.
+                Ok(old) if is_system && is_live(&old) != is_live(&jwt) => is_live(&jwt),
+                Ok(old)
+                    if is_peer && own.pushed_at.is_none_or(|at| at + SPREAD_TIME <= now.time) =>
+                {
+                    rank(&jwt) >= rank(&old)
+                }
+                Ok(old) => rank(&jwt).0 > rank(&old).0,
+            },
+        };
+        if is_better {
+            self.check_room(account)?;
+            self.replace(account, State::Current, text);
+        }
+        Ok(is_better)
+    }
+
+    fn check_room(&self, account: &str) -> Result<(), Denial> {
+        let limit = self.options.limit;
+        match self.count < limit
+            || self
+                .file(account)
+                .is_some_and(|it| it.state == State::Current)
+        {
+            true => Ok(()),
+            false => Err(Denial::fault(format!(
+                "the resolver is at its limit of {limit} JWTs"
+            ))),
+        }
+    }
+
+    /// Deletes an account. Only a push, or a JWT that is younger than the request, brings it back.
+    pub(super) fn delete(&mut self, account: &Key, requested_at: i64) {
+        let old = self.entries.get(account);
+        let state = State::Deleted(old.map_or(requested_at, |it| it.issued_at.max(requested_at)));
+        let text = old.map(|it| Arc::clone(&it.file.jwt));
+        self.replace(account, state, &text.unwrap_or_default());
+        self.unapplied.remove(account);
+    }
+
+    /// Queues the read of a file, which somebody may have replaced. Returns the number of its job,
+    /// or 0 without a directory.
+    pub(super) fn refresh(&mut self, account: &Key) -> u64 {
+        match self.has_directory() {
+            true => self.disk.read(account),
+            false => 0,
+        }
+    }
+
+    /// Works like [`refresh`](Self::refresh) for the whole directory.
+    pub(super) fn refresh_all(&mut self) -> u64 {
+        match self.has_directory() {
+            true => self.disk.read_all(self.entries.keys().cloned()),
+            false => 0,
+        }
+    }
+
+    pub(super) fn start_job(&mut self, now: Time) -> Option<DiskJob> {
+        self.disk.start_job(now, |account| {
+            let file = &self.entries.get(account)?.file;
+            let is_removed = file.is_deleted() && self.options.deletes_files;
+            (!is_removed).then(|| file.clone())
+        })
+    }
+
+    /// Adopts the files that somebody else has changed. Returns the reasons for failed reads.
+    pub(super) fn end_job(&mut self, result: DiskResult, now: Moment) -> Vec<String> {
+        self.disk.end_job(result.failures, now.time);
+        let mut errors = Vec::new();
+        for (account, read) in result.files {
+            match read {
+                Ok(file) if self.is_foreign_change(&account, file.as_ref()) => {
+                    self.disk.forget_failure(&account);
+                    self.record(&account, file);
+                }
+                Ok(_) => {}
+                Err(reason) => errors.push(format!("The resolver {reason}")),
+            }
+            if self.has_directory()
+                && self.has_expired(&account, now)
+                && let Some(File {
+                    state: State::Current,
+                    jwt,
+                }) = self.file(&account).cloned()
+            {
+                self.replace(&account, State::Expired, &jwt);
+            }
+        }
+        errors
+    }
+
+    /// Returns whether a `file` differs from its entry for another reason than an open write.
+    fn is_foreign_change(&self, account: &str, file: Option<&File>) -> bool {
+        let current = file.filter(|it| it.state == State::Current);
+        match self.entries.get(account) {
+            None => file.is_some(),
+            Some(_) if self.disk.is_unwritten(account) => false,
+            Some(own) if self.disk.failures().contains_key(account) => {
+                current.is_some_and(|it| Outline::of(&it.jwt).issued_at > own.issued_at)
+            }
+            Some(own) if own.file.is_deleted() => current.is_some(),
+            Some(own) => file != Some(&own.file),
+        }
+    }
+
+    /// Returns the Unix time at which [`run_timers`](Self::run_timers) has work.
+    pub(super) fn next_timer(&self) -> Option<i64> {
+        [&self.expiries, &self.starts]
+            .into_iter()
+            .filter_map(|it| Some(it.first()?.0))
+            .min()
+    }
+
+    pub(super) fn run_timers(&mut self, now: Moment) {
+        let pop_due = |timers: &mut BTreeSet<(i64, Key)>| {
+            (timers.first()?.0 <= now.second()).then(|| timers.pop_first())?
+        };
+        while let Some((_, account)) = pop_due(&mut self.expiries) {
+            // The file is set aside after this read, unless somebody has renewed it.
+            self.refresh(&account);
+        }
+        while let Some((_, account)) = pop_due(&mut self.starts) {
+            self.entry(&account).refusal = None;
+            self.note_change(&account);
+        }
+        self.unapplied.retain(|_, it| it.until > now.time);
+    }
+
+    /// Removes and returns the accounts whose JWTs have changed or become valid.
+    pub(super) fn take_changed(&mut self) -> BTreeSet<Key> {
+        mem::take(&mut self.changed)
+    }
+
+    pub(super) fn facts(&self) -> Facts {
+        let unapplied = self.unapplied.iter().take(NAMED_MAX);
+        Facts {
+            write_error: self.disk.failures().values().next().cloned(),
+            busy_since: self.disk.busy_since(),
+            lacks_system_account: false,
+            expiries: self.expiries.iter().take(NAMED_MAX).cloned().collect(),
+            unapplied: unapplied
+                .map(|(key, it)| (key.clone(), it.reason.clone()))
+                .collect(),
+        }
+    }
+
+    /// Replaces the entry of an account, and later its file.
+    fn replace(&mut self, account: &Key, state: State, jwt: &str) {
+        self.record(
+            account,
+            Some(File {
+                state,
+                jwt: jwt.into(),
+            }),
+        );
+        if self.has_directory() {
+            self.disk.write(account);
+        }
+    }
+
+    /// Replaces the entry of an account.
+    fn record(&mut self, account: &Key, file: Option<File>) {
+        if let Some(old) = self
+            .entries
+            .remove(account)
+            .filter(|it| it.file.state == State::Current)
+        {
+            self.toggle_hash(&old.file);
+            self.count -= 1;
+            self.expiries.remove(&(old.expires, account.clone()));
+            self.starts.remove(&(old.starts, account.clone()));
+        }
+        if let Some(file) = file {
+            let issued_at = file.issued_at();
+            let Outline {
+                starts, expires, ..
+            } = Outline::of(&file.jwt);
+            if file.state == State::Current {
+                self.toggle_hash(&file);
+                self.count += 1;
+                self.expiries
+                    .extend((expires != i64::MAX).then(|| (expires, account.clone())));
+                self.starts
+                    .extend((starts > 0).then(|| (starts, account.clone())));
+            }
+            self.entries.insert(
+                account.clone(),
                 Entry {
-                    hash,
+                    file,
+                    issued_at,
+                    starts,
                     expires,
-                    text,
+                    pushed_at: None,
+                    refusal: None,
                 },
             );
         }
-        true
+        self.note_change(account);
+    }
+
+    fn note_change(&mut self, account: &Key) {
+        let issued_at = self
+            .entries
+            .get(account)
+            .map_or(i64::MAX, |it| it.issued_at);
+        if self
+            .unapplied
+            .get(account)
+            .is_some_and(|it| it.issued_at <= issued_at)
+        {
+            self.unapplied.remove(account);
+        }
+        self.changed.insert(account.clone());
+    }
+
+    fn toggle_hash(&mut self, file: &File) {
+        for (own, other) in self.hash.iter_mut().zip(hash_of(&file.jwt)) {
+            *own ^= other;
+        }
     }
 }

@@ -1,17 +1,20 @@
-//! The loaded accounts, and the table that the shards get. This file does no input or output.
+//! The loaded accounts, and the table that the shards get.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
 use gnatsd_access::auth::jwt::AccountJwt;
-use gnatsd_core::accounts::{AccountSpec, Accounts};
+use gnatsd_core::accounts::{AccountSpec, Accounts, Narrowing};
 use gnatsd_core::auth::AccountTerms;
 use gnatsd_core::quote::Printable;
-use gnatsd_streams::interface::Quota;
+use gnatsd_core::stream_limits::Quota;
 
-/// Public key of an account.
-type Key = Arc<str>;
+use super::interface::Key;
+
+/// Most accounts without a JWT that stay wanted only because other servers have announced them.
+/// Servers repeat the announcement while an account has clients.
+const ANNOUNCED_MAX: usize = 4096;
 
 /// An account that is loaded whenever it has a valid JWT.
 #[derive(Debug, Default)]
@@ -19,6 +22,10 @@ struct Tenant {
     jwt: Option<AccountJwt>,
     /// Whether the account admits nobody and exports nothing. Its streams go on storing.
     is_closed: bool,
+    /// Whether the configuration needs the account, or it has been loaded and may have streams.
+    is_kept: bool,
+    /// Whether the account is in the list of the announced ones.
+    is_announced: bool,
     /// The loaded accounts that import from this one.
     importers: HashSet<Key>,
     /// Unix time of its entry in the timers.
@@ -27,12 +34,15 @@ struct Tenant {
 
 /// The result of some changes.
 #[derive(Debug)]
-pub(super) struct Update {
-    pub(super) table: Accounts,
+pub struct Update {
+    /// The loaded accounts.
+    pub table: Accounts,
     /// The accounts whose JetStream has changed.
-    pub(super) quotas: BTreeMap<Key, Option<Quota>>,
+    pub quotas: BTreeMap<Key, Option<Quota>>,
+    /// What users lose with new default permissions.
+    pub narrowings: Vec<Narrowing>,
     /// A log line for each part of an account that does not work.
-    pub(super) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The accounts that are in use or wanted.
@@ -42,6 +52,8 @@ pub(super) struct Tenants {
     all: HashMap<Key, Tenant>,
     /// Wanted accounts whose JWTs nobody has looked for yet.
     unsought: Vec<Key>,
+    /// The accounts that other servers have announced last, oldest first.
+    announced: VecDeque<Key>,
     /// Accounts that must be compiled again.
     changed: BTreeSet<Key>,
     /// Changed accounts that have a new JWT.
@@ -59,6 +71,7 @@ impl Tenants {
             table,
             all: HashMap::new(),
             unsought: Vec::new(),
+            announced: VecDeque::new(),
             changed: BTreeSet::new(),
             replaced: HashSet::new(),
             entangled: HashSet::new(),
@@ -76,7 +89,7 @@ impl Tenants {
         self.jwt(key).map(AccountJwt::terms)
     }
 
-    pub(super) fn is_system(&self, key: &str) -> bool {
+    fn is_system(&self, key: &str) -> bool {
         self.table.system().is_some_and(|it| **it.name() == *key)
     }
 
@@ -89,17 +102,49 @@ impl Tenants {
         self.unsought = self
             .all
             .keys()
-            .filter(|it| self.jwt(it).is_none())
+            .filter(|it| self.lacks_jwt(it))
             .cloned()
             .collect();
     }
 
+    /// Returns whether an account has no valid JWT of the operator.
+    pub(super) fn lacks_jwt(&self, key: &str) -> bool {
+        self.jwt(key).is_none_or(AccountJwt::is_stand_in)
+    }
+
     /// Records that an account must be loaded as soon as it has a JWT.
     pub(super) fn want(&mut self, key: &Key) {
-        if self.is_wanted(key) && self.jwt(key).is_none() {
+        self.seek(key).is_kept = true;
+    }
+
+    /// Works like [`want`](Self::want) until many other accounts have been announced.
+    pub(super) fn announce(&mut self, key: &Key) {
+        if !mem::replace(&mut self.seek(key).is_announced, true) {
+            self.announced.push_back(Arc::clone(key));
+        }
+        if self.announced.len() > ANNOUNCED_MAX
+            && let Some(oldest) = self.announced.pop_front()
+        {
+            self.entry(&oldest).is_announced = false;
+            self.forget_if_unwanted(&oldest);
+        }
+    }
+
+    fn seek(&mut self, key: &Key) -> &mut Tenant {
+        if self.is_wanted(key) && self.lacks_jwt(key) {
             self.unsought.push(Arc::clone(key));
         }
-        self.entry(key);
+        self.entry(key)
+    }
+
+    fn forget_if_unwanted(&mut self, key: &str) {
+        if self
+            .all
+            .get(key)
+            .is_some_and(|it| !it.is_kept && !it.is_announced && it.importers.is_empty())
+        {
+            self.all.remove(key);
+        }
     }
 
     fn entry(&mut self, key: &Key) -> &mut Tenant {
@@ -114,18 +159,11 @@ impl Tenants {
         self.unsought.pop()
     }
 
-    /// Applies the JWT of an account that is needed now.
-    pub(super) fn load(&mut self, jwt: AccountJwt, now: i64) {
-        self.all.entry(Arc::clone(jwt.key())).or_default();
-        self.update(jwt, now);
-    }
-
-    /// Applies a JWT, if its account is wanted.
-    pub(super) fn update(&mut self, jwt: AccountJwt, now: i64) {
+    /// Applies a JWT that has not expired.
+    pub(super) fn load(&mut self, jwt: AccountJwt) {
         let key = Arc::clone(jwt.key());
-        if jwt.terms().expires <= now {
-            self.close(&key);
-        } else if self.terms(&key).is_none_or(|it| it.jwt != jwt.terms().jwt) {
+        self.all.entry(Arc::clone(&key)).or_default().is_kept = true;
+        if self.terms(&key).is_none_or(|it| it.jwt != jwt.terms().jwt) {
             self.replace(&key, Some(jwt));
         }
     }
@@ -149,7 +187,7 @@ impl Tenants {
     }
 
     fn replace(&mut self, key: &Key, new: Option<AccountJwt>) {
-        let Some(tenant) = self.all.get_mut(key) else {
+        let Some(tenant) = self.all.get_mut(key).filter(|it| it.is_kept) else {
             return;
         };
         let (old, was_closed) = (tenant.jwt.take(), mem::take(&mut tenant.is_closed));
@@ -171,6 +209,9 @@ impl Tenants {
             self.entry(exporter).importers.insert(Arc::clone(key));
         }
         self.entry(key).jwt = new;
+        for exporter in old.iter().flat_map(AccountJwt::exporters) {
+            self.forget_if_unwanted(exporter);
+        }
         self.replaced.insert(Arc::clone(key));
         self.changed.insert(Arc::clone(key));
     }
@@ -178,7 +219,12 @@ impl Tenants {
     /// Takes the settings of the server from the table of a reload.
     pub(super) fn adopt_settings(&mut self, settings: &Accounts) {
         if self.table.adopt_settings(settings) {
-            self.changed.extend(self.all.keys().cloned());
+            self.changed.extend(
+                self.all
+                    .iter()
+                    .filter(|it| it.1.is_kept)
+                    .map(|it| Arc::clone(it.0)),
+            );
         }
     }
 
@@ -210,6 +256,12 @@ impl Tenants {
             let flaws = self.jwt(key).and_then(AccountJwt::flaws);
             warnings.extend(flaws.map(|it| format!("Account {key} is loaded, but {it}")));
         }
+        let narrowings = self
+            .replaced
+            .iter()
+            .filter_map(|key| self.narrowings(key))
+            .flatten()
+            .collect();
         let warning = |key: &str, why: String| format!("An import of account {key} is off: {why}");
         // If a new JWT closes a cycle, its own import must be the one that is off.
         let (mut changed, replaced) = (
@@ -240,9 +292,21 @@ impl Tenants {
         }
         Some(Update {
             table: self.table.clone(),
+            narrowings,
             quotas: mem::take(&mut self.quotas),
             warnings,
         })
+    }
+
+    /// Compares the default permissions in the new JWT of an account with those in the table.
+    fn narrowings(&self, key: &str) -> Option<Vec<Narrowing>> {
+        let old = self.table.named(key.as_bytes())?;
+        let new = self.terms(key)?.default_permissions.as_ref()?;
+        Some(Narrowing::all(
+            old,
+            old.terms()?.default_permissions.as_ref(),
+            new,
+        ))
     }
 
     fn set_timer(&mut self, key: &Key, now: i64) {

@@ -44,7 +44,7 @@ use crate::api::{
 };
 use crate::files::ConsumerDefinition;
 use crate::format::{Batch, Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
-use crate::interface::{Mutant, Nanos};
+use crate::interface::{Mutant, Nanos, Narrowing};
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
 use crate::services::Allowance;
@@ -764,6 +764,27 @@ impl Consumer {
             Mode::Push(push) => *push = Push::default(),
         }
         self.outlet.close(context);
+    }
+
+    /// Ends all pull requests if some user has lost the right to make one. A request does not tell
+    /// its user, so the others must ask again.
+    async fn end_denied_pulls(&mut self, changes: &[Narrowing], context: &Context<'_>) {
+        let subject = subjects::pulls(&context.stream().name, &self.config().name);
+        let domain = context.account().services().options().domain.clone();
+        let in_domain =
+            subject.replacen('.', &format!(".{domain}."), usize::from(!domain.is_empty()));
+        let Mode::Pull(pulls) = &mut self.mode else {
+            return;
+        };
+        for change in changes {
+            if pulls.count() == 0
+                || change.removes(subject.as_bytes())
+                || change.removes(in_domain.as_bytes())
+            {
+                return pulls.end_all(status::ASK_AGAIN, &mut self.outlet);
+            }
+            context.runtime().pace(subject.len()).await;
+        }
     }
 
     /// Starts the wait for `inactive_threshold` anew.

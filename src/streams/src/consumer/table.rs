@@ -8,7 +8,7 @@ use super::deliver::{Scratch, Wait};
 use super::{Consumer, ConsumerId, Context};
 use crate::api::{ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, covers, status};
 use crate::format::{Batch, Runs};
-use crate::interface::{LinkId, Nanos};
+use crate::interface::{LinkId, Nanos, Narrowing};
 use crate::runtime::{IdMap, NEVER, Place, Runtime, Schedule};
 use crate::store::{Fault, Reader, Store};
 use crate::subjects::{Filter, FilterIndex};
@@ -558,6 +558,15 @@ impl Consumers {
     /// Lets all consumers compute their timers anew.
     pub(crate) fn wake_all(&mut self) {
         self.change_all(|_, _| {});
+    }
+
+    /// Ends the pull requests that some user could no longer make.
+    pub(crate) async fn end_denied_pulls(&mut self, changes: &[Narrowing], context: &Context<'_>) {
+        for id in self.ids() {
+            if let Some(consumer) = self.wake(id) {
+                consumer.end_denied_pulls(changes, context).await;
+            }
+        }
     }
 
     /// Ends all pull requests and closes all links. The consumers stay.

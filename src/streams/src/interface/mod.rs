@@ -6,6 +6,7 @@ mod report;
 
 pub use disk::{Disk, DiskJob, DiskResult};
 pub(crate) use disk::{JobOutput, JobValue};
+pub use gnatsd_core::accounts::Narrowing;
 pub use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
@@ -40,6 +41,8 @@ pub enum Input {
     /// A resolver gives JetStream to the account with this name, or takes it away. That outlasts
     /// new options, and deletes only streams in memory.
     Quota(String, Option<Box<Quota>>),
+    /// Users have lost permissions. The pull requests end that they could no longer make.
+    Narrowed(Vec<Narrowing>),
     /// The system's clock has been set. The time of a step never goes back, so that timeouts still
     /// end. It is now ahead of the time of day by this duration, which can be 0.
     ClockStep(Nanos),

@@ -17,7 +17,9 @@ use self::start::Start;
 use self::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND, subjects};
 use crate::files::{self, RESERVE_BYTES};
-use crate::interface::{Input, LinkCommand, LinkId, Nanos, Options, Output, Phase, Setup};
+use crate::interface::{
+    Input, LinkCommand, LinkId, Nanos, Narrowing, Options, Output, Phase, Setup,
+};
 use crate::links::{Address, Purpose};
 use crate::runtime::{IdMap, Job, NEVER};
 use crate::services::Account;
@@ -184,6 +186,7 @@ impl Streams {
                     self.apply_options(self.accounts.find(&name));
                 }
             }
+            Input::Narrowed(changes) => self.end_denied_pulls(changes),
             Input::ClockStep(lead) => {
                 self.services.runtime().note_clock_step(lead);
                 self.tasks.send_to_all(|| Command::FollowClock);
@@ -197,6 +200,26 @@ impl Streams {
                 self.phase = Phase::Stopping;
                 self.services.links().end();
                 self.tasks.send_to_all(|| Command::Stop);
+            }
+        }
+    }
+
+    fn end_denied_pulls(&mut self, changes: Vec<Narrowing>) {
+        let mut by_account = BTreeMap::<_, Vec<_>>::new();
+        for change in changes {
+            by_account
+                .entry(change.account().to_owned())
+                .or_default()
+                .push(change);
+        }
+        for (name, changes) in by_account {
+            let Some(account) = self.accounts.find(&name) else {
+                continue;
+            };
+            let changes = Rc::from(changes);
+            for listed in account.streams().values() {
+                self.tasks
+                    .send(listed.task, Command::EndPulls(Rc::clone(&changes)));
             }
         }
     }

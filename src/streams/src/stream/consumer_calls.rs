@@ -13,7 +13,7 @@ use crate::commit::Committer;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Need};
 use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
-use crate::interface::Nanos;
+use crate::interface::{Nanos, Narrowing};
 use crate::links::protocol::{self, Message};
 use crate::services::{Account, Demand};
 use crate::store::{Fault, Store};
@@ -631,6 +631,12 @@ impl ConsumerCalls<'_> {
     pub(super) fn disconnect(&mut self) {
         let (consumers, _, mut context) = self.parts();
         consumers.disconnect(&mut context);
+    }
+
+    /// See [`Consumers::end_denied_pulls`].
+    pub(super) async fn end_denied_pulls(&mut self, changes: &[Narrowing]) {
+        let (consumers, _, context) = self.parts();
+        consumers.end_denied_pulls(changes, &context).await;
     }
 
     /// See [`Consumers::reconnect`].

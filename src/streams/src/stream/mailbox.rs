@@ -1,8 +1,10 @@
 //! Input that waits for its stream.
 
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use crate::api::Request;
+use crate::interface::Narrowing;
 use crate::links::Address;
 use crate::links::protocol::Message;
 use crate::runtime::TaskId;
@@ -18,6 +20,8 @@ pub(crate) enum Command {
     /// A consumer of another stream sends dead letters.
     DeadLetters(Parcel),
     Drain,
+    /// Users have lost permissions.
+    EndPulls(Rc<[Narrowing]>),
     /// The system's clock has been set.
     FollowClock,
     Stop,

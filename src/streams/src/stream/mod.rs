@@ -536,6 +536,7 @@ impl Stream {
                     self.committer.request_snapshot();
                 }
             }
+            Command::EndPulls(changes) => self.consumers().end_denied_pulls(&changes).await,
             Command::Drain => {
                 self.stage = Stage::Draining;
                 self.abort_transfers().await;

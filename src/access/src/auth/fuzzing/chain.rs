@@ -55,8 +55,11 @@ pub fn signed(claims: &str) -> String {
 
 /// What a chain gives to its client.
 #[derive(Debug)]
-pub(in crate::auth) struct Admitted {
-    pub(in crate::auth) user: Arc<User>,
+pub struct Admitted {
+    /// The user with its rights.
+    pub user: Arc<User>,
+    /// The two accounts of the chain, and `$G`.
+    pub table: Accounts,
     pub(in crate::auth) account: Arc<Account>,
     /// Why imports of the account are off.
     pub(in crate::auth) warnings: Vec<String>,
@@ -108,6 +111,7 @@ pub(in crate::auth) fn log_in(
         user,
         account: Arc::clone(account),
         warnings: warnings.collect(),
+        table,
     })
 }
 
@@ -122,6 +126,15 @@ pub(in crate::auth) fn sign_all(
         user,
     ]
     .map(signed)
+}
+
+/// Signs the five `claims` of a chain, and returns what its user gets, unless that is refused.
+pub fn admit(claims: [&str; 5]) -> Option<Admitted> {
+    log_in(
+        sign_all(claims).each_ref().map(String::as_str),
+        &key("$USER").sign(NONCE),
+    )
+    .ok()
 }
 
 /// Checks `input` as a JWT, and then its five lines as the claims of a chain.
@@ -143,6 +156,7 @@ pub fn check(input: &[u8]) -> bool {
         user,
         account,
         warnings,
+        ..
     }) = result.inspect_err(|it| assert!(it.text(&Credentials::default()).chars().count() < 600))
     else {
         return false;
@@ -153,11 +167,7 @@ pub fn check(input: &[u8]) -> bool {
             .contains(key)
     };
     let terms = account.terms().expect("an account from a JWT");
-    let origin = user
-        .terms
-        .as_ref()
-        .and_then(|it| it.origin.as_ref())
-        .expect("a user of an operator");
+    let origin = user.origin().expect("a user of an operator");
     assert!(names(&tokens[0], &terms.label.issuer) && names(&terms.jwt, &origin.label.issuer));
     assert!(origin.is_bearer || origin.key == key("$USER").public());
     warnings.is_empty()

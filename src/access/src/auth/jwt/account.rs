@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use gnatsd_core::accounts::{AccountLimits, AccountSpec, DestinationSpec, MappingSpec, Part};
 use gnatsd_core::auth::{AccountTerms, AuthService, Label, Scope};
+use gnatsd_core::permissions::Rules;
 use gnatsd_core::stream_limits::{AccountLimits as StreamLimits, Quota};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -17,6 +18,7 @@ use super::sharing::{self, Export, Import};
 use super::token::{Claims, expiry, revocations, unverified_claims};
 use super::user;
 use crate::auth::nkey::KeyKind;
+use crate::auth::permissions::compile_beside;
 
 /// What a text claims about an account. Nothing of it is verified.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub struct Outline {
     pub is_account: bool,
     /// `iat`, or 0.
     pub issued_at: i64,
+    /// `nbf`, or 0.
+    pub starts: i64,
     /// `exp`, or `i64::MAX`.
     pub expires: i64,
 }
@@ -40,6 +44,7 @@ impl Outline {
             key: fields.key("sub", KeyKind::Account).ok().map(str::to_owned),
             is_account: fields.object("nats").and_then(|it| it.text("type")) == Ok("account"),
             issued_at: fields.number("iat").unwrap_or_default(),
+            starts: fields.number("nbf").unwrap_or_default(),
             expires: expiry(fields).unwrap_or(i64::MAX),
         }
     }
@@ -74,6 +79,8 @@ impl AccountJwt {
         if !operator.is_strict {
             signers.entry(key.to_owned()).or_default();
         }
+        let service = auth_service(nats.object("authorization")?)?;
+        let (defaults, flaw) = default_permissions(nats)?;
         let terms = Arc::new(AccountTerms {
             jwt: jwt.to_owned(),
             label,
@@ -81,8 +88,11 @@ impl AccountJwt {
             signers,
             revocations: revocations(nats)?,
             allows_bearer: !limits.flag("disallow_bearer")?,
-            default_permissions: user::rules(nats.object("default_permissions")?, None)?,
-            service: auth_service(nats.object("authorization")?)?,
+            auth_user_permissions: service
+                .as_ref()
+                .and_then(|it| compile_beside(defaults.clone(), Some(it), true)),
+            default_permissions: compile_beside(defaults, service.as_ref(), false),
+            service,
         });
         let mut exports = sharing::exports(nats)?;
         let mut imports = sharing::imports(nats, key)?;
@@ -113,8 +123,44 @@ impl AccountJwt {
             exports,
             imports,
             quota,
-            flaws: flaws.summary(),
+            flaws: flaws.summary().or(flaw),
         })
+    }
+
+    /// Returns a system account that admits the users of its own key, so that they can push the
+    /// first JWTs. Returns `None` if an operator demands signing keys.
+    pub fn stand_in(key: &str, trust: &Trust) -> Option<Self> {
+        let terms = AccountTerms {
+            expires: i64::MAX,
+            signers: [(key.to_owned(), None)].into(),
+            allows_bearer: true,
+            ..AccountTerms::default()
+        };
+        trust
+            .operators
+            .iter()
+            .all(|it| !it.is_strict)
+            .then(|| AccountJwt {
+                spec: AccountSpec::named(key),
+                terms: Arc::new(terms),
+                exports: Vec::new(),
+                imports: Vec::new(),
+                quota: None,
+                flaws: None,
+            })
+    }
+
+    /// Returns whether this is a [`stand_in`](Self::stand_in).
+    pub fn is_stand_in(&self) -> bool {
+        self.terms.jwt.is_empty()
+    }
+
+    /// Adds the exports that a system account has without naming them.
+    pub fn add_system_exports(&mut self) {
+        for export in sharing::system_exports(&self.exports) {
+            self.spec.exports.push(export.spec.clone());
+            self.exports.push(export);
+        }
     }
 
     /// Returns why some entries of the JWT are left out, if any are.
@@ -162,13 +208,20 @@ impl AccountJwt {
     ) -> (AccountSpec, Vec<Denial>) {
         let mut spec = self.spec.clone();
         let mut denials = Vec::new();
+        let mut budget = sharing::COMPARED_BYTES_MAX;
         for (import, result) in self.imports.iter().zip(&mut spec.imports) {
             let checked = match find(&result.account) {
-                Some(exporter) => import.check(self.key(), &exporter.exports, &exporter.terms, now),
+                Some(exporter) => import.check(
+                    self.key(),
+                    &exporter.exports,
+                    &exporter.terms,
+                    now,
+                    &mut budget,
+                ),
                 None => Err(Denial::fault("the exporter has no valid JWT")),
             };
             result.is_off = checked.is_err();
-            let name = format!("{} from {}", result.kind, result.account);
+            let name = format!("{} from {:.56}", result.kind, result.account);
             denials.extend(
                 checked
                     .err()
@@ -179,12 +232,34 @@ impl AccountJwt {
     }
 }
 
+/// Returns the default permissions, and why a part of them cannot be used.
+fn default_permissions(nats: Fields<'_>) -> Result<(Option<Rules>, Option<Denial>), Denial> {
+    let mut flaw = None;
+    let mut rules = user::rules(nats.object("default_permissions")?, None, &mut flaw)?;
+    if let Some(Err(denial)) = rules.as_ref().map(user::check_size) {
+        let nothing = rules.insert(Rules::default());
+        nothing.publish.allow = Some(Vec::new());
+        nothing.subscribe.allow = Some(Vec::new());
+        flaw = Some(denial);
+    }
+    Ok((
+        rules,
+        flaw.map(|it| it.within("its default_permissions allow less")),
+    ))
+}
+
 fn signing_keys(
     nats: Fields<'_>,
     account: &Label,
 ) -> Result<BTreeMap<String, Option<Arc<Scope>>>, Denial> {
     let mut signers = BTreeMap::new();
-    for entry in nats.list("signing_keys")? {
+    let account = &(account.name.as_str().into(), account.tags.as_slice().into());
+    // Go skips the entries of other types.
+    for entry in nats
+        .list("signing_keys")?
+        .iter()
+        .filter(|it| it.is_object() || it.is_string())
+    {
         let (key, scope) = match as_object(entry) {
             Some(entry) => (entry.text("key")?, Some(Arc::new(scope(entry, account)?))),
             None => (entry.as_str().unwrap_or_default(), None),
@@ -195,22 +270,23 @@ fn signing_keys(
     Ok(signers)
 }
 
-fn scope(entry: Fields<'_>, account: &Label) -> Result<Scope, Denial> {
+/// Reads a scope. All scopes share the name and the tags of their `account`.
+fn scope(entry: Fields<'_>, account: &(Arc<str>, Arc<[String]>)) -> Result<Scope, Denial> {
     demand(
         entry.text("kind")? == "user_scope",
         "the kind of a signing key is not user_scope",
     )?;
-    let template = entry.object("template")?.to_map();
+    let template = Value::Object(entry.object("template")?.to_map()).to_string();
     // The users of a scope are closed when it changes, so it has only what it needs.
-    let text = Value::Object(template.clone()).to_string().to_lowercase();
+    let text = template.to_lowercase();
     let used = |function| Some(account).filter(|_| text.contains(function));
     Ok(Scope {
         template,
         account_name: used("account-name(")
-            .map(|it| it.name.clone())
+            .map(|it| Arc::clone(&it.0))
             .unwrap_or_default(),
         account_tags: used("account-tag(")
-            .map(|it| it.tags.clone())
+            .map(|it| Arc::clone(&it.1))
             .unwrap_or_default(),
     })
 }

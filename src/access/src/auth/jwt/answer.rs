@@ -1,6 +1,6 @@
 //! Checks the answer of an auth service, which is a JWT with the JWT of a user in it.
 
-use gnatsd_core::auth::AccountTerms;
+use gnatsd_core::auth::{AccountTerms, Label};
 use jiff::Timestamp;
 
 use super::denial::Denial;
@@ -29,6 +29,8 @@ pub struct Admission {
     pub(in crate::auth) name: String,
     /// Name of the account, which may not exist.
     pub(in crate::auth) account: String,
+    /// Name and tags of the JWT.
+    pub(in crate::auth) label: Label,
     pub(in crate::auth) rights: Rights,
 }
 
@@ -90,6 +92,10 @@ pub(in crate::auth) fn admission(
     Ok(Admission {
         name: fields.text("name")?.to_owned(),
         account: fields.text("aud")?.to_owned(),
+        label: Label {
+            issuer: String::new(),
+            ..claims.label()?
+        },
         rights: user::rights(&claims, None, login)?,
     })
 }

@@ -60,6 +60,14 @@ impl<'a> Fields<'a> {
         self.0.cloned().unwrap_or_default()
     }
 
+    /// Copies the fields that are present. `names` are separated by blanks.
+    pub(super) fn select(self, names: &str) -> Result<Map<String, Value>, Denial> {
+        let present = names.split(' ').filter(|name| self.has(name));
+        present
+            .map(|name| Ok((name.to_owned(), self.read(name, |it| Some(it.clone()))?)))
+            .collect()
+    }
+
     /// Reads an object whose names are data, so that their case matters.
     pub(super) fn entries<T>(
         self,
@@ -67,7 +75,7 @@ impl<'a> Fields<'a> {
         convert: impl Fn(&'a Value) -> Option<T>,
     ) -> Result<Vec<(String, T)>, Denial> {
         self.read(name, |value| {
-            let all = value.as_object()?.iter();
+            let all = value.as_object()?.iter().filter(|it| !it.1.is_null());
             all.map(|(key, value)| Some((key.clone(), convert(value)?)))
                 .collect()
         })
@@ -88,19 +96,21 @@ impl<'a> Fields<'a> {
         self.texts(name)?.into_iter().map(checked).collect()
     }
 
-    /// Reads a limit. A missing one is 0, and -1 means none.
+    /// Reads a limit. -1 means none. A missing or lower one is 0.
     pub(super) fn limit(self, name: &str) -> Result<Option<usize>, Denial> {
         match self.number(name)? {
             -1 => Ok(None),
-            max => usize::try_from(max)
-                .map(Some)
-                .map_err(|_| Denial::fault(format!("{name} is below -1"))),
+            max => Ok(Some(max.try_into().unwrap_or(0))),
         }
     }
 
     pub(super) fn texts(self, name: &str) -> Result<Vec<&'a str>, Denial> {
         self.read(name, |value| {
-            value.as_array()?.iter().map(Value::as_str).collect()
+            value
+                .as_array()?
+                .iter()
+                .map(|it| it.as_str().or(it.as_null().map(|()| "")))
+                .collect()
         })
     }
 

@@ -1,4 +1,4 @@
-//! Takes the entries that cannot work out of an account.
+//! Finds the unusable exports, imports and mappings of an account, and removes them.
 //!
 //! Go's library accepts JWTs with such entries. To refuse the whole JWT would keep the older one in
 //! force, which lacks the newer revocations.
@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use gnatsd_core::accounts::{AccountSpec, ExportSpec, Part, check_account, is_clean};
 
 use super::denial::Denial;
+use crate::auth::nkey::{self, KeyKind};
 
-/// Longest destination of a mapping, or local subject of an import, in bytes. Each wildcard in it
-/// is work for each message.
+/// Longest destination of a mapping, local subject of an import or subject of latency reports, in
+/// bytes. Each wildcard in it is work for each message.
 const RULE_BYTES_MAX: usize = 1024;
 
 /// The exports, imports and mappings of an account that cannot work, with the reasons.
@@ -26,6 +27,14 @@ impl Flaws {
             }
             all.insert(error.part, error.reason);
         }
+        for (at, import) in spec.imports.iter().enumerate() {
+            if nkey::decode(KeyKind::Account, &import.account).is_err() {
+                all.insert(
+                    Part::Import(at),
+                    format!("the exporter of {:.64} is no public key", import.subject),
+                );
+            }
+        }
         let mut check_length = |part, rule: &str| {
             if rule.len() > RULE_BYTES_MAX {
                 all.insert(
@@ -36,6 +45,12 @@ impl Flaws {
         };
         for (at, import) in spec.imports.iter().enumerate() {
             check_length(Part::Import(at), &import.local_subject());
+        }
+        for (at, export) in spec.exports.iter().enumerate() {
+            check_length(
+                Part::Export(at),
+                export.latency.as_ref().map_or("", |it| &it.subject),
+            );
         }
         for (at, mapping) in spec.mappings.iter().enumerate() {
             for destination in &mapping.destinations {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use gnatsd_core::auth::{
     AccountTerms, Credentials, Label, Nonce, Notice, Origin, Refusal, Secret, User,
 };
-use gnatsd_core::permissions::Rules;
+use gnatsd_core::permissions::{Permissions, Rules};
 use gnatsd_core::time::Time;
 use jiff::Timestamp;
 
@@ -17,7 +17,7 @@ use super::template::Template;
 use super::token::{Claims, is_revoked};
 use super::user;
 use crate::auth::nkey::{self, KeyKind};
-use crate::auth::permissions::{compile, protect_requests, with_rules};
+use crate::auth::permissions::{compile_beside, with_permissions};
 
 /// How a client has shown that a user JWT is its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,15 +31,13 @@ enum Proof {
 
 /// User whose signatures have been verified. Its account may not know its issuer.
 pub struct Applicant {
-    claims: Claims,
-    label: Label,
+    /// The JWT. Its parsed claims could be 80 times larger, so they are not kept during a wait.
+    jwt: Secret,
     key: String,
     account: String,
     /// Name under which the user appears.
     name: String,
     proof: Proof,
-    /// The JWT that the client has sent.
-    jwt: Option<Secret>,
 }
 
 impl Applicant {
@@ -58,11 +56,10 @@ impl Applicant {
             shown.jwt.clone_from(&trust.default_sentinel);
             claims = signed_user(shown.jwt.as_ref());
         }
-        let mut user = claims
-            .and_then(Applicant::new)
+        let claims = claims.map_err(|it| it.within("user JWT"))?;
+        let mut user = Applicant::new(&claims, shown.jwt.clone().unwrap_or_default())
             .map_err(|it| it.within("user JWT"))?;
-        user.claims.check_times(now).map_err(|it| user.blame(it))?;
-        user.jwt.clone_from(&shown.jwt);
+        claims.check_times(now).map_err(|it| user.blame(it))?;
         if let Some(signature) = shown.signature.as_ref().filter(|it| !it.is_empty()) {
             let key = decode_key("sub", KeyKind::User, &user.key)?;
             let signature = nkey::decode_signature(signature.reveal()).unwrap_or_default();
@@ -84,9 +81,8 @@ impl Applicant {
         now: Timestamp,
     ) -> Result<Self, Denial> {
         let claims = Claims::verify(jwt.as_bytes(), "user", KeyKind::Account, now);
-        let mut user = claims
-            .and_then(Applicant::new)
-            .map_err(|it| it.within("user JWT"))?;
+        let claims = claims.map_err(|it| it.within("user JWT"))?;
+        let mut user = Applicant::new(&claims, jwt.into()).map_err(|it| it.within("user JWT"))?;
         demand(
             user.key == user_nkey,
             "user JWT: sub is not the user_nkey of the request",
@@ -98,30 +94,34 @@ impl Applicant {
             format_args!("allowed_accounts does not include {}", user.account),
         )?;
         user.proof = Proof::Service;
+        user.name = claims.label()?.name;
         Ok(user)
     }
 
-    fn new(claims: Claims) -> Result<Self, Denial> {
+    fn new(claims: &Claims, jwt: Secret) -> Result<Self, Denial> {
         let key = claims.fields().key("sub", KeyKind::User)?.to_owned();
         Ok(Applicant {
-            label: claims.label()?,
             account: claims.issuer_account()?.to_owned(),
             name: key.clone(),
             key,
             proof: Proof::Missing,
-            jwt: None,
-            claims,
+            jwt,
         })
     }
 
     /// Lets a user from an auth service appear under the name in its JWT, or else under `own`.
     pub(in crate::auth) fn choose_name(&mut self, shown: &Credentials, own: &str) {
-        self.name = public_name(&self.label.name, shown, own).to_owned();
+        self.name = public_name(&self.name, shown, own).to_owned();
     }
 
     /// Returns the public key of the account that the user wants to enter.
     pub fn account(&self) -> &str {
         &self.account
+    }
+
+    /// Returns the memory of the texts in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.jwt.reveal().len() + self.name.len()
     }
 
     /// Adds the keys of the user and its account to a denial.
@@ -148,15 +148,18 @@ impl Applicant {
             login.now.timestamp().as_second() < account.expires,
             "the account has expired",
         )?;
-        let scope = account.signers.get(&self.label.issuer);
-        let scope = scope.ok_or_else(|| Denial::fault(unlisted(&self.label)))?;
+        let claims = Claims::of_verified(self.jwt.reveal());
+        let label = claims.label()?;
+        let scope = account.signers.get(&label.issuer);
+        let scope = scope.ok_or_else(|| Denial::fault(unlisted(&label)))?;
         let template = scope.as_deref().map(|scope| Template {
             scope,
+            claims: serde_json::from_str(&scope.template).expect("JSON of this server"),
             account_key: &self.account,
             user_key: &self.key,
-            user: &self.label,
+            user: &label,
         });
-        let nats = self.claims.fields().object("nats")?;
+        let nats = claims.fields().object("nats")?;
         if template.is_some() && user::has_own_rights(nats)? {
             return Err(Denial::fault(
                 "a user of a scope cannot have permissions or limits",
@@ -171,11 +174,11 @@ impl Applicant {
             is_bearer || self.proof != Proof::Wrong,
             "sig is not its signature of the nonce",
         )?;
-        let public_jwt = self.jwt.as_ref().filter(|_| !is_bearer);
+        let public_jwt = Some(&self.jwt).filter(|_| !is_bearer && self.proof != Proof::Service);
         let mut origin = Origin {
             public_jwt: public_jwt.map_or("", Secret::reveal).to_owned(),
             key: self.key.clone(),
-            label: self.label.clone(),
+            label: label.clone(),
             scope: scope.clone(),
             is_bearer: is_bearer && self.proof != Proof::Service,
             is_kept_from_service: is_kept_from_service(&self.key, account),
@@ -185,12 +188,13 @@ impl Applicant {
         }
         check_standing(&origin, account).map_err(|(_, reason)| Denial::intended(reason))?;
         // A template can be much work, so it comes last.
-        let rights = user::rights(&self.claims, template.as_ref(), login)?;
+        let rights = user::rights(&claims, template.as_ref(), login)?;
+        rights.rules.iter().try_for_each(user::check_size)?;
         Ok(User {
             name: self.name.as_str().into(),
             account: Some(self.account.as_str().into()),
-            terms: Some(rights.terms(Some(origin), now)),
-            permissions: rules(rights.rules, &self.key, account).map(compile),
+            terms: Some(rights.terms(origin, now)),
+            permissions: permissions(rights.rules, &self.key, account),
         })
     }
 }
@@ -242,12 +246,13 @@ fn is_kept_from_service(user: &str, account: &AccountTerms) -> bool {
 }
 
 /// Returns the permissions of the user with this `key`, whose JWT has the permissions `own`.
-fn rules(own: Option<Rules>, key: &str, account: &AccountTerms) -> Option<Rules> {
-    let mut rules = own.or_else(|| account.default_permissions.clone());
-    if account.service.is_some() {
-        protect_requests(&mut rules, !is_kept_from_service(key, account));
+fn permissions(own: Option<Rules>, key: &str, account: &AccountTerms) -> Option<Arc<Permissions>> {
+    let is_auth_user = account.service.is_some() && !is_kept_from_service(key, account);
+    match own {
+        Some(_) => compile_beside(own, account.service.as_ref(), is_auth_user),
+        None if is_auth_user => account.auth_user_permissions.clone(),
+        None => account.default_permissions.clone(),
     }
-    rules
 }
 
 /// Makes the checks whose results a later JWT of the account can change.
@@ -275,7 +280,7 @@ pub(in crate::auth) fn check_again(
     account: Option<&AccountTerms>,
 ) -> Result<Arc<User>, Refusal> {
     let terms = user.terms.as_ref().ok_or_else(Refusal::default)?;
-    let origin = terms.origin.as_ref().ok_or_else(Refusal::default)?;
+    let origin = &terms.origin;
     let refusal = |(notice, reason)| {
         let account = user.account.as_deref().unwrap_or_default();
         Refusal {
@@ -295,7 +300,7 @@ pub(in crate::auth) fn check_again(
     let account = account.ok_or_else(gone).map_err(refusal)?;
     check_standing(origin, account).map_err(refusal)?;
     Ok(match terms.uses_default_permissions {
-        true => with_rules(user, rules(None, &origin.key, account)),
+        true => with_permissions(user, permissions(None, &origin.key, account)),
         false => Arc::clone(user),
     })
 }

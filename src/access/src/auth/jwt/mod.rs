@@ -1,6 +1,7 @@
 //! The JWTs of NATS. All checks are pure functions: the caller passes in the time and the keys.
 //!
-//! - `token` verifies and signs a JWT of any type, and `fields` reads its JSON.
+//! - `token` verifies and signs a JWT of any type, and `fields` reads its JSON. `version_1`
+//!   converts older claims.
 //! - `user` reads the claims of a user. `restrictions` checks from where and when it may connect.
 //!   Neither decides whether the issuer is trusted.
 //! - `answer` decides that for the answer of an auth service.
@@ -21,6 +22,7 @@ mod sharing;
 mod template;
 mod token;
 mod user;
+mod version_1;
 
 pub use account::{AccountJwt, Outline};
 pub use answer::Admission;

@@ -75,6 +75,18 @@ impl Trust {
         found.ok_or_else(|| Denial::fault(format!("iss {issuer} may not sign for the operator")))
     }
 
+    /// Returns whether a trusted key has signed `jwt` for `account`, whatever else it says.
+    pub fn has_signed(&self, account: &str, jwt: &str) -> bool {
+        Claims::signed(jwt.as_bytes(), "account", KeyKind::Operator).is_ok_and(|claims| {
+            let fields = claims.fields();
+            fields.text("sub") == Ok(account)
+                && fields
+                    .text("iss")
+                    .and_then(|it| self.operator_of(it))
+                    .is_ok()
+        })
+    }
+
     /// Checks a request to delete accounts, and returns their public keys.
     ///
     /// # Errors

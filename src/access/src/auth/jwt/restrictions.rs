@@ -83,6 +83,9 @@ fn is_in_network(ip: IpAddr, network: &str) -> Option<bool> {
     let equal_bits = match (base, ip) {
         (IpAddr::V4(base), IpAddr::V4(ip)) => (base.to_bits() ^ ip.to_bits()).leading_zeros(),
         (IpAddr::V6(base), IpAddr::V6(ip)) => (base.to_bits() ^ ip.to_bits()).leading_zeros(),
+        (IpAddr::V6(base), IpAddr::V4(ip)) if prefix >= 96 => {
+            (base.to_bits() ^ ip.to_ipv6_mapped().to_bits()).leading_zeros()
+        }
         _ => return Some(false),
     };
     Some(equal_bits >= prefix)

@@ -5,21 +5,28 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use gnatsd_core::accounts::{
-    ExportSpec, ImportSpec, Kind, Latency, LocalSubject, ResponseType, Sampling,
+    ExportSpec, ImportSpec, Kind, Latency, LocalSubject, ResponseType, Sampling, literal_prefix,
 };
 use gnatsd_core::auth::{AccountTerms, Label, Revocations};
-use gnatsd_core::subject::{covers, has_wildcard, is_valid_subscription};
+use gnatsd_core::subject::{covers, has_wildcard, is_valid_subscription, overlaps};
+use serde_json::json;
 
 use super::denial::{Denial, demand};
-use super::fields::Fields;
+use super::fields::{Fields, as_object};
 use super::token::{Claims, expiry, is_revoked, revocations};
 use crate::auth::nkey::KeyKind;
+
+/// Most bytes of subjects that are compared for the lists of one account. The work grows with the
+/// product of two lists, and other accounts wait for it.
+pub(super) const COMPARED_BYTES_MAX: usize = 1 << 27;
 
 /// An export, and who may import it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Export {
     /// The export as if it needed no token.
     pub(super) spec: ExportSpec,
+    /// Length of the subject before its first wildcard.
+    prefix_len: usize,
     needs_token: bool,
     revocations: Revocations,
 }
@@ -44,17 +51,33 @@ impl Import {
         self.activation.iter().flat_map(|it| it.times)
     }
 
-    /// Checks that one of the `exports` of the account with these `terms` allows the import.
+    /// Checks that one of the `exports` of the account with these `terms` allows the import. The
+    /// compared bytes are taken from `budget`.
     pub(super) fn check(
         &self,
         importer: &str,
         exports: &[Export],
         terms: &AccountTerms,
         now: i64,
+        budget: &mut usize,
     ) -> Result<(), Denial> {
         let ImportSpec { kind, subject, .. } = &self.spec;
-        let covering = exports
+        let exhausted = || Denial::fault("there are too many similar imports and exports");
+        *budget = budget
+            .checked_sub(2 * exports.len())
+            .ok_or_else(exhausted)?;
+        let similar = Vec::from_iter(
+            exports
+                .iter()
+                .filter(|it| subject.starts_with(&it.spec.subject[..it.prefix_len])),
+        );
+        let bytes = similar
             .iter()
+            .map(|it| it.spec.subject.len() + subject.len())
+            .sum();
+        *budget = budget.checked_sub(bytes).ok_or_else(exhausted)?;
+        let covering = similar
+            .into_iter()
             .filter(|it| it.spec.kind == *kind && covers(&it.spec.subject, subject));
         let results = covering.map(|export| match export.spec.account_token_position {
             Some(at) => demand(
@@ -131,6 +154,30 @@ pub(super) fn exports(nats: Fields<'_>) -> Result<Vec<Export>, Denial> {
     Ok(exports)
 }
 
+/// Returns the built-in exports of a system account, except where its `own` ones decide. Each
+/// account may import the requests about itself.
+pub(super) fn system_exports(own: &[Export]) -> Vec<Export> {
+    let built_in = ["CONNZ", "STATZ"].map(|request| {
+        json!({
+            "type": "service",
+            "subject": format!("$SYS.REQ.ACCOUNT.*.{request}"),
+            "response_type": "Stream",
+            "account_token_position": 4,
+        })
+    });
+    let is_new = |new: &Export| {
+        own.iter().all(|it| {
+            it.spec.kind != Kind::Service || !overlaps(&it.spec.subject, &new.spec.subject)
+        })
+    };
+    built_in
+        .iter()
+        .filter_map(as_object)
+        .flat_map(export)
+        .filter(is_new)
+        .collect()
+}
+
 /// Reads the imports in the claims `nats` of the account `importer`.
 pub(super) fn imports(nats: Fields<'_>, importer: &str) -> Result<Vec<Import>, Denial> {
     let list = limited_list(nats, "imports")?
@@ -142,10 +189,16 @@ pub(super) fn imports(nats: Fields<'_>, importer: &str) -> Result<Vec<Import>, D
     let services = imports
         .iter()
         .map(|it| &it.spec)
-        .filter(|it| it.kind == Kind::Service);
+        .zip(nats.objects("imports")?)
+        .filter(|it| it.0.kind == Kind::Service);
+    // With the older field `to`, Go's library compares the subjects of the exporter.
+    let compared = |spec, fields: Fields<'_>| match fields.text("to") {
+        Ok(to) if !to.is_empty() => to.to_owned(),
+        _ => local_pattern(spec),
+    };
     check_apart(
         "imported service",
-        services.map(|it| (&it.account, local_pattern(it))),
+        services.map(|(spec, fields)| (&spec.account, compared(spec, fields))),
     )?;
     Ok(imports)
 }
@@ -164,16 +217,23 @@ fn local_pattern(import: &ImportSpec) -> String {
     Vec::from_iter(tokens).join(".")
 }
 
-/// Checks that no subject contains another one of its group.
+/// Checks that no subject contains another one of its group, as Go's library does. Such
+/// subjects do no harm here, so the check ends when it has been too much work.
 fn check_apart<G: Eq + Hash>(
     what: &str,
     subjects: impl Iterator<Item = (G, String)>,
 ) -> Result<(), Denial> {
     let all = Vec::from_iter(subjects);
     let mut seen = HashSet::new();
+    let bytes: usize = all.iter().map(|it| it.1.len()).sum();
+    let mut work = 0;
     for entry @ (group, wide) in &all {
+        let is_wide = has_wildcard(wide.as_bytes());
+        work += usize::from(is_wide) * (bytes + all.len() * wide.len());
         let contains = |it: &(G, String)| it.0 == *group && it.1 != *wide && covers(wide, &it.1);
-        if !seen.insert(entry) || has_wildcard(wide.as_bytes()) && all.iter().any(contains) {
+        if !seen.insert(entry)
+            || is_wide && work <= COMPARED_BYTES_MAX / 16 && all.iter().any(contains)
+        {
             return Err(Denial::fault(format!("an {what} contains another one")).quoting(wide));
         }
     }
@@ -216,6 +276,7 @@ fn export(fields: Fields<'_>) -> Result<Export, Denial> {
         "a stream has no responses",
     )?;
     Ok(Export {
+        prefix_len: literal_prefix(spec.subject.as_bytes()).len(),
         spec,
         needs_token: fields.flag("token_req")?,
         revocations: revocations(fields)?,
@@ -250,7 +311,7 @@ fn import(fields: Fields<'_>, importer: &str) -> Result<Import, Denial> {
     };
     let spec = ImportSpec {
         kind,
-        account: fields.key("account", KeyKind::Account)?.into(),
+        account: fields.text("account")?.into(),
         subject: subject.to_owned(),
         local,
         share: fields.flag("share")?,
@@ -262,17 +323,23 @@ fn import(fields: Fields<'_>, importer: &str) -> Result<Import, Denial> {
     )?;
     let activation = match fields.text("token")? {
         "" => None,
-        token => Some(activation(token, &spec, importer).map_err(|it| it.within("token"))?),
+        token => activation(token, &spec, importer).map_err(|it| it.within("token"))?,
     };
     Ok(Import { spec, activation })
 }
 
-fn activation(token: &str, import: &ImportSpec, importer: &str) -> Result<Activation, Denial> {
+/// Reads a token. Returns `None` for one that Go's library accepts, but that does not fit.
+fn activation(
+    token: &str,
+    import: &ImportSpec,
+    importer: &str,
+) -> Result<Option<Activation>, Denial> {
     let claims = Claims::signed(token.as_bytes(), "activation", KeyKind::Account)?;
     let fields = claims.fields();
     let nats = fields.object("nats")?;
+    let is_for_exporter = claims.issuer_account()? == &*import.account;
     demand(
-        claims.issuer_account()? == &*import.account,
+        is_for_exporter || fields.text("iss")? == &*import.account,
         "it is not from the exporter",
     )?;
     demand(fields.text("sub")? == importer, "sub is not the importer")?;
@@ -282,14 +349,14 @@ fn activation(token: &str, import: &ImportSpec, importer: &str) -> Result<Activa
     )?;
     let subject = nats.text("subject")?;
     let includes = is_valid_subscription(subject.as_bytes()) && covers(subject, &import.subject);
-    // An import with an invalid subject is left out anyway.
+    // An import with an invalid subject is left out anyway. For Go, `*` includes `>`.
     let is_usable = is_valid_subscription(import.subject.as_bytes());
     demand(
-        includes || !is_usable,
+        includes || !is_usable || covers(subject, import.subject.replace('>', "*")),
         "subject does not include the import",
     )?;
-    Ok(Activation {
+    Ok((includes && is_for_exporter).then_some(Activation {
         label: claims.label()?,
         times: [fields.number("nbf")?, expiry(fields)?],
-    })
+    }))
 }

@@ -1,6 +1,7 @@
 //! Fills in the functions, such as `{{name()}}`, in the subjects of a scope.
 
 use gnatsd_core::auth::{Label, Scope};
+use serde_json::{Map, Value};
 
 use super::denial::{Denial, demand};
 use super::fields::Fields;
@@ -8,13 +9,15 @@ use super::fields::Fields;
 /// Most subjects that the functions in one list may give. Source: nats-server 2.15.
 const SUBJECTS_MAX: usize = 4096;
 /// Most tokens in these subjects. Each costs about 500 bytes in the permissions of a connection.
-const TOKENS_MAX: usize = 8 * SUBJECTS_MAX;
+pub(super) const TOKENS_MAX: usize = 8 * SUBJECTS_MAX;
 /// Most bytes that are copied for one list.
 const TEXT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A scope, and the user to whom it is applied.
 pub(super) struct Template<'a> {
     pub(super) scope: &'a Scope,
+    /// The parsed template of the scope.
+    pub(super) claims: Map<String, Value>,
     pub(super) account_key: &'a str,
     pub(super) user_key: &'a str,
     pub(super) user: &'a Label,
@@ -22,7 +25,7 @@ pub(super) struct Template<'a> {
 
 impl Template<'_> {
     pub(super) fn fields(&self) -> Fields<'_> {
-        Fields::new(&self.scope.template)
+        Fields::new(&self.claims)
     }
 
     /// Returns the subjects with each combination of values. A missing or unusable value gives an
@@ -35,12 +38,12 @@ impl Template<'_> {
             for call in calls(subject) {
                 let mut values = self.values(call)?;
                 let count = values.len();
+                bytes += self.user.tags.len() + self.scope.account_tags.len();
                 values.retain(|value| is_plain(value));
                 if values.len() < count.max(1) {
-                    filled.push(Err(Denial::fault(
-                        "a denial in the scope lacks a plain value for",
-                    )
-                    .quoting(call)));
+                    filled.push(Err(
+                        Denial::fault("the scope lacks a plain value for").quoting(call)
+                    ));
                 }
                 let count = texts.len() * values.len();
                 let longest = |all: &mut dyn Iterator<Item = usize>| all.max().unwrap_or(0);
@@ -94,11 +97,7 @@ fn calls(mut subject: &str) -> Vec<&str> {
 }
 
 fn tag_values<'a>(tags: &'a [String], key: &str) -> Vec<&'a str> {
-    let value = |tag: &'a String| {
-        let (name, rest) = tag.split_at_checked(key.len())?;
-        rest.strip_prefix(':')
-            .filter(|_| name.eq_ignore_ascii_case(key))
-    };
+    let value = |tag: &'a String| tag.strip_prefix(key)?.strip_prefix(':');
     tags.iter().filter_map(value).collect()
 }
 

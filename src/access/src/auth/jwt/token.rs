@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::denial::{Denial, demand};
 use super::fields::{Fields, decode_key};
+use super::version_1;
 use crate::auth::nkey::{self, KeyKind, KeyPair};
 
 /// Maximum size of a JWT in bytes. Source: nats-io/jwt 2.8.
@@ -45,19 +46,24 @@ impl Claims {
             return Err(Denial::fault("it does not have the three parts of a JWT"));
         };
         check_header(Fields::new(&decode_object(header, "header")?))?;
-        let claims = Claims(decode_object(body, "body")?);
+        let mut claims = Claims(decode_object(body, "body")?);
+        let is_old = version_1::upgrade(&mut claims.0)?;
         let fields = claims.fields();
         let nats = fields.object("nats")?;
-        // Version 1 has its type beside `iss`.
-        if nats.number("version")? != 2 || !fields.text("type")?.is_empty() {
-            return Err(Denial::fault("only version 2 is supported"));
-        }
+        demand(
+            is_old || nats.number("version")? == 2,
+            "its version is unknown",
+        )?;
+        let signed = match is_old {
+            true => body,
+            false => &token[..header.len() + 1 + body.len()],
+        };
         let issuer = fields.text("iss")?;
         let key = decode_key("iss", issuer_kind, issuer)?;
         let signature = BASE64URL_NOPAD
             .decode(&nkey::without_line_ends(signature))
             .unwrap_or_default();
-        if !nkey::verify(&key, &token[..header.len() + 1 + body.len()], &signature) {
+        if !nkey::verify(&key, signed, &signature) {
             return Err(Denial::fault(format!(
                 "the signature is not that of {issuer}"
             )));
@@ -70,6 +76,11 @@ impl Claims {
             return Err(Denial::fault(format!("type is not {wanted}")));
         }
         Ok(claims)
+    }
+
+    /// Decodes a JWT that [`signed`](Self::signed) has accepted before.
+    pub(super) fn of_verified(token: &str) -> Claims {
+        Claims(unverified_claims(token))
     }
 
     pub(super) fn fields(&self) -> Fields<'_> {
@@ -117,7 +128,7 @@ impl Claims {
 /// Returns `exp`, or `i64::MAX` if the claims have none.
 pub(super) fn expiry(claims: Fields<'_>) -> Result<i64, Denial> {
     Ok(Some(claims.number("exp")?)
-        .filter(|&it| it != 0)
+        .filter(|&it| it > 0)
         .unwrap_or(i64::MAX))
 }
 
@@ -149,14 +160,36 @@ pub fn hash_of(jwt: &str) -> [u8; 32] {
 /// Decodes the claims of a JWT without any check. Returns none if it is malformed.
 pub fn unverified_claims(token: &str) -> Map<String, Value> {
     let body = token.split('.').nth(1).unwrap_or_default();
-    decode_object(body.as_bytes(), "body").unwrap_or_default()
+    let mut claims = decode_object(body.as_bytes(), "body").unwrap_or_default();
+    version_1::upgrade(&mut claims)
+        .map(|_| claims)
+        .unwrap_or_default()
 }
 
 fn decode_object(part: &[u8], name: &str) -> Result<Map<String, Value>, Denial> {
     let json = BASE64URL_NOPAD.decode(part).unwrap_or_default();
     // The error of the parser could quote a secret.
     serde_json::from_slice(&json)
+        .or_else(|_| serde_json::from_str(&with_valid_unicode(&json)))
         .map_err(|_| Denial::fault(format!("the {name} is not a JSON object in base64url")))
+}
+
+/// Replaces invalid UTF-8 and escapes of single surrogates, as Go does. JavaScript writes such an
+/// escape for a name that is cut in the middle of a character.
+fn with_valid_unicode(json: &[u8]) -> String {
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let mut text = String::from_utf8_lossy(json).into_owned();
+    let mut at = 0;
+    while let Some(offset) = text.get(at..).and_then(|rest| rest.find('\\')) {
+        at += offset;
+        match (unit(&text[at..]), text.get(at + 6..).and_then(unit)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => at += 6,
+            (Some(0xd800..0xe000), _) => text.replace_range(at + 2..at + 6, "fffd"),
+            _ => {}
+        }
+        at += 2;
+    }
+    text
 }
 
 fn check_header(header: Fields<'_>) -> Result<(), Denial> {

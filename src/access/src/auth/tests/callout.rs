@@ -42,7 +42,10 @@ fn only_exempt_users_skip_the_service_and_they_need_their_passwords() {
             ]
             .map(|shown| check(&logins, &shown));
             match exempt.contains(&name) {
-                true => assert_eq!(results, [granted(name), REFUSED, granted(name)]),
+                true if name == "auth" => {
+                    assert_eq!(results, [granted(name), REFUSED, granted(name)])
+                }
+                true => assert_eq!(results, [granted(name), ASKED, granted(name)]),
                 false => assert_eq!(results, [ASKED; 3], "{name}"),
             }
         }

@@ -175,3 +175,18 @@ fn routes_need_a_certificate_with_a_required_name() {
         );
     }
 }
+
+#[test]
+fn auth_service_learns_the_user_of_the_certificate_and_no_claimed_one() {
+    let authenticator =
+        Authenticator::new(&list(&[entry("a@x", ""), entry("b@x", "")]), true).unwrap();
+    for (owner, claimed, expected) in [
+        ("a@x", "b@x", Some("a@x")),
+        ("c@x", "b@x", None),
+        ("c@x", "guest", Some("guest")),
+    ] {
+        let mut shown = login(claimed, "");
+        authenticator.name_for_service(&mut shown, Some(&certificate(owner, "")));
+        assert_eq!(shown.user.as_deref(), expected);
+    }
+}

@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 
 use crate::auth::fuzzing::chain::{self, Admitted, NONCE, key, log_in, sign_all, signed};
 use crate::auth::fuzzing::{NOW, circumstances};
-use crate::auth::jwt::{AccountJwt, Denial, Operator, Trust, check_again};
+use crate::auth::jwt::{
+    AccountJwt, Denial, HEADER, Operator, Trust, check_again, sign, unverified_claims,
+};
 
 const SEEDS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -111,10 +113,10 @@ fn each_broken_common_field_refuses_in_each_token() {
         ["sub", "../../x", "sub is"],
         ["Sub", "$USER", "sub is given twice"],
         ["exp", "never", "exp has the wrong type"],
-        ["type", "account", "only version 2"],
-        ["nats", null, "only version 2"],
-        ["nats.version", 1, "only version 2"],
-        ["nats.version", 3, "only version 2"],
+        ["type", "account", "the signature is not"],
+        ["nats", null, "version is unknown"],
+        ["nats.version", 1, "version is unknown"],
+        ["nats.version", 3, "version is unknown"],
         ["nats.type", null, "type is not"],
         ["nats.type", "authorization_response", "type is not"],
     ]);
@@ -186,13 +188,13 @@ fn each_broken_field_of_the_account_refuses() {
         ["exp", NOW, "the account has expired"],
         ["nbf", NOW + 1, "nbf is 1 s ahead"],
         ["nats.signing_keys.0", "$STRANGER", "may not sign"],
-        ["nats.signing_keys.0", null, "a signing key is invalid"],
+        ["nats.signing_keys.0", "x", "a signing key is invalid"],
         ["nats.signing_keys.1.kind", "later", "not user_scope"],
         ["nats.revocations.$USER", 100, "it is revoked"],
         ["nats.revocations.*", 100, "it is revoked"],
         ["nats.revocations.*", 99, "admitted"],
         ["nats.revocations.*", "now", "wrong type"],
-        ["nats.limits.conn", -2, "conn is below -1"],
+        ["nats.limits.conn", -2, "admitted"],
         ["nats.limits.data", 1, "admitted"],
         ["nats.limits.imports", 1, "more than 1 imports"],
         ["nats.limits.tiered_limits.R1", {}, "admitted"],
@@ -203,7 +205,7 @@ fn each_broken_field_of_the_account_refuses() {
         ["nats.authorization.xkey", "$USER", "xkey is invalid"],
         ["nats.imports.0", null, "imports has the wrong type"],
         ["nats.imports.0.type", "queue", "neither stream nor"],
-        ["nats.imports.0.account", "$G", "account is invalid"],
+        ["nats.imports.0.account", "$G", "not from the"],
         ["nats.imports.0.account", "$STRANGER", "not from the"],
         ["nats.imports.0.subject", "data.*.b", "does not include"],
         ["nats.imports.0.to", "x", "both local_subject and to"],
@@ -329,6 +331,9 @@ fn each_broken_field_of_the_user_refuses() {
         ["nats.issuer_account", "$G", "issuer_account is invalid"],
         ["nats.sub.deny", ["a..b"], "invalid subject"],
         ["nats.src", ["10.0.0.0/8"], "src does not include"],
+        ["nats.src", ["::ffff:192.0.0.0/104"], "admitted"],
+        ["nats.src", ["::/0"], "src does not include"],
+        ["nats.sub.deny", ["a.".repeat(40_000) + "a"], "tokens"],
         ["nats.times", [{"start": "09:00:00", "end": "10:00:00"}], "times does not"],
         ["nats.allowed_connection_types", ["MQTT"], "STANDARD"],
         ["nats.proxy_required", true, "not supported"],
@@ -456,4 +461,97 @@ fn only_the_operator_deletes_accounts() {
     assert_eq!(deletes("$RIVAL", "$RIVAL", "$ACCOUNT", 0), None);
     assert_eq!(deletes("$DEPUTY", "$DEPUTY", "../x", 0), None);
     assert_eq!(deletes("$DEPUTY", "$DEPUTY", "$ACCOUNT", NOW - 1), None);
+}
+
+#[test]
+fn odd_claims_that_go_accepts_hide_no_revocation() {
+    let table = json!([
+        ["exp", -1, "revoked"],
+        ["nats.tags", [null], "revoked"],
+        ["nats.signing_keys.1", null, "revoked"],
+        ["nats.mappings.old", null, "revoked"],
+        ["nats.imports.0.subject", "data.a.>", "revoked"],
+        ["nats.imports.1.account", "nobody", "revoked"],
+        ["nats.default_permissions.pub.deny", ["a.>.b"], "revoked"],
+        [
+            "nats.default_permissions.pub.deny",
+            ["a.".repeat(40_000) + "a"],
+            "revoked"
+        ],
+    ]);
+    let chain = Chain::named("plain");
+    chain
+        .clone()
+        .with("account.nats.revocations.*", 100)
+        .check_rows("account", &table, refusal);
+    let mut tokens = chain.tokens();
+    let claims = Value::from(unverified_claims(&tokens[2])).to_string();
+    tokens[2] = sign(
+        HEADER,
+        &claims.replace("shop", r"\ud83d\ude00\\ud83d\ud83d"),
+        key("$OPERATOR"),
+    );
+    let admitted = log_in_with(&tokens, &key("$USER").sign(NONCE)).unwrap();
+    assert_eq!(admitted.account.name_tag(), "\u{1f600}\\ud83d\u{fffd}");
+}
+
+#[test]
+fn unusable_permission_grants_nothing_and_is_named() {
+    let lists = json!({"allow": ["a.>.b", "c.>", "d"], "deny": ["c.>.b"]});
+    let user = Chain::named("plain")
+        .with("user.nats.pub", lists)
+        .log_in()
+        .unwrap()
+        .user;
+    let allows = |subject: &str| {
+        user.permissions
+            .as_ref()
+            .unwrap()
+            .may_publish(subject.as_bytes())
+    };
+    assert_eq!(["a.x.b", "c.x.b", "d"].map(allows), [false, false, true]);
+    let table = json!([
+        ["tags", ["team:*"], "tag(team)"],
+        ["tags", ["Team:red"], "tag(team)"],
+        ["tags", ["team:red"], "None"]
+    ]);
+    Chain::named("scoped").check_rows("user.nats", &table, |it| {
+        format!(
+            "{:?}",
+            it.log_in().unwrap().user.terms.as_ref().unwrap().flaw
+        )
+    });
+}
+
+#[test]
+fn version_1_is_read_without_the_fields_of_version_2() {
+    let sign_old = |claims: &Value| {
+        let mut claims = claims.clone();
+        for name in ["type", "issuer_account"] {
+            claims[name] = claims["nats"][name].take();
+        }
+        claims["nats"]["type"] = claims["nats"]["kind"].take();
+        let token = signed(&claims.to_string());
+        let parts = Vec::from_iter(token.split('.'));
+        format!(
+            "{}.{}.{}",
+            parts[0],
+            parts[1],
+            key(claims["iss"].as_str().unwrap()).sign(parts[1].as_bytes())
+        )
+    };
+    let chain = Chain::named("plain").with("user.nats.subs", Value::Null);
+    let chain = chain
+        .clone()
+        .with("account.nats.imports.0.token", sign_old(&chain.0[2]));
+    let log_in = |chain: &Chain| {
+        log_in_with(
+            &[0, 1, 3, 4].map(|at| sign_old(&chain.0[at])),
+            &key("$USER").sign(NONCE),
+        )
+    };
+    let Admitted { user, account, .. } = log_in(&chain).unwrap();
+    assert_eq!(user.terms.as_ref().unwrap().subscriptions_max, None);
+    assert!(account.streams().len() == 1 && !account.spec().uses_jetstream);
+    assert!(log_in(&chain.with("account.nats.revocations.*", 100)).is_err());
 }

@@ -473,3 +473,33 @@ fn has_reason(text: &str, reason: &str) -> bool {
     let mut reasons = REASONS.iter();
     reasons.any(|(name, expected)| *name == reason && text.contains(expected))
 }
+
+#[test]
+fn optional_certificate_may_be_missing_but_not_untrusted() {
+    let (certs, other) = (Certs::new(), Certs::of("other"));
+    certs.issue("client", rcgen::CertificateParams::default());
+    for (authority, shown, is_admitted) in [
+        (&certs, None, true),
+        (&certs, Some("client"), true),
+        (&other, Some("client"), false),
+    ] {
+        let options = TlsOptions {
+            verifies_optionally: true,
+            ca_file: authority.verifying().ca_file,
+            ..certs.options()
+        };
+        let server = TlsServer::new(&options).unwrap();
+        let mut session = server.session();
+        let mut peer = Peer::new(&certs.client(&TLS13, shown));
+        let result = connect(
+            &mut session,
+            &mut peer,
+            &mut Wire::new(),
+            &mut Scratch::default(),
+        );
+        assert_eq!(
+            result.and_then(|()| server.check_again(&session)).is_ok(),
+            is_admitted
+        );
+    }
+}

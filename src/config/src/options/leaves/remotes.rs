@@ -52,13 +52,16 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
         }),
         #[cfg(test)]
         tests: &[
-            reads("leaf { remotes: [{url: 'wss://u:%40@[::1]/a/'}] }", |o| {
-                let url = &o.remotes()[0].remote.urls[0];
-                url.to_string() == "[::1]:7422"
-                    && url.requires_tls
-                    && url.websocket_path.as_deref() == Some("/a")
-                    && url.credentials == Some(("u".into(), Some("@".into())))
-            }),
+            reads(
+                "leaf { remotes: [{url: 'wss://u:%40@[::1]/a/?b=1'}] }",
+                |o| {
+                    let url = &o.remotes()[0].remote.urls[0];
+                    url.to_string() == "[::1]:7422"
+                        && url.requires_tls
+                        && url.websocket_path.as_deref() == Some("/a/?b=1")
+                        && url.credentials == Some(("u".into(), Some("@".into())))
+                },
+            ),
             fails(
                 "leaf { remotes: [{url: 'tsl://secret@h'}] }",
                 "1:24: invalid url of a remote: the scheme is none of nats, tls, ws, wss",

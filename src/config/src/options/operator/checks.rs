@@ -110,20 +110,44 @@ impl Draft {
         })
     }
 
+    fn leaf_user_count(&self) -> usize {
+        self.options
+            .leaves
+            .iter()
+            .flat_map(|it| &it.authorization.users)
+            .flatten()
+            .count()
+    }
+
+    /// Warns of a single user or token beside an operator, which admits nobody.
+    pub(crate) fn warn_of_unused_logins(&self, findings: &mut Findings) {
+        let mut logins = self
+            .options
+            .websocket
+            .iter()
+            .map(|it| &it.authorization)
+            .chain([&self.logins.authorization]);
+        if let Some(position) = self.positions.get("operator")
+            && (self.leaf_user_count() > 0
+                || logins.any(|it| !it.user.is_empty() || !it.token.is_empty()))
+        {
+            findings.ignore(
+                position,
+                "a user or token has no effect beside an operator, whose JWTs decide",
+            );
+        }
+    }
+
     /// Returns an error for each option or flag that cannot stand beside an operator.
     pub(crate) fn operator_conflicts(&self) -> Vec<ConfigError> {
         let error = |position: Option<&Position>, text| ConfigError {
             position: position.cloned(),
             reason: Reason::Account(text),
         };
-        let (own, websocket) = (&self.logins.authorization, self.options.websocket.as_ref());
+        let own = &self.logins.authorization;
         if own.trust.is_none() {
             return Vec::new();
         }
-        let mut logins = websocket
-            .map(|it| &it.authorization)
-            .into_iter()
-            .chain([own]);
         let conflicts = [
             (
                 "accounts and mappings",
@@ -131,17 +155,7 @@ impl Draft {
             ),
             ("users", own.users.as_ref().is_some_and(|it| !it.is_empty())),
             ("auth_callout", own.callout.is_some()),
-            (
-                "a login in leafnodes",
-                self.options
-                    .leaves
-                    .iter()
-                    .any(|it| it.authorization.users.is_some()),
-            ),
-            (
-                "a user or token",
-                logins.any(|it| !it.user.is_empty() || !it.token.is_empty()),
-            ),
+            ("users in leafnodes", self.leaf_user_count() > 1),
         ];
         let found = conflicts.into_iter().filter(|(_, is_set)| *is_set);
         let text =

@@ -25,6 +25,7 @@ fn every_field() {
         certs: Vec::new(),
         ca_file: Some("a.pem".to_owned()),
         verify: true,
+        verifies_optionally: false,
         verify_and_map: false,
         checks_known_urls: false,
         insecure: false,

@@ -15,6 +15,7 @@ use super::{Connections, Farewell, Protocol, Wait};
 use crate::auth::{Login, LoginName, Notice, Refusal, User};
 use crate::client::CloseReason;
 use crate::engine::context::Context;
+use crate::engine::refs::ConnRef;
 use crate::engine::schedule::prices::{CONNECT_WORK, SIGNATURE_WORK};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Interest};
@@ -356,6 +357,21 @@ impl Connections {
         match result {
             Ok(()) => self.end_late_login(cx, key),
             Err(again) => self.schedule_timer(key, again),
+        }
+    }
+
+    /// Closes a connection at once if it has not sent CONNECT.
+    pub(crate) fn end_if_silent(&mut self, cx: &mut Context, conn: ConnRef) {
+        if self
+            .find_open(conn)
+            .is_some_and(|it| matches!(it.gate, LoginGate::AwaitingConnect { .. }))
+        {
+            self.end(
+                cx,
+                conn.key(),
+                CloseReason::AuthenticationTimeout,
+                Farewell::AtOnce,
+            );
         }
     }
 

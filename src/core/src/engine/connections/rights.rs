@@ -62,17 +62,17 @@ impl Connection {
         self.rights.as_ref().map(|rights| rights.permissions())
     }
 
-    /// Counts and logs a message with `len` bytes that is too large for this leaf connection. The
+    /// Counts and logs a message with `len` bytes that is too large for this other server. The
     /// connection serves many clients, so it stays open.
     #[cold]
     pub(crate) fn drop_oversized(&self, cx: &mut Context, subject: &[u8], len: usize) {
-        cx.stats.dropped_at_leafnodes += 1;
+        cx.stats.dropped_at_leafnodes += u64::from(self.peer.is_leaf());
         cx.quota
             .charge(REFUSAL_WORK + subject.len() * QUOTED_BYTE_WORK);
         let subject = Quoted(subject);
         let text = format_args!(
-            "Dropping a message that exceeds max_payload or the line limit of the leafnode \
-             connection - Subject {subject}, {len} bytes"
+            "Dropping a message that exceeds max_payload or the line limit of the other \
+             server - Subject {subject}, {len} bytes"
         );
         cx.log.add(Level::Warn, &self.peer, text);
     }

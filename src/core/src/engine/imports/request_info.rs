@@ -95,9 +95,10 @@ impl<'a> RequestInfo<'a> {
                 origin: connection
                     .user()
                     .and_then(|it| Some(Box::new(it.origin()?.shown()))),
-                name_tag: account
-                    .filter(|it| it.terms().is_some())
-                    .map(|it| it.name_tag()),
+                name_tag: connection
+                    .user()
+                    .and_then(|it| Some(&*it.origin()?.label.name))
+                    .filter(|it| !it.is_empty()),
                 kind: connection.peer.kind.peer_name(),
                 client_type: connection.peer.kind.client_type(),
             }),

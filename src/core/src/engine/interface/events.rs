@@ -32,10 +32,7 @@ impl SystemEvent {
         };
         let client = &event.client;
         let texts = client.name.len() + client.lang.len() + client.version.len();
-        let jwt = client
-            .origin
-            .as_ref()
-            .map_or(0, |it| 2 * it.public_jwt.len());
+        let jwt = client.origin.as_ref().map_or(0, |it| it.memory_bytes());
         2 * size_of::<ClientEvent>() + jwt + texts + client.user.len()
     }
 }

@@ -52,6 +52,16 @@ pub struct Limits {
     pub match_cache: CacheLimits,
 }
 
+impl Limits {
+    /// Returns the longest line between two members, in bytes. That of a message also names its
+    /// queue groups, and an INFO can list many addresses. Source: nats-server 2.14.
+    pub(crate) fn route_line_bytes_max(&self) -> usize {
+        self.control_line_bytes_max
+            .saturating_mul(16)
+            .max(64 * 1024)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Limits {

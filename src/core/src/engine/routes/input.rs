@@ -20,15 +20,9 @@ use crate::proto::route::{
 use crate::proto::{ParseError, ProtocolError, encode};
 use crate::quote::Printable;
 
-/// Length of a protocol line that a peer server may send, as a multiple of `max_control_line`. The
-/// line of a message also names its queue groups. Source: nats-server 2.14.
-const LINE_MULTIPLE: usize = 16;
-/// Parser limits for an authenticated peer server if the options need no higher ones. They are
-/// generous, because the peer's INFO can list many addresses and it has its own `max_payload`.
-const LIMITS_MIN: RouteLimits = RouteLimits {
-    line_bytes_max: 64 * 1024,
-    message_bytes_max: 64 * 1024 * 1024 + ADDED_HEADER_BYTES_MAX,
-};
+/// Largest message of an authenticated peer server if the options need no larger one. It is
+/// generous, because the peer has its own `max_payload`.
+const MESSAGE_BYTES_MIN: usize = 64 * 1024 * 1024 + ADDED_HEADER_BYTES_MAX;
 /// Room for the headers that a nats-server adds to the message of a client, in bytes.
 const ADDED_HEADER_BYTES_MAX: usize = 64 * 1024;
 /// Parser limits for a peer server that has not authenticated yet.
@@ -39,13 +33,11 @@ const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
 /// Returns the parser limits for an authenticated peer server. It may send everything that a server
 /// with the options `limits` accepts from its clients.
 pub(crate) fn route_limits(limits: &Limits) -> RouteLimits {
-    let line_bytes_max = limits.control_line_bytes_max.saturating_mul(LINE_MULTIPLE);
     // Without a limit, a payload can have the largest size that `max_payload` can be set to.
     let payload_bytes_max = usize::try_from(limits.payload_bytes_max).unwrap_or(i32::MAX as usize);
     RouteLimits {
-        line_bytes_max: line_bytes_max.max(LIMITS_MIN.line_bytes_max),
-        message_bytes_max: (payload_bytes_max + ADDED_HEADER_BYTES_MAX)
-            .max(LIMITS_MIN.message_bytes_max),
+        line_bytes_max: limits.route_line_bytes_max(),
+        message_bytes_max: (payload_bytes_max + ADDED_HEADER_BYTES_MAX).max(MESSAGE_BYTES_MIN),
     }
 }
 

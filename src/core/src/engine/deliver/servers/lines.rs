@@ -6,6 +6,7 @@
 
 use super::Receiver;
 use super::passing::via_of;
+use crate::engine::Limits;
 use crate::engine::connections::Side;
 use crate::engine::deliver::Fanout;
 use crate::engine::peers::Envelope;
@@ -26,6 +27,14 @@ struct Form {
     is_counted: bool,
     /// Largest body in bytes that a leaf connection takes. `None` for a route.
     body_bytes_max: Option<usize>,
+}
+
+impl Form {
+    /// Returns the longest line that the server takes, in bytes.
+    fn line_bytes_max(self, limits: &Limits) -> usize {
+        self.body_bytes_max
+            .map_or_else(|| limits.route_line_bytes_max(), |_| LINE_BYTES_MAX)
+    }
 }
 
 impl Fanout<'_> {
@@ -199,8 +208,8 @@ impl Fanout<'_> {
             for (place, member) in members.enumerate() {
                 let name = self.subs[member.target.sub].queue().unwrap_or_default();
                 // Long names must not cost the other subscribers their message.
-                let is_long = || line.len() + name.len() + SIZES_BYTES_MAX > LINE_BYTES_MAX;
-                match place > 0 && form.body_bytes_max.is_some() && is_long() {
+                let len = line.len() + name.len() + SIZES_BYTES_MAX;
+                match place > 0 && len > form.line_bytes_max(&self.cx.config.limits) {
                     true => self.connections[key].drop_oversized(
                         self.cx,
                         message.subject,

@@ -53,7 +53,8 @@ fn moved_user_still_expires() {
         subscriptions_max: None,
         payload_bytes_max: None,
         uses_default_permissions: false,
-        origin: None,
+        origin: Arc::default(),
+        flaw: None,
     };
     if let Login::Granted(user) = &mut shard.sockets.login {
         Arc::make_mut(user).terms = Some(Box::new(terms));

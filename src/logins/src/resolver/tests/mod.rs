@@ -1,0 +1,139 @@
+//! Tests of one resolver. `cluster` has random histories of three.
+
+mod cluster;
+mod member;
+
+use serde_json::json;
+
+use super::*;
+use member::{Disk, Member, START, account, at, deletion, jwt, push};
+
+/// Returns a member that has loaded tenant 0 with the `iat` 1.
+fn loaded() -> Member {
+    let file = File {
+        state: State::Current,
+        jwt: jwt(0, json!({"iat": 1})).into(),
+    };
+    let mut member = Member::start(0, [(account(0), file)].into(), at(0));
+    member.tick(at(0));
+    member.log_in(0, at(0));
+    member.tick(at(0));
+    member
+}
+
+fn iat(member: &Member) -> Option<i64> {
+    member.in_force(0).map(|it| it.label.issued_at)
+}
+
+fn answers(member: &mut Member) -> String {
+    member
+        .sent
+        .drain(..)
+        .filter(|it| it.subject == b"operator")
+        .map(|it| it.text().to_owned())
+        .collect()
+}
+
+fn offer(jwt: &str) -> Message {
+    Message::new("0.SYNC", format!("{}|{jwt}", account(0)))
+}
+
+#[test]
+fn push_is_in_effect_at_once_but_confirmed_only_when_it_is_stored() {
+    for (disk, answer) in [
+        (Disk::Works, "jwt updated"),
+        (Disk::Fails, "not stored"),
+        (Disk::Hangs, "not stored"),
+    ] {
+        let (mut member, new) = (loaded(), jwt(0, json!({"iat": 2})));
+        member.disk = disk;
+        member.receive(push(&new), at(0));
+        assert_eq!((iat(&member), &*answers(&mut member)), (Some(2), ""));
+        member.tick(at(30_000));
+        assert!(answers(&mut member).contains(answer), "{disk:?}");
+        let facts = member.resolver.facts();
+        assert_eq!(facts.write_error.is_some(), disk == Disk::Fails);
+        assert_eq!(facts.busy_since.is_some(), disk == Disk::Hangs);
+        member.disk = Disk::Works;
+        (0..2).for_each(|_| member.tick(at(31_000)));
+        assert_eq!(*member.files[&account(0)].jwt, new);
+    }
+}
+
+#[test]
+fn refused_jwt_of_the_operator_is_reported_until_it_is_replaced() {
+    let broken = |iat| jwt(0, json!({"iat": iat, "nats": {"signing_keys": ["x"]}}));
+    for way in [push, offer] {
+        let mut member = loaded();
+        for (jwt, count) in [
+            (broken(0), 0),
+            (broken(3) + "x", 0),
+            (broken(3), 1),
+            (jwt(0, json!({"iat": 3})), 0),
+        ] {
+            member.receive(way(&jwt), at(0));
+            assert_eq!(member.resolver.facts().unapplied.len(), count);
+        }
+    }
+}
+
+#[test]
+fn jwt_takes_effect_at_its_nbf() {
+    let mut member = loaded();
+    member.receive(push(&jwt(0, json!({"iat": 2, "nbf": START + 2}))), at(0));
+    for (millis, expected) in [(1999, (Some(1), 1)), (2000, (Some(2), 0))] {
+        member.tick(at(millis));
+        assert_eq!(
+            (iat(&member), member.resolver.facts().unapplied.len()),
+            expected
+        );
+    }
+}
+
+#[test]
+fn jwt_of_the_same_second_undoes_no_revocation() {
+    let mut member = loaded();
+    for claims in [
+        json!({"iat": 1, "nats": {"revocations": {"*": 1}}}),
+        json!({"iat": 1}),
+    ] {
+        member.receive(offer(&jwt(0, claims)), at(0));
+        assert_eq!(member.in_force(0).unwrap().revocations.len(), 1);
+    }
+}
+
+#[test]
+fn system_account_admits_its_own_key_only_until_it_has_a_jwt() {
+    let mut member = loaded();
+    assert!(
+        member
+            .in_force(3)
+            .unwrap()
+            .signers
+            .keys()
+            .eq([&*account(3)])
+    );
+    member.receive(push(&jwt(3, json!({"exp": 1}))), at(0));
+    member.tick(at(0));
+    let restarted = Member::start(0, member.files.clone(), at(0));
+    assert!(
+        [member, restarted]
+            .iter()
+            .all(|it| it.resolver.facts().lacks_system_account)
+    );
+}
+
+#[test]
+fn announcements_and_lookups_have_limits() {
+    let mut member = loaded();
+    (member.disk, member.peers) = (Disk::Hangs, 1);
+    for number in 0..LOOKUPS_MAX + 10 {
+        member
+            .resolver
+            .handle(Input::Announced(number.to_string().into()), at(0));
+    }
+    member.step(at(0));
+    let resolver = &member.resolver;
+    assert_eq!(resolver.lookups.count(), LOOKUPS_MAX);
+    assert!(!resolver.tenants.is_wanted("0") && resolver.tenants.is_wanted(&account(0)));
+}
