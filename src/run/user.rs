@@ -88,6 +88,15 @@ fn folder(file: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
+/// Returns whether `name` is that of the `log`, perhaps with the number or date of a rotation.
+fn is_log_name(name: &str, log: &str) -> bool {
+    let suffix = name.strip_prefix(log).map(|it| it.trim_end_matches(".gz"));
+    suffix.is_some_and(|it| {
+        it.bytes()
+            .all(|byte| byte.is_ascii_digit() || b".-_".contains(&byte))
+    })
+}
+
 /// Returns whether this user owns `path`, a link on the way to it, or the directory that hides it.
 fn is_own(path: &Path) -> bool {
     let mut parts = path.ancestors().flat_map(fs::symlink_metadata).enumerate();
@@ -241,7 +250,11 @@ impl User {
                 .is_err()
         {
             self.take_directory(folder(log), |name| {
-                name.starts_with(&*own.to_string_lossy())
+                let path = Some(log.with_file_name(name));
+                let is_own = is_log_name(name, &own.to_string_lossy()) || path == options.pid_file;
+                is_own
+                    && options.config_file.as_deref().and_then(Path::file_name)
+                        != Some(name.as_ref())
             });
         }
         let Some(root) = options.jetstream.as_ref().map(|it| it.directory()) else {

@@ -362,7 +362,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         remedy: "Repair its directory, or preload the system account.",
         alert: Some(("GnatsdResolverFailing", "0m")),
         find: |facts, found| {
-            if let Some(reason) = &facts.resolver.write_error {
+            if let Some(reason) = &facts.resolver.disk_error {
                 found.add("directory", format!("The resolver {reason}."));
             }
             let text = "The system account has no valid JWT, so nobody can push here.";

@@ -88,7 +88,7 @@ fn now(pages: &Pages) -> Moment {
     }
 }
 
-/// Returns the present settings. Accounts with their own routes or remotes are needed.
+/// Returns the present settings. Accounts with their own routes, remotes or leaf users are needed.
 fn settings(pages: &Pages, table: &Accounts) -> Settings {
     let config = pages.config();
     let pinned = config
@@ -101,11 +101,27 @@ fn settings(pages: &Pages, table: &Accounts) -> Settings {
         .remotes()
         .iter()
         .map(|it| Arc::clone(&it.remote.account));
+    let users = config
+        .options
+        .leaves
+        .iter()
+        .flat_map(|it| &it.authorization.users)
+        .flatten();
     Settings {
         options: config.options.resolver.clone().unwrap_or_default(),
         table: table.clone(),
-        needed: pinned.map(|it| it.as_str().into()).chain(remotes).collect(),
+        needed: pinned
+            .map(|it| it.as_str().into())
+            .chain(remotes)
+            .chain(users.filter_map(|it| it.account.clone()))
+            .collect(),
         has_peers: config.route_port().is_some() || config.options.has_system_remote(),
+        dials_peers: config
+            .options
+            .cluster
+            .iter()
+            .any(|it| !it.routes.is_empty())
+            || config.options.has_system_remote(),
     }
 }
 

@@ -262,3 +262,49 @@ fn pull_of_a_configured_user_ends_only_with_the_right_to_make_it() {
         );
     }
 }
+
+#[test]
+fn pull_through_two_imports_outlasts_a_wider_import_but_not_its_permission() {
+    let conf = |imported, denied| {
+        format!(
+            "jetstream {{ store_dir: '@DIR@/store' }}\naccounts {{\n\
+             E {{ jetstream: on, users: [{{user: e, password: p}}],\n\
+                  exports: [{{service: '$JS.API.>', response_type: stream}}] }}\n\
+             M {{ imports: [{{service: {{account: E, subject: '{imported}'}}}}],\n\
+                  exports: [{{service: '{PULL}', response_type: stream}}] }}\n\
+             I {{ imports: [{{service: {{account: M, subject: '{PULL}'}}, to: next}}],\n\
+                  users: [{{user: i, password: p,\n\
+                            permissions: {{subscribe: '>', publish: {{deny: {denied}}}}}}}] }}\n}}"
+        )
+    };
+    let server = Server::with(Driver::Epoll).conf(&conf(PULL, "x")).start();
+    let [mut owner, mut puller] = ["e", "i"].map(|user| {
+        let mut client = server.bare_client();
+        client.send(format!(
+            "CONNECT {}\r\n",
+            json!({"user": user, "pass": "p", "verbose": false})
+        ));
+        client.subscribe("r", 1);
+        client
+    });
+    request(
+        &mut owner,
+        "$JS.API.STREAM.CREATE.S",
+        r#"{"name":"S","storage":"memory"}"#,
+    );
+    request(
+        &mut owner,
+        "$JS.API.CONSUMER.CREATE.S.C",
+        r#"{"stream_name":"S","config":{"durable_name":"C"}}"#,
+    );
+    puller.send("PUB next r 2\r\n99\r\n");
+    puller.ping();
+    reload(&server, &conf("$JS.API.>", "x"));
+    request(&mut owner, "S", "first");
+    assert_eq!(puller.message().payload, b"first");
+    reload(&server, &conf("$JS.API.>", "next"));
+    assert_eq!(
+        request(&mut owner, "$JS.API.CONSUMER.INFO.S.C", "")["num_waiting"],
+        0
+    );
+}

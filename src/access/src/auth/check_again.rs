@@ -14,17 +14,22 @@ use crate::tls::PeerNames;
 impl Authenticator {
     /// Applies new options or `accounts` to a user from a JWT. Returns `None` for any other user.
     pub fn renew(&self, user: &Arc<User>, accounts: &Accounts) -> Option<Check> {
-        user.terms.as_ref()?;
+        let terms = user.terms.as_ref()?;
         if let Some(callout) = &self.callout {
             // The decision of the auth service holds until its JWT expires.
             return Some(Check::Granted(callout.renew(user)));
         }
-        let account = user
-            .account
-            .as_ref()
-            .and_then(|it| accounts.named(it.as_bytes())?.terms());
-        Some(
+        let check = |user: &Arc<User>| {
+            let account = user
+                .account
+                .as_ref()
+                .and_then(|it| accounts.named(it.as_bytes())?.terms());
             jwt::check_again(user, account.map(Arc::as_ref))
+        };
+        let sentinel = terms.sentinel.as_ref().map(check).transpose();
+        Some(
+            sentinel
+                .and_then(|_| check(user))
                 .map_or_else(Check::Refused, Check::Granted),
         )
     }

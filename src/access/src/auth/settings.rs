@@ -154,6 +154,7 @@ impl Authorization {
         changed.dedup();
         let changes = changed.into_iter().filter_map(|(account, old, new)| {
             Some(Narrowing::all(
+                accounts,
                 accounts.named(account.as_bytes())?,
                 old.cloned().map(compile).as_ref(),
                 &compile(new.clone()),

@@ -9,7 +9,7 @@ use super::spec::{
 };
 use super::transform::{Renaming, Transform};
 use crate::auth::CALLOUT_SUBJECT;
-use crate::subject::has_wildcard;
+use crate::subject::{covers, has_wildcard};
 
 /// Time for which a request waits for the responses of all members. It is short, because no
 /// response ends such a request.
@@ -71,7 +71,8 @@ pub struct ServiceImport {
     pub latency: Option<Latency>,
     local: Box<[u8]>,
     target: Target,
-    is_built_in: bool,
+    /// Pattern in the exporter's account. `None` for a built-in import, which needs no export.
+    exported: Option<Box<str>>,
 }
 
 /// Subject of an imported request in the exporter's account.
@@ -98,7 +99,7 @@ impl ServiceImport {
             latency: export.latency.clone(),
             local: renaming.local,
             target: Target::Renamed(renaming.to_exporter),
-            is_built_in: false,
+            exported: Some(spec.subject.as_str().into()),
         })
     }
 
@@ -112,14 +113,19 @@ impl ServiceImport {
             latency: None,
             local: local.as_bytes().into(),
             target,
-            is_built_in: true,
+            exported: None,
         }
     }
 
-    /// Returns whether this import of an earlier table needs no right, or is one of `present`.
+    /// Returns whether this import of an earlier table needs no right, or one of `present` includes
+    /// it.
     pub(super) fn is_among<'a>(&self, mut present: impl Iterator<Item = &'a Self>) -> bool {
-        let way = (self.exporter, &self.local, &self.target);
-        self.is_built_in || present.any(|it| (it.exporter, &it.local, &it.target) == way)
+        self.exported.as_deref().is_none_or(|old| {
+            present.any(|it| {
+                it.exporter == self.exporter
+                    && it.exported.as_deref().is_some_and(|new| covers(new, old))
+            })
+        })
     }
 
     /// Lets every member of the cluster respond to a request.
@@ -140,10 +146,16 @@ impl ServiceImport {
     /// the name of the importing account.
     ///
     /// Returns `false` and appends nothing if the result would be invalid, for example with an
-    /// empty token or a control character. Such a request is not imported.
+    /// empty token or a control character. Such a request is not imported. Neither is one to an
+    /// auth service, which has passwords, if the import has a wildcard.
     #[must_use]
     pub fn translate(&self, subject: &[u8], importer: &str, out: &mut Vec<u8>) -> bool {
         match &self.target {
+            Target::Renamed(_)
+                if subject == CALLOUT_SUBJECT.as_bytes() && *self.local != *subject =>
+            {
+                false
+            }
             Target::Renamed(transform) => transform.rename(subject, out),
             Target::AroundName(before, after) => {
                 for part in [before, importer, after] {

@@ -9,7 +9,7 @@ use crate::permissions::Permissions;
 use crate::time::Time;
 
 /// Limits that a JWT gives to its user. Those of the account and of the server apply, too.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Terms {
     /// Time at which the connection is closed, or [`Time::NEVER`].
     pub expires: Time,
@@ -21,6 +21,8 @@ pub struct Terms {
     pub uses_default_permissions: bool,
     /// Who the user is. Outside of operator mode, this is only its name and its tags.
     pub origin: Arc<Origin>,
+    /// The user with which the client has reached an auth service. The connection ends with it.
+    pub sentinel: Option<Arc<super::User>>,
     /// Log text about an entry of the permissions that cannot be used. It has no secret.
     pub flaw: Option<Box<str>>,
 }

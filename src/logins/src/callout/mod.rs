@@ -272,6 +272,7 @@ impl<L: AsRef<PendingClient>> Callouts<L> {
             && let Some(sentinel) = client.sentinel.as_ref().and_then(|it| it.terms.as_ref())
         {
             terms.expires = terms.expires.min(sentinel.expires);
+            terms.sentinel.clone_from(&client.sentinel);
         }
         self.decide(login, asked, admitted.map_err(|it| user.blame(it)), cx.now);
     }

@@ -12,7 +12,9 @@ use super::interface::{DiskJob, File, Key};
 pub const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most writes in one job. Each has a sync, for which the reads of logins wait.
 const WRITES_MAX: usize = 16;
-/// Pause before failed writes are tried again.
+/// Most failed reads that are remembered. Strangers can ask for any account.
+const UNREADABLE_MAX: usize = 512;
+/// Pause before failed writes and reads are tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The work that the directory has not done yet. Changes and jobs are numbered from 1.
@@ -30,6 +32,8 @@ pub(super) struct DiskQueue {
     ended_jobs: u64,
     /// The accounts whose last writes have failed, with the reasons.
     failures: BTreeMap<Key, String>,
+    /// The same for reads.
+    unreadable: BTreeMap<Key, String>,
     retry_at: Option<Time>,
 }
 
@@ -84,6 +88,33 @@ impl DiskQueue {
         &self.failures
     }
 
+    /// Returns the reason for a failed write or read.
+    pub(super) fn error(&self) -> Option<&String> {
+        self.failures
+            .values()
+            .chain(self.unreadable.values())
+            .next()
+    }
+
+    pub(super) fn has_failed_read(&self, account: &str) -> bool {
+        self.unreadable.contains_key(account)
+    }
+
+    /// Returns whether an account may have a file that cannot be read.
+    pub(super) fn is_unreadable(&self, account: &str) -> bool {
+        self.has_failed_read(account) || self.unreadable.len() == UNREADABLE_MAX
+    }
+
+    /// Notes the result of a read. Returns whether the one before it has failed.
+    pub(super) fn end_read(&mut self, account: &Key, error: Option<&String>, now: Time) -> bool {
+        let has_failed = self.unreadable.remove(account).is_some();
+        if let Some(reason) = error.filter(|_| self.unreadable.len() < UNREADABLE_MAX) {
+            self.unreadable.insert(account.clone(), reason.clone());
+            self.retry_at.get_or_insert(now + RETRY_PAUSE);
+        }
+        has_failed
+    }
+
     /// Gives up the failed write of an account, because its file has been replaced.
     pub(super) fn forget_failure(&mut self, account: &str) {
         self.failures.remove(account);
@@ -93,7 +124,7 @@ impl DiskQueue {
         self.running.as_ref().map(|it| it.0)
     }
 
-    /// Returns when [`start_job`](Self::start_job) has failed writes to repeat.
+    /// Returns when [`start_job`](Self::start_job) has failed work to repeat.
     pub(super) fn retry_at(&self) -> Option<Time> {
         self.retry_at.filter(|_| self.running.is_none())
     }
@@ -108,6 +139,7 @@ impl DiskQueue {
             return None;
         }
         if self.retry_at.take_if(|at| *at <= now).is_some() {
+            self.reads.extend(self.unreadable.keys().cloned());
             for account in Vec::from_iter(self.failures.keys().cloned()) {
                 self.write(&account);
             }

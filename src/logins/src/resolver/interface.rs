@@ -54,6 +54,8 @@ pub struct Settings {
     pub needed: Vec<Key>,
     /// Whether the system account can have other servers.
     pub has_peers: bool,
+    /// Whether this server dials some of them.
+    pub dials_peers: bool,
 }
 
 /// Something that has happened. `L` stands for a login.
@@ -182,8 +184,8 @@ pub struct DiskResult {
 /// What an operator must know about the resolver.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// Why a JWT that is in effect is not stored.
-    pub write_error: Option<String>,
+    /// Why a JWT that is in effect is not stored, or a file cannot be read.
+    pub disk_error: Option<String>,
     /// Start of a piece of work that has not ended yet.
     pub busy_since: Option<Time>,
     /// Whether the system account admits nobody.

@@ -47,6 +47,8 @@ pub use tenants::Update;
 
 /// Longest sleep before a JWT expires. The system's clock may be set meanwhile.
 const CLOCK_PERIOD: Duration = Duration::from_secs(10);
+/// Time in which a new member must reach the others, which may know revoked administrators.
+const PEERS_WAIT: Duration = Duration::from_secs(30);
 /// Last token of the reply subject for a sync. That for a lookup is the account.
 const SYNC_TOKEN: &str = "SYNC";
 /// Number of waiting reads from which the JWT in memory is used without a look at its file.
@@ -82,6 +84,8 @@ pub struct Resolver<L> {
     /// Whether this server exchanges JWTs with others.
     shares: bool,
     synced_at: Time,
+    /// End of the wait for a peer that has the JWT of the system account.
+    stand_in_at: Option<Time>,
 }
 
 impl<L> Resolver<L> {
@@ -103,20 +107,37 @@ impl<L> Resolver<L> {
             inbox: setup.inbox,
             shares: false,
             synced_at: now.time,
+            stand_in_at: None,
         };
         resolver.handle(Input::Disk(files), now);
         resolver.configure(settings, now);
-        let system = resolver.store.system_account();
+        match settings.dials_peers
+            && resolver.shares
+            && resolver
+                .store
+                .file(resolver.store.system_account())
+                .is_none()
+        {
+            true => resolver.stand_in_at = Some(now.time + PEERS_WAIT),
+            false => resolver.load_stand_in(),
+        }
+        resolver
+    }
+
+    /// Opens a system account that has never had a JWT, so that its users can push the first ones.
+    fn load_stand_in(&mut self) {
+        self.stand_in_at = None;
+        let system = self.store.system_account();
         if !system.is_empty()
-            && resolver.store.file(system).is_none()
-            && let Some(jwt) = AccountJwt::stand_in(system, resolver.store.trust())
+            && self.store.file(system).is_none()
+            && !self.store.disk().is_unreadable(system)
+            && let Some(jwt) = AccountJwt::stand_in(system, self.store.trust())
         {
             warn!(
                 "The system account has no JWT yet, so it admits all users that its own key has signed"
             );
-            resolver.tenants.load(jwt);
+            self.tenants.load(jwt);
         }
-        resolver
     }
 
     /// Returns the subscriptions that the resolver needs, some with a queue group.
@@ -142,7 +163,14 @@ impl<L> Resolver<L> {
                 self.await_file(&account.clone(), Waiting::Login(account, login), now)
             }
             Input::Announced(account) => self.tenants.announce(&account),
-            Input::NewPeer => self.tenants.seek_missing(),
+            Input::NewPeer => {
+                self.tenants.seek_missing();
+                // An administrator whom the peer has revoked must not push until the next sync.
+                let system = self.store.system_account().clone();
+                if self.shares && !self.tenants.lacks_jwt(&system) {
+                    self.request(&requests::lookup_subject(&system), &system, Vec::new());
+                }
+            }
             Input::Message(message) => self.receive(message, now),
             Input::Disk(result) => {
                 for error in self.store.end_job(result, now) {
@@ -206,6 +234,7 @@ impl<L> Resolver<L> {
         let times = [
             of_jwts,
             self.next_sync(),
+            self.stand_in_at,
             self.lookups.first().map(|it| it.0),
             self.waiting.front().map(|it| it.1),
             self.requests.next_deadline(&self.outbox),
@@ -279,6 +308,7 @@ impl<L> Resolver<L> {
                 Waiting::Lookup(account, reply) => self.answer_lookup(&account, reply),
                 Waiting::Reload(settings) => {
                     self.configure(&settings, now);
+                    self.store.revisit_invalid(now);
                     is_reloaded = true;
                 }
             }
@@ -324,6 +354,8 @@ impl<L> Resolver<L> {
                         ));
                         if is_reload {
                             self.tenants.close(&account);
+                        } else if self.tenants.terms(&account).is_some() {
+                            self.store.note_invalid(&account, &denial);
                         }
                     }
                 },
@@ -368,7 +400,12 @@ impl<L> Resolver<L> {
     }
 
     fn end_lookup(&mut self, account: &Key, now: Moment) {
-        let result = self.load(account, now);
+        if self.stand_in_at.is_some() && account == self.store.system_account() {
+            self.load_stand_in();
+        }
+        let result = self
+            .load(account, now)
+            .or_else(|denial| self.tenants.terms(account).map(drop).ok_or(denial));
         for login in self.lookups.end(account) {
             match &result {
                 Ok(()) => self.await_file(account, Waiting::Loaded(account.clone(), login), now),
@@ -449,6 +486,9 @@ impl<L> Resolver<L> {
 
     fn run_timers(&mut self, now: Moment) {
         self.store.run_timers(now);
+        if self.stand_in_at.is_some_and(|at| at <= now.time) {
+            self.load_stand_in();
+        }
         while let Some((_, account)) = self.lookups.first().filter(|it| it.0 <= now.time).cloned() {
             self.end_lookup(&account, now);
         }

@@ -33,6 +33,8 @@ struct Entry {
     /// `exp`, or `i64::MAX`.
     expires: i64,
     pushed_at: Option<Time>,
+    /// Whether a failed write loses nothing, because it only renames an expired file.
+    is_renamed: bool,
     /// Why the JWT is invalid. Strangers can ask for any account, so it is checked only once.
     refusal: Option<Denial>,
 }
@@ -72,11 +74,10 @@ pub(super) struct Store {
 /// Returns what makes one JWT of an account outrank another. Tools issue several in one second, and
 /// the later ones have more revocations.
 fn rank(jwt: &AccountJwt) -> (i64, Option<i64>, usize) {
-    let revocations = &jwt.terms().revocations;
     (
         jwt.terms().label.issued_at,
-        revocations.values().copied().max(),
-        revocations.len(),
+        jwt.revocation_times().max(),
+        jwt.revocation_times().count(),
     )
 }
 
@@ -105,6 +106,10 @@ impl Store {
             let account = &account.as_str().into();
             if !self.has_directory() {
                 self.replace(account, State::Current, jwt);
+            } else if self.disk.is_unreadable(account) {
+                warn!(
+                    "The preloaded JWT of account {account} is not used: its unreadable file may be younger"
+                );
             } else if let Err(denial) = self.offer_from(false, account, jwt, now) {
                 warn!("The preloaded JWT of account {account} is not used: {denial}");
             }
@@ -250,7 +255,8 @@ impl Store {
         self.offer_from(true, account, text, now)
     }
 
-    /// Works like [`offer`](Self::offer). Only the JWT of a peer replaces one of equal rank.
+    /// Works like [`offer`](Self::offer). Only the JWT of a peer replaces one of equal rank, and
+    /// only if that was not pushed here.
     fn offer_from(
         &mut self,
         is_peer: bool,
@@ -271,14 +277,10 @@ impl Store {
             None => true,
             Some(own) if own.file.is_deleted() && own.issued_at >= rank(&jwt).0 => {
                 if is_peer && is_live(&jwt) {
-                    self.unapplied.insert(
-                        account.clone(),
-                        Unapplied {
-                            reason: "it is deleted here, but another server still has it".into(),
-                            issued_at: own.issued_at,
-                            // Each comparison asks only one of the members.
-                            until: now.time + self.options.interval.saturating_mul(10),
-                        },
+                    self.note_dissent(
+                        account,
+                        "it is deleted here, but another server still has it",
+                        now,
                     );
                 }
                 return is_peer
@@ -301,16 +303,65 @@ impl Store {
                 Ok(old)
                     if is_peer && own.pushed_at.is_none_or(|at| at + SPREAD_TIME <= now.time) =>
                 {
-                    rank(&jwt) >= rank(&old)
+                    let is_disputed = rank(&jwt) == rank(&old) && own.pushed_at.is_some();
+                    if is_disputed {
+                        self.note_dissent(
+                            account,
+                            "another server has a different JWT of the same second",
+                            now,
+                        );
+                    }
+                    rank(&jwt) >= rank(&old) && !is_disputed
                 }
                 Ok(old) => rank(&jwt).0 > rank(&old).0,
             },
         };
         if is_better {
             self.check_room(account)?;
-            self.replace(account, State::Current, text);
+            self.record(
+                account,
+                Some(File {
+                    state: State::Current,
+                    jwt: text.into(),
+                }),
+            );
+            // An unreadable file may be younger. The next read that works decides.
+            if self.has_directory() && !self.disk.has_failed_read(account) {
+                self.disk.write(account);
+            }
         }
         Ok(is_better)
+    }
+
+    /// Reports another server that does not follow the own entry of an account.
+    fn note_dissent(&mut self, account: &Key, reason: &str, now: Moment) {
+        let unapplied = Unapplied {
+            reason: reason.into(),
+            issued_at: self.entry(account).issued_at,
+            // Each comparison asks only one of the members.
+            until: now.time + self.options.interval.saturating_mul(10),
+        };
+        self.unapplied.insert(account.clone(), unapplied);
+    }
+
+    /// Reports that an older JWT stays in force, until the invalid file of an account changes.
+    pub(super) fn note_invalid(&mut self, account: &Key, denial: &Denial) {
+        self.unapplied
+            .entry(account.clone())
+            .or_insert_with(|| Unapplied {
+                reason: format!("its file is invalid: {denial}"),
+                issued_at: i64::MIN,
+                until: Time::NEVER,
+            });
+    }
+
+    /// Counts the invalid JWTs as changed, except those that wait for their `nbf`.
+    pub(super) fn revisit_invalid(&mut self, now: Moment) {
+        let invalid = self
+            .entries
+            .iter()
+            .filter(|(_, it)| it.refusal.is_some() && it.starts <= now.second());
+        self.changed.extend(invalid.map(|it| it.0.clone()));
     }
 
     fn check_room(&self, account: &str) -> Result<(), Denial> {
@@ -362,17 +413,29 @@ impl Store {
     }
 
     /// Adopts the files that somebody else has changed. Returns the reasons for failed reads.
-    pub(super) fn end_job(&mut self, result: DiskResult, now: Moment) -> Vec<String> {
+    pub(super) fn end_job(&mut self, mut result: DiskResult, now: Moment) -> Vec<String> {
+        result
+            .failures
+            .retain(|(account, _)| self.entries.get(account).is_none_or(|it| !it.is_renamed));
         self.disk.end_job(result.failures, now.time);
         let mut errors = Vec::new();
         for (account, read) in result.files {
+            let was_unreadable = self.disk.end_read(&account, read.as_ref().err(), now.time);
+            let stored = read.as_ref().ok().and_then(Option::as_ref);
+            let is_stale = was_unreadable
+                && self
+                    .entries
+                    .get(&account)
+                    .is_some_and(|own| stored.is_none_or(|it| it.issued_at() < own.issued_at));
+            let stored = stored.map(|it| Arc::clone(&it.jwt));
             match read {
+                Ok(_) if is_stale => self.disk.write(&account),
                 Ok(file) if self.is_foreign_change(&account, file.as_ref()) => {
                     self.disk.forget_failure(&account);
                     self.record(&account, file);
                 }
-                Ok(_) => {}
-                Err(reason) => errors.push(format!("The resolver {reason}")),
+                Err(reason) if !was_unreadable => errors.push(format!("The resolver {reason}")),
+                _ => {}
             }
             if self.has_directory()
                 && self.has_expired(&account, now)
@@ -382,6 +445,7 @@ impl Store {
                 }) = self.file(&account).cloned()
             {
                 self.replace(&account, State::Expired, &jwt);
+                self.entry(&account).is_renamed = stored == Some(jwt);
             }
         }
         errors
@@ -432,7 +496,7 @@ impl Store {
     pub(super) fn facts(&self) -> Facts {
         let unapplied = self.unapplied.iter().take(NAMED_MAX);
         Facts {
-            write_error: self.disk.failures().values().next().cloned(),
+            disk_error: self.disk.error().cloned(),
             busy_since: self.disk.busy_since(),
             lacks_system_account: false,
             expiries: self.expiries.iter().take(NAMED_MAX).cloned().collect(),
@@ -489,6 +553,7 @@ impl Store {
                     starts,
                     expires,
                     pushed_at: None,
+                    is_renamed: false,
                     refusal: None,
                 },
             );

@@ -303,6 +303,7 @@ impl Tenants {
         let old = self.table.named(key.as_bytes())?;
         let new = self.terms(key)?.default_permissions.as_ref()?;
         Some(Narrowing::all(
+            &self.table,
             old,
             old.terms()?.default_permissions.as_ref(),
             new,

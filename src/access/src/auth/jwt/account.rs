@@ -183,6 +183,16 @@ impl AccountJwt {
         self.quota.as_ref()
     }
 
+    /// Returns the Unix time in each revocation of a user or an activation.
+    pub fn revocation_times(&self) -> impl Iterator<Item = i64> {
+        let lists = self
+            .exports
+            .iter()
+            .map(|it| &it.revocations)
+            .chain([&self.terms.revocations]);
+        lists.flat_map(|it| it.values().copied())
+    }
+
     /// Returns the exporter of each import.
     pub fn exporters(&self) -> impl Iterator<Item = &Arc<str>> {
         self.spec.imports.iter().map(|import| &import.account)

@@ -28,7 +28,7 @@ pub(super) struct Export {
     /// Length of the subject before its first wildcard.
     prefix_len: usize,
     needs_token: bool,
-    revocations: Revocations,
+    pub(super) revocations: Revocations,
 }
 
 /// An import, which its exporter may not allow.
@@ -334,7 +334,11 @@ fn activation(
     import: &ImportSpec,
     importer: &str,
 ) -> Result<Option<Activation>, Denial> {
-    let claims = Claims::signed(token.as_bytes(), "activation", KeyKind::Account)?;
+    let signed = |kind| Claims::signed(token.as_bytes(), "activation", kind);
+    if signed(KeyKind::Operator).is_ok() {
+        return Ok(None);
+    }
+    let claims = signed(KeyKind::Account)?;
     let fields = claims.fields();
     let nats = fields.object("nats")?;
     let is_for_exporter = claims.issuer_account()? == &*import.account;

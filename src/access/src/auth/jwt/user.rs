@@ -35,6 +35,7 @@ impl Rights {
             expires: now + self.lifetime,
             subscriptions_max: self.subscriptions_max,
             payload_bytes_max: self.payload_bytes_max,
+            sentinel: None,
             uses_default_permissions: self.rules.is_none(),
             origin: Arc::new(origin),
             flaw: self.flaw.as_ref().map(|it| it.to_string().into()),

@@ -142,7 +142,7 @@ impl Cluster {
             for member in &self.members {
                 assert_eq!(member.in_force(tenant).map(|it| &*it.jwt), valid);
                 assert!(valid.is_none_or(|jwt| *member.files[&account(tenant)].jwt == *jwt));
-                assert_eq!(member.resolver.facts().write_error, None);
+                assert_eq!(member.resolver.facts().disk_error, None);
             }
         }
     }

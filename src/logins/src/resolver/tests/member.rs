@@ -78,6 +78,8 @@ pub(super) struct Member {
     pub(super) sent: Vec<Message>,
     pub(super) open_logins: usize,
     pub(super) peers: usize,
+    /// Those of the start, for one reload.
+    pub(super) settings: Option<Settings>,
     job: Option<DiskJob>,
     table: Accounts,
 }
@@ -85,6 +87,16 @@ pub(super) struct Member {
 impl Member {
     /// Starts a member whose reply subjects begin with its `number`.
     pub(super) fn start(number: usize, files: BTreeMap<Key, File>, now: Moment) -> Self {
+        Self::start_with(number, files, now, |_, _| {})
+    }
+
+    /// Works like [`start`](Self::start), with a `change` of the settings and of the first read.
+    pub(super) fn start_with(
+        number: usize,
+        files: BTreeMap<Key, File>,
+        now: Moment,
+        change: impl FnOnce(&mut Settings, &mut DiskResult),
+    ) -> Self {
         let operators = vec![Operator::read(&issue("operator", "$OPERATOR", json!({}))).unwrap()];
         let setup = Setup {
             trust: Arc::new(Trust {
@@ -104,19 +116,21 @@ impl Member {
             interval: Duration::from_secs(4),
             ..ResolverOptions::default()
         };
-        let settings = Settings {
+        let mut settings = Settings {
             options: Arc::new(options),
             table: Accounts::compile(spec, &Accounts::default()).unwrap(),
             needed: Vec::new(),
             has_peers: true,
+            dials_peers: false,
         };
-        let read = DiskResult {
+        let mut read = DiskResult {
             files: files
                 .iter()
                 .map(|(key, it)| (key.clone(), Ok(Some(it.clone()))))
                 .collect(),
             ..DiskResult::default()
         };
+        change(&mut settings, &mut read);
         let mut member = Member {
             resolver: Resolver::new(setup, &settings, read, now),
             files,
@@ -125,7 +139,8 @@ impl Member {
             open_logins: 0,
             peers: 0,
             job: None,
-            table: settings.table,
+            table: settings.table.clone(),
+            settings: Some(settings),
         };
         member.step(now);
         member

@@ -52,7 +52,7 @@ fn push_is_in_effect_at_once_but_confirmed_only_when_it_is_stored() {
         member.tick(at(30_000));
         assert!(answers(&mut member).contains(answer), "{disk:?}");
         let facts = member.resolver.facts();
-        assert_eq!(facts.write_error.is_some(), disk == Disk::Fails);
+        assert_eq!(facts.disk_error.is_some(), disk == Disk::Fails);
         assert_eq!(facts.busy_since.is_some(), disk == Disk::Hangs);
         member.disk = Disk::Works;
         (0..2).for_each(|_| member.tick(at(31_000)));
@@ -136,4 +136,62 @@ fn announcements_and_lookups_have_limits() {
     let resolver = &member.resolver;
     assert_eq!(resolver.lookups.count(), LOOKUPS_MAX);
     assert!(!resolver.tenants.is_wanted("0") && resolver.tenants.is_wanted(&account(0)));
+}
+
+#[test]
+fn unreadable_file_gives_way_neither_to_a_preload_nor_to_the_stand_in() {
+    let file = File {
+        state: State::Current,
+        jwt: jwt(3, json!({"iat": 2})).into(),
+    };
+    let mut member = Member::start_with(0, [(account(3), file)].into(), at(0), |settings, read| {
+        read.files[0].1 = Err("cannot read".into());
+        Arc::make_mut(&mut settings.options)
+            .preload
+            .insert(account(3).to_string(), jwt(3, json!({"iat": 1})));
+    });
+    assert!(member.in_force(3).is_none() && member.resolver.facts().disk_error.is_some());
+    member.tick(at(0));
+    assert_eq!(member.in_force(3).unwrap().label.issued_at, 2);
+    assert_eq!(member.resolver.facts().disk_error, None);
+}
+
+#[test]
+fn new_member_asks_its_peers_before_it_uses_the_stand_in() {
+    let start = || Member::start_with(0, [].into(), at(0), |it, _| it.dials_peers = true);
+    let [mut joined, mut alone] = [start(), start()];
+    joined.peers = 1;
+    joined.resolver.handle(Input::NewPeer, at(0));
+    joined.step(at(0));
+    assert!(joined.in_force(3).is_none() && alone.in_force(3).is_none());
+    joined.receive(Message::new(format!("0.{}", account(3)), ""), at(0));
+    alone.tick(at(30_000));
+    assert!(joined.in_force(3).is_some() && alone.in_force(3).is_some());
+}
+
+#[test]
+fn damaged_file_is_reported_and_closes_its_account_at_the_next_reload() {
+    let mut member = loaded();
+    member.files.get_mut(&account(0)).unwrap().jwt = "damaged".into();
+    member.log_in(0, at(0));
+    (0..2).for_each(|_| member.tick(at(0)));
+    assert_eq!(
+        (iat(&member), member.resolver.facts().unapplied.len()),
+        (Some(1), 1)
+    );
+    member
+        .resolver
+        .handle(Input::Reload(member.settings.take().unwrap().into()), at(0));
+    member.step(at(0));
+    member.tick(at(0));
+    assert_eq!(iat(&member), None);
+}
+
+#[test]
+fn peer_undoes_no_push_of_the_same_second() {
+    let mut member = loaded();
+    member.receive(push(&jwt(0, json!({"iat": 1, "name": "pushed"}))), at(0));
+    member.receive(offer(&jwt(0, json!({"iat": 1}))), at(20_000));
+    assert_eq!(member.in_force(0).unwrap().label.name, "pushed");
+    assert_eq!(member.resolver.facts().unapplied.len(), 1);
 }

@@ -52,6 +52,7 @@ fn moved_user_still_expires() {
         expires: shard.now + Duration::from_secs(10),
         subscriptions_max: None,
         payload_bytes_max: None,
+        sentinel: None,
         uses_default_permissions: false,
         origin: Arc::default(),
         flaw: None,
