@@ -9,7 +9,7 @@ use gnatsd_config::{JetStreamOptions, Prepared};
 use gnatsd_host::system_memory;
 use gnatsd_host::text::error_text;
 use gnatsd_streams::Check;
-use gnatsd_streams::interface::{Disk, Options};
+use gnatsd_streams::interface::{Disk, Options, Site};
 use log::{info, warn};
 
 use super::disk::RealDisk;
@@ -89,6 +89,11 @@ impl Store {
                 .clone()
                 .unwrap_or_default(),
             limits: own.limits,
+            site: Site {
+                server_name: prepared.options.server_name.clone().unwrap_or_default(),
+                has_leaves: prepared.options.leaves.is_some(),
+                has_long_acks: prepared.options.has_long_acks,
+            },
         }
     }
 }

@@ -135,7 +135,7 @@ impl Server {
                 if self.options.leaves.iter().any(|it| !it.no_advertise) {
                     let others = others.client_urls.clone().unwrap_or_default();
                     let all = |kind| [own.of(kind), others.of(kind)].concat();
-                    info.leafnode_urls = all(PortKind::Leaf);
+                    info.leafnode_urls = Some(all(PortKind::Leaf));
                     if !cluster.no_advertise {
                         info.ws_connect_urls = all(PortKind::WebSocket);
                     }
@@ -173,7 +173,7 @@ pub(super) fn advertise_leaf_port(
         && let Some((address, bound)) = options.address(kind).zip(bound.get(kind))
         && let Some(port) = engine.other_ports.slot(kind)
     {
-        let urls = &mut port.info.leafnode_urls;
+        let urls = port.info.leafnode_urls.get_or_insert_default();
         urls.extend(port_urls(address, bound.port()).into_iter().take(1));
         if let Some(cluster) = &mut engine.cluster {
             cluster.info.leafnode_urls.clone_from(urls);

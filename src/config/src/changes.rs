@@ -55,6 +55,7 @@ impl Changes {
             driver: _,
             pin: _,
             no_header_support: _,
+            has_long_acks: _,
             // These are compared by the methods for files, limits, lame duck mode and logs.
             pid_file: _,
             ports_file_dir: _,
@@ -153,6 +154,7 @@ impl Changes {
         self.refuse("cores", &set(&old.cores), &set(&new.cores));
         self.refuse("driver", &word(old.driver), &word(new.driver));
         self.refuse("pin", &word(old.pin), &word(new.pin));
+        self.refuse("js_ack_fc_v2", &old.has_long_acks, &new.has_long_acks);
         let name = "no_header_support";
         self.refuse(name, &old.no_header_support, &new.no_header_support);
     }

@@ -278,7 +278,9 @@ pub(super) fn finish(
     flags::apply(given, &mut draft, &mut findings).map_err(FinishError::Flag)?;
     let has_cluster_block = draft.cluster.position.is_some();
     let cluster = std::mem::take(&mut draft.cluster);
-    draft.options.cluster = cluster.finish(&mut findings).map_err(FinishError::Flag)?;
+    draft.options.cluster = cluster
+        .finish(draft.options.leaves.as_mut(), &mut findings)
+        .map_err(FinishError::Flag)?;
     if draft.options.cluster.is_none() && !has_cluster_block {
         for given in given
             .iter()

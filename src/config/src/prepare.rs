@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use gnatsd_access::tls::{CertificateWatch, check_for_hub};
 use gnatsd_core::accounts::{Accounts, AccountsSpec};
+use gnatsd_core::leaf::RemoteLogin;
 use gnatsd_core::port::Ports;
 use gnatsd_host::system_memory;
 use gnatsd_host::text::{SyslogAddress, log_error_line};
@@ -128,7 +129,14 @@ fn leaf_account_warning(options: &Options) -> Option<String> {
 /// Reads the files that each connection to a hub will read.
 fn check_remotes(options: &Options, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     for remote in options.remotes() {
-        errors.extend(remote.signer().err());
+        let is_missing = matches!(&remote.remote.login, Some(RemoteLogin::CredentialsFile(path)) if std::fs::metadata(path).map_or(true, |it| it.len() == 0));
+        match remote.signer() {
+            // An edge must serve its clients while it waits for the file.
+            Err(error) if is_missing => warnings.push(format!(
+                "{error}; the remote is down until the file is there"
+            )),
+            result => errors.extend(result.err()),
+        }
         if let Some(tls) = &remote.tls {
             match check_for_hub(tls) {
                 Ok(texts) => warnings.extend(texts.iter().map(|it| tls.located(it))),

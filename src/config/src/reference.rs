@@ -115,6 +115,11 @@ fn tables() -> Vec<Table> {
         table("Leaf nodes", "", leaves::OPTIONS),
         table("Leaf nodes", "leafnodes", leaves::BLOCK),
         table("Leaf nodes", "leafnodes.remotes", leaves::remotes::REMOTE),
+        table(
+            "Leaf nodes",
+            "leafnodes.remotes.proxy",
+            leaves::proxy::PROXY,
+        ),
         table("Other services", "", services::OPTIONS),
         table("Commands", "", commands::OPTIONS),
     ];

@@ -27,7 +27,7 @@ pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
-pub use leaves::{LeafOptions, RemoteOptions};
+pub use leaves::{LeafOptions, ProxyOptions, RemoteOptions};
 pub use monitoring::MonitoringOptions;
 pub use resolver::ResolverOptions;
 pub use websocket::WebSocketOptions;
@@ -155,6 +155,9 @@ with_defaults! {
         },
         /// Whether the server tells clients and other servers that it does not support headers.
         pub no_header_support: bool,
+        /// Whether the subjects for acknowledgements and flow control name the domain and the
+        /// account.
+        pub has_long_acks: bool,
         /// Users, their credentials and permissions.
         pub authorization: Authorization,
         /// Accounts with their imports, exports and mappings. Their users are in `authorization`,

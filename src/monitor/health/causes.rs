@@ -241,6 +241,26 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         find: down_remotes,
     },
     Kind {
+        name: "hub_silent",
+        gravity: Gravity::Critical,
+        title: "a hub does not answer",
+        remedy: "Check the hub and the network. The connection is opened again after ping_max PINGs.",
+        section: "leaves",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdHubSilent", "1m")),
+        find: silent_hubs,
+    },
+    Kind {
+        name: "messages_dropped",
+        gravity: Gravity::Critical,
+        title: "a connection to another server has dropped messages",
+        remedy: "Check that server and its line, and give both servers the same max_payload.",
+        section: "leaves",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdMessagesDropped", "0m")),
+        find: dropped_messages,
+    },
+    Kind {
         name: "certificate_expired",
         gravity: Gravity::Critical,
         title: "a certificate has expired",
@@ -474,6 +494,34 @@ fn missing_members(facts: &Facts<'_>, found: &mut Found) {
         let is_dialled = member.state == MemberState::Unreachable || !member.urls.is_empty();
         let end = sentence_end(member.last_error.as_deref().filter(|_| is_dialled));
         found.add(name, format!("The member {name}{place} {what}{end}"));
+    }
+}
+
+fn silent_hubs(facts: &Facts<'_>, found: &mut Found) {
+    for remote in facts.shards.remotes.iter().filter(|it| it.is_silent) {
+        let (account, urls) = (cut(&remote.account), remote.urls.join(","));
+        let text = format!(
+            "The hub of account '{account}' at {} is connected, but silent.",
+            cut(&urls)
+        );
+        found.add(&format!("{account}/{urls}"), text);
+    }
+}
+
+fn dropped_messages(facts: &Facts<'_>, found: &mut Found) {
+    let recent = facts
+        .shards
+        .drops
+        .iter()
+        .filter(|it| facts.now.since(it.at) <= EVENT_TIME);
+    for (name, reason) in
+        std::collections::BTreeMap::from_iter(recent.map(|it| (&it.name, it.reason.text())))
+    {
+        let text = format!(
+            "The connection to \"{}\" has dropped messages in the last minute, because {reason}.",
+            cut(name)
+        );
+        found.add(name, text);
     }
 }
 

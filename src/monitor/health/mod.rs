@@ -223,7 +223,7 @@ impl Health {
             false => Default::default(),
         };
         let now = self.clock.now();
-        let slow_count = sum(&reports, |r| r.engine.slow_consumers);
+        let slow_count = sum(&reports, |r| r.engine.slow_consumers - r.engine.full_leaves);
         let slow_consumers = self.answers().shards.slow_consumers.after(slow_count, now);
         let slow = match slow_consumers.are_recent(now) {
             true => self.shards.last_closed(0, 1)?,
@@ -237,6 +237,7 @@ impl Health {
             connections: sum(&reports, |r| r.engine.connections),
             membership: routes.membership,
             remotes: routes.remotes,
+            drops: routes.drops,
             slow_consumers,
             last_slow_consumer: last_slow.map(|conn| (conn.cid, (*conn.name).into())),
             dropped: facts

@@ -186,6 +186,7 @@ mod tests {
             routes: RouteReport {
                 membership: Default::default(),
                 remotes: Vec::new(),
+                drops: Vec::new(),
                 open: vec![RouteSnapshot {
                     connection,
                     remote_id: "S".into(),

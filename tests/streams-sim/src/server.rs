@@ -65,6 +65,7 @@ impl Default for Settings {
                 durability: Durability::Always,
                 is_strict: true,
                 domain: String::new(),
+                site: Default::default(),
                 limits: ServerLimits::default(),
             },
             is_traced: false,

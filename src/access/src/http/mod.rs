@@ -8,8 +8,10 @@ mod access;
 mod head;
 mod response;
 mod target;
+mod tunnel;
 
 pub use access::credentials;
 pub use head::{Body, HEAD_BYTES_MAX, HeadError, Request, find_head_end};
 pub use response::{Response, ResponseFormat};
 pub use target::{Target, clean_path, escape_path, unescape};
+pub use tunnel::{check_tunnel, tunnel_request};

@@ -5,7 +5,7 @@ use gnatsd_core::conf::Position;
 use crate::cli::invalid_value;
 use crate::error::ClusterError;
 use crate::findings::Findings;
-use crate::settings::{ClusterOptions, PORT_RANDOM};
+use crate::settings::{ClusterOptions, LeafOptions, PORT_RANDOM};
 use crate::url::Url;
 
 /// Warning about a `cluster` block without a port.
@@ -27,12 +27,16 @@ pub(crate) struct ClusterDraft {
 impl ClusterDraft {
     /// Applies `--cluster` and `--routes` on top of the `cluster` block, as gnatsd 1.2.0 does.
     ///
-    /// Returns `None` for a standalone server.
+    /// Returns `None` for a standalone server. Its remotes in `leaves` still use the name.
     ///
     /// # Errors
     ///
     /// Returns an error message if the flags are invalid.
-    pub(crate) fn finish(self, findings: &mut Findings) -> Result<Option<ClusterOptions>, String> {
+    pub(crate) fn finish(
+        self,
+        leaves: Option<&mut LeafOptions>,
+        findings: &mut Findings,
+    ) -> Result<Option<ClusterOptions>, String> {
         let mut cluster = self.options;
         let url = self.url.as_deref();
         match url {
@@ -71,6 +75,12 @@ impl ClusterDraft {
                 _ => "--routes".to_owned(),
             };
             return Ok(Some(cluster));
+        }
+        if let Some((leaves, name)) = leaves.filter(|it| !it.remotes.is_empty()).zip(cluster.name) {
+            leaves.cluster_name = name;
+            if cluster.routes.is_empty() {
+                return Ok(None);
+            }
         }
         if let Some(position) = self.position.filter(|_| url.is_none()) {
             findings.ignore(&position, ALONE);

@@ -1,6 +1,7 @@
 //! Options for leaf nodes: the block `leafnodes`, and its checks against the rest of the file.
 
 mod login;
+pub(crate) mod proxy;
 pub(crate) mod remotes;
 
 use std::time::Duration;
@@ -287,6 +288,11 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     if !options.maps_certificates() {
         for (name, at) in block.without_password {
             findings.refuse(&at, Reason::Login(LoginError::UserWithoutPassword(name)));
+        }
+    }
+    if let Some(tls) = &options.tls {
+        for remote in &mut options.remotes {
+            remote.default_pins.clone_from(&tls.pinned_certs);
         }
     }
     if options.host.is_empty() {

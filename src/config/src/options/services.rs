@@ -1,9 +1,13 @@
 //! Options of services that this server does not have.
 
+use gnatsd_core::conf::Entry;
+
 use crate::block::{Effect, Opt};
 use crate::draft::Draft;
+use crate::findings::Findings;
 #[cfg(test)]
-use crate::test_support::{fails, warns};
+use crate::test_support::{fails, reads, warns};
+use crate::values;
 
 /// Options for unsupported nats-server features.
 ///
@@ -68,12 +72,17 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["feature_flags"],
-        effect: Effect::Missing(FEATURE_FLAGS),
+        about: "With `js_ack_fc_v2: true` in this block, the subjects for acknowledgements and flow control name \
+                the JetStream domain and the account. Other flags are ignored with a warning.",
+        effect: Effect::Read(read_feature_flags),
         #[cfg(test)]
-        tests: &[warns(
-            "feature_flags { a: true }",
-            "\"feature_flags\" is not supported: ",
-        )],
+        tests: &[
+            warns(
+                "feature_flags { a: true }",
+                "only js_ack_fc_v2 is supported",
+            ),
+            reads("feature_flags { js_ack_fc_v2: true }", |o| o.has_long_acks),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -132,8 +141,22 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
 ];
 
-/// Warning text for the unsupported `feature_flags` option.
-const FEATURE_FLAGS: &str = "the features that it switches do not exist";
+fn read_feature_flags(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
+    let map = values::map(&entry.value.value).ok();
+    let mut has_others = map.is_none();
+    for flag in map.iter().flat_map(|it| it.iter()) {
+        match (&*flag.key, values::bool(&flag.value.value)) {
+            ("js_ack_fc_v2", Ok(is_on)) => draft.options.has_long_acks = is_on,
+            _ => has_others = true,
+        }
+    }
+    if has_others {
+        findings.ignore(&entry.key_position, FEATURE_FLAGS);
+    }
+}
+
+/// Warning text for the unknown entries of `feature_flags`.
+const FEATURE_FLAGS: &str = "of the feature_flags, only js_ack_fc_v2 is supported";
 
 /// Warning text for the unsupported OCSP options.
 const OCSP: &str = "the server sends no OCSP responses with its certificate";

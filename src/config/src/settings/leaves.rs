@@ -8,6 +8,7 @@ use gnatsd_access::auth::{Authorization, Signer};
 use gnatsd_access::tls::TlsOptions;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::leaf::{Remote, RemoteLogin};
+use gnatsd_core::route::Address;
 use gnatsd_host::files;
 
 use super::advertise::Advertise;
@@ -36,6 +37,8 @@ pub struct LeafOptions {
     pub reconnect_delay: Duration,
     /// Remotes that are not disabled.
     pub remotes: Vec<RemoteOptions>,
+    /// Name in a `cluster` block without a port, or empty.
+    pub cluster_name: String,
 }
 
 impl LeafOptions {
@@ -46,11 +49,7 @@ impl LeafOptions {
 
     /// Returns the logins of leaves, given those of `clients`. Users in the block replace them all.
     pub fn logins(&self, clients: &Authorization) -> Authorization {
-        let own = self
-            .authorization
-            .users
-            .as_ref()
-            .filter(|_| clients.trust.is_none());
+        let own = self.authorization.users.as_ref();
         Authorization {
             timeout: self.authorization.timeout,
             ..own.map_or_else(|| clients.clone(), |users| clients.replaced_by(users))
@@ -67,6 +66,23 @@ pub struct RemoteOptions {
     pub tls: Option<TlsOptions>,
     /// Time for each answer of the hub up to its first INFO, except in the TLS handshake.
     pub answer_timeout: Duration,
+    /// HTTP proxy through which the hub is reached.
+    pub proxy: Option<ProxyOptions>,
+    /// `pinned_certs` of the port for leaf nodes. They apply if `tls` has none.
+    pub default_pins: Vec<[u8; 32]>,
+}
+
+/// Content of the block `proxy` in a remote.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProxyOptions {
+    /// Host and port. `None` only while the block is read.
+    pub address: Option<Address>,
+    /// User for basic authentication, or empty.
+    pub user: String,
+    /// Password of that user.
+    pub password: Secret,
+    /// Time for the connection to the proxy, and for its answer.
+    pub timeout: Duration,
 }
 
 impl RemoteOptions {

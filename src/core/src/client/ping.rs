@@ -5,7 +5,7 @@
 //! - The timer expires once in every interval, starting when the connection is accepted.
 //! - No PING is sent if the client was active within the interval. A PING from the client does not
 //!   count as activity.
-//! - Only a PONG resets the number of unanswered PINGs.
+//! - Only a PONG resets the number of PINGs that a client has not answered.
 
 use std::time::Duration;
 
@@ -107,6 +107,11 @@ impl PingTimer {
     pub fn handle_probe(&mut self, now: Time) {
         self.outstanding += 1;
         self.sent = Some(now);
+    }
+
+    /// Stops counting the unanswered PINGs, because the peer lives.
+    pub fn excuse(&mut self) {
+        self.outstanding = 0;
     }
 
     /// Records a PONG, and measures the round-trip time if it answers a PING.

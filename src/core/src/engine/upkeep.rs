@@ -2,7 +2,7 @@
 //! connection's end.
 
 use super::connections::{Due, Ended, Protocol, Wait};
-use super::output::{check_write_deadline, flush, flush_log, resume_publishers};
+use super::output::{check_holds, check_write_deadline, flush, flush_log, resume_publishers};
 use super::parts::Parts;
 use super::refs::Source;
 use super::report::owner_of;
@@ -123,12 +123,13 @@ impl Engine {
                         (Protocol::Leaf, _, Some(leaves)) => leaves.check_deadline(parts, key),
                         _ => {}
                     }
+                    check_holds(parts, edge, key);
                     check_write_deadline(parts, edge, key);
                 }
                 Some(Due::Ping(key)) => {
                     // For a client, traffic in either direction delays a PING, as in gnatsd 1.2.0.
                     // A server gets none before its handshake has ended, and then nothing delays
-                    // it, because only a PONG proves that both directions work.
+                    // it, because it also tells the other server that this one lives.
                     let activity = match parts.connections[key].peer.protocol() {
                         Protocol::Client => Some(parts.connections[key].last_activity),
                         _ if parts.connections.wires().get(key).is_some() => None,

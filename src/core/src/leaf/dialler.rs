@@ -39,6 +39,11 @@ impl Target {
         &self.remote
     }
 
+    /// Returns the attempt that is under way, or that has led to the open connection.
+    pub(crate) fn attempt_id(&self) -> Option<DialId> {
+        self.attempt.as_ref().map(|it| it.id)
+    }
+
     /// Returns since when there has been no connection, or `None` if there is one.
     pub(crate) fn down_since(&self) -> Option<Time> {
         self.down_since
@@ -166,6 +171,23 @@ impl Dialler {
             .position(|it| it.attempt.as_ref().is_some_and(|dial| dial.id == id))
     }
 
+    /// Records that an attempt has used TLS. Whoever answers the next one for that address, or for
+    /// a discovered one, must not get the login in the clear.
+    pub(crate) fn demand_tls(&mut self, id: DialId) {
+        if let Some(Target {
+            urls,
+            remote,
+            attempt: Some(dial),
+            ..
+        }) = self.position(id).map(|at| &mut self.targets[at])
+        {
+            dial.url.requires_tls = true;
+            for (at, url) in urls.iter_mut().enumerate() {
+                url.requires_tls |= at >= remote.urls.len() || url.address == dial.url.address;
+            }
+        }
+    }
+
     /// Records that the hub has accepted the login of an attempt.
     pub(crate) fn establish(&mut self, id: DialId) {
         if let Some(at) = self.position(id) {
@@ -269,6 +291,7 @@ mod tests {
         LeafConfig {
             remotes: vec![Arc::new(remote)],
             reconnect_delay: SECOND,
+            ..LeafConfig::default()
         }
     }
 

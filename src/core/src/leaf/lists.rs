@@ -7,7 +7,7 @@ use super::Remote;
 use crate::permissions::{AccessLists, Entry, Permissions, Rules};
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::SubjectLists;
-use crate::subject::{covers, is_valid_subscription};
+use crate::subject::{covers, is_valid_subscription, overlaps};
 
 /// Subjects that never cross. Each server has its own JetStream, and other domains are reached
 /// through their names. The rest belongs to the servers themselves.
@@ -98,4 +98,38 @@ pub(crate) fn told_lists(lists: &AccessLists) -> Option<SubjectLists> {
         told.deny = vec![">".to_owned()];
     }
     (told != SubjectLists::default()).then_some(told)
+}
+
+/// Subjects on which a leaf with `allow_responses` can reply. It must learn the interest in them,
+/// and other interest stays hidden from it.
+const REPLIES: [&str; 3] = ["_INBOX.>", "_R_.>", "$JS.ACK.>"];
+
+/// Returns whether a user with these `permissions` may get a reply permit within `pattern`.
+pub(crate) fn may_be_reply(permissions: &Permissions, pattern: &[u8]) -> bool {
+    permissions.responses().is_some() && REPLIES.iter().any(|it| overlaps(it, pattern))
+}
+
+/// Works like [`told_lists`] for publishing. Only the hub knows which replies are permitted.
+pub(crate) fn told_publish_lists(rules: &Rules) -> Option<SubjectLists> {
+    let mut lists = rules.publish.clone();
+    if rules.responses.is_some() {
+        if lists.deny.iter().any(|it| &*it.subject == ">") {
+            lists = AccessLists {
+                allow: Some(Vec::new()),
+                deny: Vec::new(),
+            };
+        }
+        lists
+            .deny
+            .retain(|denied| !REPLIES.iter().any(|it| covers(it, &*denied.subject)));
+        if let Some(allow) = &mut lists.allow {
+            allow.extend(REPLIES.iter().filter_map(entry));
+        }
+    }
+    told_lists(&lists)
+}
+
+/// Returns whether nats-server 2.11.17 to 2.15.0 uses a subject despite its allow lists.
+pub(crate) fn is_exempt_in_go(subject: &[u8]) -> bool {
+    subject.starts_with(b"$MQTT.")
 }

@@ -7,7 +7,12 @@
 mod dialler;
 mod lists;
 mod remote;
+mod wrapped;
 
 pub(crate) use dialler::Dialler;
-pub(crate) use lists::{entry, outbound, rules_of_hub, stays_local, told_lists};
+pub(crate) use lists::{
+    entry, is_exempt_in_go, may_be_reply, outbound, rules_of_hub, stays_local, told_lists,
+    told_publish_lists,
+};
 pub use remote::{HubDial, HubGreeting, HubUrl, LeafConfig, Remote, RemoteLogin};
+pub(crate) use wrapped::WrappedReplies;

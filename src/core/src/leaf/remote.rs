@@ -15,6 +15,8 @@ pub struct LeafConfig {
     pub remotes: Vec<Arc<Remote>>,
     /// Time between two attempts to reach a hub.
     pub reconnect_delay: Duration,
+    /// Name of a cluster without a port, or empty. A hub keeps the leaves of one name apart.
+    pub cluster_name: String,
 }
 
 /// Options for one connection to a hub. A reload keeps the connection if they stay equal.
@@ -50,7 +52,7 @@ pub enum RemoteLogin {
 pub struct HubUrl {
     /// Host and port.
     pub address: Address,
-    /// Whether the scheme is `tls` or `wss`.
+    /// Whether the scheme is `tls` or `wss`, or an earlier connection of the remote had TLS.
     pub requires_tls: bool,
     /// Path and query of a WebSocket URL, without `/leafnode`. `None` for other URLs.
     pub websocket_path: Option<String>,

@@ -26,6 +26,8 @@ pub struct PublishChecker {
     last_len: usize,
     permissions: Arc<Permissions>,
     decisions: DecisionCache,
+    /// See [`allow_again`](Self::allow_again).
+    repeated: Option<Box<[u8]>>,
     /// Reply subjects that the connection may publish to. `None` unless `allow_responses` is
     /// enabled.
     permits: Option<Permits>,
@@ -47,6 +49,7 @@ impl PublishChecker {
         PublishChecker {
             last: [0; SUBJECT_LEN_MAX],
             last_len: usize::MAX,
+            repeated: None,
             decisions: DecisionCache::new(seed),
             permits: responses.map(|responses| Permits::new(responses, memory.clone())),
             hashes: keys(seed),
@@ -104,6 +107,15 @@ impl PublishChecker {
         self.last.get(..self.last_len) == Some(subject) || self.check_uncached(subject, now)
     }
 
+    /// Notes that the message that was allowed last will be checked again, because it must wait. It
+    /// then needs no second reply permit.
+    #[cold]
+    pub fn allow_again(&mut self, subject: &[u8]) {
+        if self.permits.is_some() && !self.permissions.may_publish(subject) {
+            self.repeated = Some(subject.into());
+        }
+    }
+
     /// Grants permission to reply to a message delivered to this connection, if `allow_responses`
     /// is enabled.
     ///
@@ -128,7 +140,8 @@ impl PublishChecker {
                 // Reply permits exist only for subjects that the lists do not allow, so the lists
                 // need not be checked.
                 if let Some(permits) = &mut self.permits
-                    && permits.take(hash, subject, now)
+                    && (self.repeated.take().is_some_and(|it| *it == *subject)
+                        || permits.take(hash, subject, now))
                 {
                     return true;
                 }

@@ -67,9 +67,10 @@ pub struct ServerInfo {
     /// Addresses of the servers in the cluster, in the form `host:port`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub connect_urls: Vec<String>,
-    /// For leaf nodes: the addresses at which the servers of the cluster accept them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub leafnode_urls: Vec<String>,
+    /// For leaf nodes: the addresses at which the servers of the cluster accept them. A
+    /// nats-server before 2.15 knows the port by this field, even if it is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leafnode_urls: Option<Vec<String>>,
     /// For leaf nodes: the addresses of the WebSocket ports of the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ws_connect_urls: Vec<String>,

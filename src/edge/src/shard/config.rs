@@ -65,6 +65,7 @@ impl ShardConfig {
                         .map(|it| Arc::clone(&it.remote))
                         .collect(),
                     reconnect_delay: block.reconnect_delay,
+                    cluster_name: block.cluster_name.clone(),
                 }),
                 debug: options.debug,
                 trace: options.trace,
@@ -176,6 +177,7 @@ fn port_rules(
 fn adapt_to_leaves(rules: &mut PortRules) {
     rules.info.auth_required = true;
     rules.info.info_on_connect = true;
+    rules.info.leafnode_urls = Some(Vec::new());
     rules.timeouts.write_deadline = rules.timeouts.write_deadline.max(ROUTE_WRITE_DEADLINE);
 }
 

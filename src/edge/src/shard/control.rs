@@ -10,7 +10,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 use gnatsd_core::auth::Login;
 use gnatsd_core::engine::snapshot::{
-    ConnQuery, ConnSnapshot, Page, RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot,
+    ConnQuery, ConnSnapshot, Drops, Page, RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot,
 };
 use gnatsd_core::engine::{Address, Engine, Flow, Move};
 use gnatsd_core::interest::ConnKey;
@@ -143,6 +143,8 @@ pub struct RouteReport {
     pub membership: Membership,
     /// State of the configured connections to hubs.
     pub remotes: Vec<RemoteSnapshot>,
+    /// The connections that have dropped messages last.
+    pub drops: Vec<Drops>,
 }
 
 impl RouteReport {
@@ -151,6 +153,7 @@ impl RouteReport {
             open: engine.routes(),
             membership: engine.membership(now),
             remotes: engine.remotes(now),
+            drops: engine.drops(),
         }
     }
 }

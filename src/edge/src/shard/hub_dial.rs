@@ -7,6 +7,7 @@ use std::io::IoSlice;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use gnatsd_access::http::{check_tunnel, tunnel_request};
 use gnatsd_access::tls::{HandshakeFirst, Session, Step, TlsOptions, connect_to_hub};
 use gnatsd_access::websocket::{LeafRequest, Sizes, WebSocket};
 use gnatsd_config::RemoteOptions;
@@ -38,22 +39,44 @@ pub(super) fn open(
     ids: &ConnectionIds,
 ) -> Result<(LeafSocket, HubGreeting), String> {
     let signer = options.signer()?;
-    let (stream, peer) = connect(&dial.url.address, options.answer_timeout)?;
+    let proxy = options
+        .proxy
+        .as_ref()
+        .and_then(|it| Some((it.address.as_ref()?, it)));
+    let of_proxy = |why| format!("no tunnel through the proxy: {why}");
+    let (stream, peer) = match proxy {
+        Some((address, proxy)) => connect(address, proxy.timeout).map_err(of_proxy)?,
+        None => connect(&dial.url.address, options.answer_timeout)?,
+    };
     let mut hub = Hub {
         stream,
         layers: Layers::default(),
         workspace: Workspace::new(Sizes::new(-1)),
         deadline: Instant::now(),
     };
-    let tls = options.tls.clone().unwrap_or_default();
     let url = &dial.url;
+    if let Some((_, proxy)) = proxy {
+        hub.deadline = Instant::now() + proxy.timeout;
+        let request = tunnel_request(&url.to_string(), &proxy.user, proxy.password.reveal());
+        hub.request(request.as_bytes())
+            .and_then(|head| check_tunnel(&head))
+            .map_err(of_proxy)?;
+    }
+    let mut tls = options.tls.clone().unwrap_or_default();
+    if tls.pinned_certs.is_empty() {
+        tls.pinned_certs.clone_from(&options.default_pins);
+    }
     let is_first = url.websocket_path.is_some() || tls.handshake_first != HandshakeFirst::No;
     if is_first && url.requires_tls {
         hub.start_tls(&tls, &dial.certificate_host)?;
     }
     hub.deadline = Instant::now() + options.answer_timeout;
     if let Some(path) = &url.websocket_path {
-        hub.request(&LeafRequest::new(&url.to_string(), path))?;
+        let request = LeafRequest::new(&url.to_string(), path);
+        request.check(
+            &hub.request(request.bytes())
+                .map_err(|why| format!("no websocket response: {why}"))?,
+        )?;
         hub.layers = hub.layers.with_websocket(WebSocket::dialled(), None);
     }
     let info = hub
@@ -119,17 +142,15 @@ impl Hub {
         Ok(())
     }
 
-    /// Sends the request for WebSocket, for which a new socket has room, and checks the response.
-    fn request(&mut self, request: &LeafRequest) -> Result<(), String> {
-        let bytes = request.bytes();
+    /// Sends an HTTP request, for which a new socket has room. Returns the head of the response.
+    fn request(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         let sent = self
             .layers
             .send(&self.stream, &[IoSlice::new(bytes)], &mut self.workspace);
         if !matches!(sent, Sent::Bytes(len) if len == bytes.len()) {
-            return Err("cannot send the websocket request".to_owned());
+            return Err("cannot send the request".to_owned());
         }
-        let response = self.read_until(b"\r\n\r\n");
-        request.check(&response.map_err(|why| format!("no websocket response: {why}"))?)
+        self.read_until(b"\r\n\r\n")
     }
 
     fn read_info(&mut self) -> Result<HubInfo, String> {

@@ -245,7 +245,7 @@ pub(super) const FIGURES: &[Figure] = &[
     )
     .counter(
         "dropped_at_leafnodes",
-        "Messages dropped at a leaf connection because of max_payload or max_pending.",
+        "Messages dropped at a leaf connection, for any reason.",
     ),
     field("denied_operations", Server(denied_operations))
         .counter(

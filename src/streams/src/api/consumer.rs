@@ -16,6 +16,9 @@ const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
 /// Key in the metadata for the creation time of the origin of a source or mirror.
 const CREATED_KEY: &str = "_nats.origin.created";
 
+/// Key in the metadata for the place of a source or mirror.
+const PLACE_KEY: &str = "_nats.copy.place";
+
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
 pub(crate) const FEEDING_CONSUMERS: usize = 1024;
 
@@ -177,6 +180,17 @@ impl ConsumerConfig {
     pub fn origin_created(&self) -> Option<Nanos> {
         let time = self.metadata.get(CREATED_KEY)?.parse().ok();
         time.filter(|time| *time > 0)
+    }
+
+    /// Names the place of a mirror or source. A stream that is created anew has the same one, and
+    /// no two streams have it at the same time.
+    pub fn set_copy_place(&mut self, place: String) {
+        self.metadata.insert(PLACE_KEY.into(), place);
+    }
+
+    /// Returns the argument of [`set_copy_place`](Self::set_copy_place), if it was called.
+    pub fn copy_place(&self) -> Option<&String> {
+        self.metadata.get(PLACE_KEY).filter(|_| self.sourcing)
     }
 
     /// Sets the acknowledgement policy for the consumer of a mirror or source. A work queue or

@@ -94,22 +94,26 @@ pub(crate) fn restore_chunks(stream: &str, token: &str) -> String {
     format!("$JS.SNAPSHOT.RESTORE.{stream}.{token}")
 }
 
-/// Returns the first `N` numbers of the reply subject of a delivery: deliveries, stream sequence,
-/// consumer sequence, time and pending messages.
-#[inline]
-pub(crate) fn delivery_numbers<const N: usize>(reply: &[u8]) -> Option<[u64; N]> {
-    numbers_after(2, reply)
+/// Returns the tokens that precede the name of the stream in the long form of the subjects for
+/// acknowledgements and flow control. Source: nats-server 2.15, `js_ack_fc_v2`.
+pub(crate) fn site_tokens(domain: &str, account: &str) -> String {
+    format!(
+        "{}.{}.",
+        if domain.is_empty() { "_" } else { domain },
+        super::short_hash(account)
+    )
 }
 
-/// Works like [`delivery_numbers`] for a delivery of any server. A nats-server can put its domain
-/// and a hash of the account before the names of the stream and the consumer.
-pub(crate) fn foreign_delivery_numbers(reply: &[u8]) -> Option<[u64; 5]> {
-    let is_long = memchr::memchr_iter(b'.', reply).count() >= 10;
-    numbers_after(if is_long { 4 } else { 2 }, reply)
+/// Returns the numbers in the reply subject of a delivery of any server: deliveries, stream
+/// sequence, consumer sequence, time and pending messages.
+pub(crate) fn delivery_numbers(reply: &[u8]) -> Option<[u64; 5]> {
+    first_numbers(memchr::memchr_iter(b'.', reply).count() >= 10, reply)
 }
 
+/// Returns the first `N` [`delivery_numbers`]. A long subject has the [`site_tokens`].
 #[inline]
-fn numbers_after<const N: usize>(names: usize, reply: &[u8]) -> Option<[u64; N]> {
+pub(crate) fn first_numbers<const N: usize>(is_long: bool, reply: &[u8]) -> Option<[u64; N]> {
+    let names = if is_long { 4 } else { 2 };
     let rest = reply.strip_prefix(ACK.as_bytes())?;
     let mut tokens = rest.split(|byte| *byte == b'.').skip(names);
     let mut numbers = [0; N];

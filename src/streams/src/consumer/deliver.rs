@@ -1,9 +1,7 @@
 //! Delivering the messages of a consumer.
 
 use super::{Consumer, Context, Mode, STATE_BYTES_MIN};
-use crate::api::{
-    AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy, SECOND, subjects,
-};
+use crate::api::{AckPolicy, ConsumerEvent, MILLISECOND, PriorityPolicy, ReplayPolicy, SECOND};
 use crate::format::{Entry, Record};
 use crate::interface::Nanos;
 use crate::links::protocol::{Headers, Message, put_number};
@@ -22,9 +20,9 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Writes the part of the reply subject that all deliveries of a consumer have.
     #[inline]
-    fn start_reply(&mut self, stream: &str, consumer: &str) {
+    fn start_reply(&mut self, start: &str, stream: &str, consumer: &str) {
         self.reply.clear();
-        for part in [subjects::ACK, stream, ".", consumer] {
+        for part in [start, stream, ".", consumer] {
             self.reply.extend_from_slice(part.as_bytes());
         }
         self.reply_start = self.reply.len();
@@ -132,7 +130,11 @@ impl Consumer {
         context: &mut Context<'_>,
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
-        scratch.start_reply(&context.stream().name, &self.config().name);
+        scratch.start_reply(
+            context.account().ack_start(),
+            &context.stream().name,
+            &self.config().name,
+        );
         if std::mem::take(&mut self.may_skip) && self.config().feeds_copy() {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.

@@ -68,7 +68,7 @@ pub(crate) struct Consumer {
     definition: Rc<ConsumerDefinition>,
     /// See [`definition_bytes`](Self::definition_bytes).
     definition_bytes: u64,
-    /// Approximate memory of the largest pull request so far.
+    /// Approximate memory of the largest pull request since none has waited.
     pull_bytes_max: usize,
     /// Whether the journal has the consumer.
     is_stored: bool,
@@ -514,6 +514,9 @@ impl Consumer {
         {
             self.refresh_interest(store, context).await;
         }
+        if self.receiver_count() == 0 {
+            self.pull_bytes_max = 0;
+        }
         self.pull_bytes_max = self.pull_bytes_max.max(256 + reply.len());
         let is_backed_up = context.links().is_backed_up(self.outlet.link())
             || (self.is_in_use() && context.is_overdrawn());
@@ -720,20 +723,27 @@ impl Consumer {
         let config = self.config();
         let stream = &context.stream().name;
         let has_acks = config.ack_policy != AckPolicy::None && !config.sourcing;
+        // The short forms stay, for the deliveries before a restart and for the positions of
+        // copies.
+        let long = Some(context.account().site_tokens())
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("{it}{stream}"));
+        let acks = |purpose, stream| {
+            has_acks.then(|| (purpose, subjects::acknowledgements(stream, &config.name)))
+        };
+        let flow = |purpose, stream| {
+            config
+                .flow_control
+                .then(|| (purpose, subjects::flow_control(stream, &config.name, "*")))
+        };
         let subscriptions = [
             Some((Purpose::Pull, subjects::pulls(stream, &config.name))),
-            has_acks.then(|| {
-                (
-                    Purpose::Acknowledgement,
-                    subjects::acknowledgements(stream, &config.name),
-                )
-            }),
-            config.flow_control.then(|| {
-                (
-                    Purpose::FlowControl,
-                    subjects::flow_control(stream, &config.name, "*"),
-                )
-            }),
+            acks(Purpose::Acknowledgement, stream),
+            flow(Purpose::FlowControl, stream),
+            long.as_ref()
+                .and_then(|it| acks(Purpose::LongAcknowledgement, it)),
+            long.as_ref()
+                .and_then(|it| flow(Purpose::LongFlowControl, it)),
         ];
         let link = context.control();
         for (purpose, subject) in subscriptions.into_iter().flatten() {

@@ -135,7 +135,7 @@ impl Push {
         let flow = &mut self.flow;
         if flow.request.is_empty() {
             flow.request = subjects::flow_control(
-                &context.stream().name,
+                &(context.account().site_tokens().to_owned() + &context.stream().name),
                 &config.name,
                 &context.runtime().random_name(4),
             );

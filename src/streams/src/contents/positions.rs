@@ -43,6 +43,8 @@ pub(crate) enum Origin {
     SeenAt(Nanos),
     /// Its creation time, as it has told it.
     CreatedAt(Nanos),
+    /// The `Nats-Stream-Identity` of a nats-server, with 7 bits for each of its 8 characters.
+    Named(u64),
 }
 
 impl Origin {
@@ -56,11 +58,35 @@ impl Origin {
         }
     }
 
+    /// Returns the origin with this `Nats-Stream-Identity`, if that has the usual form.
+    pub(crate) fn named(identity: &[u8]) -> Option<Self> {
+        let is_usual = identity.len() == 8 && identity.iter().all(u8::is_ascii_alphanumeric);
+        is_usual.then(|| {
+            Self::Named(
+                identity
+                    .iter()
+                    .fold(0, |bits, &it| bits << 7 | u64::from(it)),
+            )
+        })
+    }
+
+    /// Returns the argument of [`named`](Self::named).
+    pub(crate) fn identity(self) -> Option<String> {
+        let Self::Named(bits) = self else { return None };
+        Some(
+            (0..8)
+                .rev()
+                .map(|place| char::from((bits >> (7 * place)) as u8 & 0x7f))
+                .collect(),
+        )
+    }
+
     /// Returns the stored form. An older server changes only the first number, which makes the
     /// second one void.
     fn numbers(self) -> [u64; 2] {
         match self {
             Self::Unknown => [0, 0],
+            Self::Named(bits) => [0, bits],
             Self::SeenAt(time) => [time.cast_unsigned(), 0],
             Self::CreatedAt(time) => [time.cast_unsigned(); 2],
         }
@@ -69,6 +95,7 @@ impl Origin {
     /// Takes the origin of the source with this key out of the stored numbers.
     fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
         match origin_keys(key).map(|key| stored.remove(&key).unwrap_or(0).cast_signed()) {
+            [0, bits @ (1..)] => Self::Named(bits.cast_unsigned()),
             [..=0, _] => Self::Unknown,
             [time, exact] if time == exact => Self::CreatedAt(time),
             [time, _] => Self::SeenAt(time),

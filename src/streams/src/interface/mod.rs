@@ -14,7 +14,7 @@ pub(crate) use gnatsd_core::stream_limits::OWN_TIER;
 pub use gnatsd_core::stream_limits::{
     AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,
 };
-pub use options::{Mutant, Options, Setup};
+pub use options::{Mutant, Options, Setup, Site};
 pub use report::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,

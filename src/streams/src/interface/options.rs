@@ -86,6 +86,19 @@ pub struct Options {
     pub is_strict: bool,
     /// The JetStream domain, or an empty string.
     pub domain: String,
+    /// What tells this server from others with the same streams.
+    pub site: Site,
     /// Limits for each stream and consumer.
     pub limits: ServerLimits,
+}
+
+/// What tells a server from others whose streams and consumers have the same names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Site {
+    /// The configured `server_name`, or an empty string.
+    pub server_name: String,
+    /// Whether leaf connections can bring the acknowledgements of other servers.
+    pub has_leaves: bool,
+    /// Whether the subjects for acknowledgements and flow control name the domain and the account.
+    pub has_long_acks: bool,
 }

@@ -36,11 +36,14 @@ pub(crate) enum Purpose {
     Backup,
     /// The chunks of a restore.
     Restore,
+    /// The same as the short forms, with the domain and the account in the subject.
+    LongAcknowledgement,
+    LongFlowControl,
 }
 
 impl Purpose {
     /// All values in their order.
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 12] = [
         Self::Api,
         Self::Publish,
         Self::DirectGet,
@@ -51,6 +54,8 @@ impl Purpose {
         Self::SourceAnswer,
         Self::Backup,
         Self::Restore,
+        Self::LongAcknowledgement,
+        Self::LongFlowControl,
     ];
 }
 

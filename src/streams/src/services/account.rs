@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use crate::api::{
     ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest, StreamState, Time,
-    covers,
+    covers, subjects,
 };
 use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Usage};
 
@@ -100,6 +100,8 @@ impl Catalogue {
 /// An account that has streams or has sent a request.
 pub(crate) struct Account {
     name: String,
+    /// See [`ack_start`](Self::ack_start).
+    ack_start: String,
     services: Rc<Services>,
     /// The limits of the account, or `None` if it does not have JetStream.
     limits: Cell<Option<AccountLimits>>,
@@ -122,8 +124,13 @@ pub(crate) struct Account {
 
 impl Account {
     pub(crate) fn new(name: &str, services: Rc<Services>) -> Self {
+        let mut ack_start = subjects::ACK.to_owned();
+        if services.options().site.has_long_acks {
+            ack_start += &subjects::site_tokens(&services.options().domain, name);
+        }
         let account = Self {
             name: name.to_owned(),
+            ack_start,
             services,
             limits: Cell::new(None),
             links: Cell::new(None),
@@ -163,6 +170,17 @@ impl Account {
             }));
         }
         self.links() != before
+    }
+
+    /// Returns what precedes the name of the stream in the reply subject of a delivery.
+    #[inline]
+    pub(crate) fn ack_start(&self) -> &str {
+        &self.ack_start
+    }
+
+    /// Returns the [`subjects::site_tokens`], or an empty string if the short subjects are used.
+    pub(crate) fn site_tokens(&self) -> &str {
+        &self.ack_start[subjects::ACK.len()..]
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -27,6 +27,7 @@ pub(crate) fn account() -> Rc<Account> {
         durability: Durability::Always,
         is_strict: true,
         domain: String::new(),
+        site: crate::interface::Site::default(),
         limits: ServerLimits::default(),
     };
     Rc::new(Account::new("A", Rc::new(Services::new(setup, options))))

@@ -15,6 +15,7 @@ use crate::contents::Contents;
 use crate::files::ConsumerDefinition;
 use crate::interface::{Nanos, Narrowing};
 use crate::links::protocol::{self, Message};
+use crate::links::{Address, Purpose};
 use crate::services::{Account, Demand};
 use crate::store::{Fault, Store};
 
@@ -97,7 +98,24 @@ impl ConsumerCalls<'_> {
             });
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
-        self.add(config).await
+        let predecessor = self.predecessor(&config);
+        let created = self.add(config).await?;
+        if let Some(id) = predecessor {
+            self.remove(id);
+            let (consumers, _, context) = self.parts();
+            consumers.await_returns(context.now());
+        }
+        Ok(created)
+    }
+
+    /// Returns the durable consumer of a deleted copy whose place the owner of `config` has taken.
+    fn predecessor(&self, config: &ConsumerConfig) -> Option<ConsumerId> {
+        let place = config.copy_place().filter(|_| config.is_durable())?;
+        self.contents
+            .consumers()
+            .ids()
+            .into_iter()
+            .find(|id| self.consumer(*id).config().copy_place() == Some(place))
     }
 
     /// Checks that the account has room for a consumer, which may replace an `existing` one.
@@ -568,17 +586,50 @@ impl ConsumerCalls<'_> {
         }
     }
 
+    #[inline]
+    pub(super) fn may_get_foreign_acks(&self) -> bool {
+        self.account.services().options().site.has_leaves
+    }
+
+    /// Returns whether an acknowledgement is meant for another server's consumer with the same
+    /// names. Its subject then has the time of another message.
+    pub(super) async fn is_foreign(
+        &mut self,
+        id: ConsumerId,
+        subject: &[u8],
+    ) -> Result<bool, Fault> {
+        let Some([_, sequence, _, time @ (1..), _]) = api::subjects::delivery_numbers(subject)
+        else {
+            return Ok(false);
+        };
+        let (consumers, store, _) = self.parts();
+        Ok(match store.entry(sequence).await? {
+            Some(entry) => entry.time != time.cast_signed(),
+            // Without its message, an acknowledgement must not count for earlier ones.
+            None => {
+                sequence > store.last()
+                    || store
+                        .first()
+                        .await?
+                        .is_some_and(|it| it.sequence < sequence)
+                        && consumers
+                            .wake(id)
+                            .is_some_and(|it| it.config().ack_policy == AckPolicy::All)
+            }
+        })
+    }
+
     /// Handles an acknowledgement. Returns the body of the pull request that `+NXT` contains.
     ///
     /// The caller then removes the messages that are done.
     pub(super) fn acknowledge<'m>(
         &mut self,
-        id: ConsumerId,
+        Address { purpose, id, .. }: Address,
         message: Message<'m>,
     ) -> Option<&'m [u8]> {
         let (consumers, _, mut context) = self.parts();
         let [deliveries, stream_seq, consumer_seq] =
-            api::subjects::delivery_numbers(message.subject)?;
+            api::subjects::first_numbers(purpose == Purpose::LongAcknowledgement, message.subject)?;
         let consumer = consumers.wake(id)?;
         let delivery = Delivery {
             consumer_seq,

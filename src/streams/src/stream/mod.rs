@@ -442,8 +442,13 @@ impl Stream {
                     .await;
             }
             _ if self.stage == Stage::Ended || committer.health().is_offline() => {}
-            Purpose::Acknowledgement => {
-                let next = self.consumers().acknowledge(id, message);
+            Purpose::Acknowledgement | Purpose::LongAcknowledgement => {
+                if self.consumers().may_get_foreign_acks()
+                    && self.consumers().is_foreign(id, message.subject).await?
+                {
+                    return Ok(());
+                }
+                let next = self.consumers().acknowledge(address, message);
                 if self.contents.has_done_messages() {
                     self.contents.remove_done().await?;
                 }
@@ -453,7 +458,7 @@ impl Stream {
             }
             Purpose::DirectGet => return self.direct_get(message).await,
             Purpose::Pull => Box::pin(self.pull(id, message)).await,
-            Purpose::FlowControl => {
+            Purpose::FlowControl | Purpose::LongFlowControl => {
                 return Box::pin(self.consumers().confirm_flow(id, message)).await;
             }
             Purpose::Source => {

@@ -198,6 +198,7 @@ impl Process {
         config.leaves = Some(LeafConfig {
             remotes: Vec::from_iter(plan.remote(self.host).map(Arc::new)),
             reconnect_delay: Duration::from_millis(site.reconnect_millis),
+            ..LeafConfig::default()
         });
     }
 

@@ -48,6 +48,7 @@ impl TestServer {
             durability: Durability::Always,
             is_strict: true,
             domain: String::new(),
+            site: gnatsd_streams::interface::Site::default(),
             limits: ServerLimits::default(),
         };
         let mut server = Self {

@@ -9,13 +9,14 @@ use gnatsd_core::conf::{Entry, Located, Value};
 use gnatsd_core::leaf::{HubUrl, Remote, RemoteLogin};
 use gnatsd_core::subject::is_valid_subscription;
 
+use super::proxy;
 use crate::block::{self, Change, Effect, Opt};
 use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS, NOT_COMPRESSED};
 use crate::entries::{self, STRICT};
 use crate::error::Reason;
 use crate::findings::Findings;
 use crate::options::tls;
-use crate::settings::{RemoteOptions, TlsOptions};
+use crate::settings::{ProxyOptions, RemoteOptions, TlsOptions};
 #[cfg(test)]
 use crate::test_support::{fails, reads, warns};
 use crate::url::parse_hub;
@@ -39,6 +40,7 @@ pub(crate) struct RemoteDraft {
     tls: Option<TlsOptions>,
     answer_timeout: Option<Duration>,
     is_disabled: bool,
+    proxy: Option<ProxyOptions>,
 }
 
 /// Options of an entry of `remotes`.
@@ -315,10 +317,13 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["proxy"],
+        about: "Block with an HTTP proxy, through which this remote opens its connections with CONNECT.",
+        change: Change::NewConnections,
+        effect: Effect::Read(|draft, entry, findings| draft.proxy = proxy::read(entry, findings)),
         #[cfg(test)]
-        tests: &[fails(
-            "leaf { remotes: [{url: 'nats://h', proxy: true}] }",
-            "1:36: \"proxy\" is not supported: remove it, or use nats-server",
+        tests: &[reads(
+            "leaf { remotes: [{url: 'nats://h', proxy {url: 'http://p:1'}}] }",
+            |o| o.remotes()[0].proxy.is_some(),
         )],
         ..Opt::NEW
     },
@@ -405,6 +410,8 @@ impl RemoteDraft {
         Ok(RemoteOptions {
             remote: Arc::new(remote),
             tls: self.tls,
+            proxy: self.proxy,
+            default_pins: Vec::new(),
             answer_timeout: self.answer_timeout.unwrap_or(ANSWER_TIMEOUT_DEFAULT),
         })
     }

@@ -128,8 +128,7 @@ impl Draft {
             .map(|it| &it.authorization)
             .chain([&self.logins.authorization]);
         if let Some(position) = self.positions.get("operator")
-            && (self.leaf_user_count() > 0
-                || logins.any(|it| !it.user.is_empty() || !it.token.is_empty()))
+            && logins.any(|it| !it.user.is_empty() || !it.token.is_empty())
         {
             findings.ignore(
                 position,

@@ -114,8 +114,8 @@ impl Connections {
             Some(name) => accounts.named(name.as_bytes()),
             None => accounts.get(AccountId::DEFAULT),
         };
-        // A hub has no login that could end with its account.
-        let account = account.filter(|it| !connection.peer.is_dialled() || accounts.is_open(it));
+        // A hub, or a leaf with a password, has no JWT that ends with its account.
+        let account = account.filter(|it| !connection.peer.is_leaf() || accounts.is_open(it));
         // Subscriptions and requests that are under way belong to the old account.
         let is_bound = connection.client.is_connected || !connection.subs.is_empty();
         let Some(account) = account

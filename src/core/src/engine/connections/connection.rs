@@ -194,6 +194,8 @@ pub(crate) struct Connection {
 
     /// Whether the socket has been read.
     pub(super) was_read: bool,
+    /// Whether bytes have arrived since the PING timer last expired.
+    pub(crate) has_new_input: bool,
     /// Whether `input` may contain complete operations, because handling it was interrupted.
     pub(crate) has_backlog: bool,
     /// Whether the subject of the incomplete publish at the start of `input` has been checked.
@@ -221,7 +223,8 @@ pub(crate) struct Connection {
     pub(super) rights: Option<Box<PublishChecker>>,
     pub(super) final_read: FinalRead,
     pub(crate) client: Client,
-    /// Time until which this publisher is throttled for a subscriber on another shard.
+    /// Time until which this publisher is throttled for a subscriber on another shard, or
+    /// [`Time::NEVER`] while another server holds it.
     pub(super) lagging_until: Time,
 
     /// Revision of the options that was last applied to this connection.
@@ -282,6 +285,7 @@ impl Connection {
             is_traced,
             is_watched: is_traced && kind.has_clients(),
             was_read: false,
+            has_new_input: false,
             has_backlog: false,
             is_subject_checked: false,
             catch_up: CatchUp::Behind,

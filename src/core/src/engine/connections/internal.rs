@@ -13,9 +13,9 @@ use std::sync::Arc;
 use super::{Connection, Connections, Farewell, Role};
 use crate::accounts::Account;
 use crate::client::CloseReason;
+use crate::engine::NewConnection;
 use crate::engine::context::Context;
 use crate::engine::snapshot::{ShardStats, Traffic};
-use crate::engine::{Limits, NewConnection};
 use crate::interest::{ConnKey, Interest};
 use crate::proto::ParseLimits;
 
@@ -60,9 +60,19 @@ impl Connection {
     /// Returns whether the pending data exceeds its limit, which `max_pending` does not lower for a
     /// link.
     #[inline]
-    pub(crate) fn is_full(&self, limits: &Limits) -> bool {
-        let pending = self.outbox.pending_bytes();
-        pending > limits.pending_bytes_max && (!self.is_link() || pending > limits.link_bytes_max)
+    pub(crate) fn is_full(&self, cx: &Context) -> bool {
+        let limits = &cx.config.limits;
+        let bytes_max = if self.is_link() {
+            limits.link_bytes_max
+        } else if self.is_server() && self.is_reading(cx.now) {
+            // Messages are on their way while its publishers are being held.
+            limits
+                .pending_bytes_max
+                .saturating_add(limits.link_bytes_max / 4)
+        } else {
+            0
+        };
+        self.outbox.pending_bytes() > bytes_max.max(limits.pending_bytes_max)
     }
 
     /// Returns whether this is the connection of an application, which monitoring lists.

@@ -8,6 +8,7 @@ mod account;
 mod close;
 mod connection;
 mod deadlines;
+mod drops;
 mod input;
 mod internal;
 mod login;
@@ -28,6 +29,7 @@ use std::ops::{Index, IndexMut};
 
 use super::context::Context;
 use super::refs::ConnRef;
+use crate::engine::snapshot::Drops;
 use crate::interest::{ConnKey, Interest};
 use crate::meter::count_call;
 use crate::permissions::PermitMemory;
@@ -43,6 +45,7 @@ pub use moves::MovedConnection;
 pub(crate) use output::Output;
 use reload::Reload;
 pub(crate) use rights::subscription_filter;
+pub(crate) use throttle::Lag;
 pub(crate) use timers::Due;
 pub(crate) use waits::Wait;
 pub(crate) use wires::{Side, Wire, Wires};
@@ -62,6 +65,7 @@ pub(crate) struct Connections {
     reload: Reload,
     internal: InternalClients,
     wires: Wires,
+    drops: std::collections::VecDeque<Drops>,
     /// Clients that have logged in since the events were recorded. `None` if none are recorded.
     new_logins: Option<VecDeque<ConnKey>>,
     /// Memory of the reply permits of all connections.
@@ -136,6 +140,7 @@ impl Connections {
             reload: Reload::default(),
             internal: InternalClients::default(),
             wires: Wires::default(),
+            drops: Default::default(),
             new_logins: None,
             permits: PermitMemory::default(),
             hash_seed,

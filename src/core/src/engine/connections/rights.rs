@@ -62,21 +62,6 @@ impl Connection {
         self.rights.as_ref().map(|rights| rights.permissions())
     }
 
-    /// Counts and logs a message with `len` bytes that is too large for this other server. The
-    /// connection serves many clients, so it stays open.
-    #[cold]
-    pub(crate) fn drop_oversized(&self, cx: &mut Context, subject: &[u8], len: usize) {
-        cx.stats.dropped_at_leafnodes += u64::from(self.peer.is_leaf());
-        cx.quota
-            .charge(REFUSAL_WORK + subject.len() * QUOTED_BYTE_WORK);
-        let subject = Quoted(subject);
-        let text = format_args!(
-            "Dropping a message that exceeds max_payload or the line limit of the other \
-             server - Subject {subject}, {len} bytes"
-        );
-        cx.log.add(Level::Warn, &self.peer, text);
-    }
-
     /// Returns whether the client may publish to a subject. If this is only allowed as a reply, it
     /// uses up a reply permit.
     #[inline]
@@ -86,6 +71,13 @@ impl Connection {
                 .rights
                 .as_mut()
                 .is_none_or(|rights| rights.allows(subject, now))
+    }
+
+    /// Lets a message that must wait pass [`may_publish`](Self::may_publish) a second time.
+    pub(crate) fn allow_again(&mut self, subject: &[u8]) {
+        if let Some(rights) = &mut self.rights {
+            rights.allow_again(subject);
+        }
     }
 
     /// Returns whether a request of this client may permit its receivers to publish to `reply`

@@ -1,5 +1,8 @@
-//! Pauses publishers briefly while one of their subscribers *lags*: it reads too slowly, but it
-//! still reads.
+//! Pauses publishers while one of their subscribers *lags*: it reads too slowly, but it still
+//! reads.
+//!
+//! The pauses for a client are brief. Another server *holds* its publishers until it has room,
+//! because its line may have any speed, and its messages are those of many clients.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -19,8 +22,8 @@ const THROTTLE_TIME: Duration = Duration::from_millis(10);
 const REMOTE_THROTTLE_TIME: Duration = Duration::from_millis(20);
 /// How long a subscriber may accept no data before publishers stop waiting for it.
 const STUCK_AFTER: Duration = Duration::from_millis(50);
-/// Replaces [`STUCK_AFTER`] for a leaf connection, whose network may be slow.
-const LEAF_STUCK_AFTER: Duration = Duration::from_secs(2);
+/// Replaces [`STUCK_AFTER`] for another server, whose network may be slow.
+const SERVER_STUCK_AFTER: Duration = Duration::from_secs(2);
 /// Number of bytes that all publishers of a subscriber may send between two pauses. One of them
 /// gets at most a quarter, with which a subscriber that reads 2 MB/s keeps up.
 const CREDIT_BYTES: u32 = 64 * 1024;
@@ -36,9 +39,47 @@ const OVERLOAD_LAG_BYTES: usize = 128 * 1024;
 /// The rest of its outbox takes what the slowed publishers send while the disk hangs.
 const LINK_LAG_DIVISOR: usize = 32;
 
+/// What a publisher must know about one of its subscribers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lag {
+    /// The subscriber has caught up, or has ended.
+    Ended,
+    /// A client lags. The publisher pauses briefly.
+    Client,
+    /// Another server lags. The publisher waits for the next notice.
+    Server,
+    /// Another server is stuck. Only a consumer waits for it, because its stream keeps the
+    /// messages.
+    Stuck,
+}
+
 impl Connection {
-    /// Returns whether this publisher pauses for lagging subscribers. A route never does, because
-    /// its messages come from many publishers.
+    /// Returns whether this is a route or a leaf connection.
+    #[inline]
+    pub(crate) fn is_server(&self) -> bool {
+        !self.peer.kind.has_clients()
+    }
+
+    /// Returns the notice for the publishers of this subscriber, which lags.
+    pub(crate) fn lag(&self, now: Time) -> Lag {
+        match self.is_server() {
+            false => Lag::Client,
+            true if self.is_reading(now) => Lag::Server,
+            true => Lag::Stuck,
+        }
+    }
+
+    pub(crate) fn waiting_publishers(&self) -> &BTreeSet<Origin> {
+        &self.waiting_publishers
+    }
+
+    /// Returns whether this publisher waits until another server has room.
+    pub(super) fn is_held(&self) -> bool {
+        self.lagging_until == Time::NEVER
+    }
+
+    /// Returns whether this publisher pauses for lagging clients. Another server does not,
+    /// because its messages come from many publishers.
     fn may_be_throttled(&self) -> bool {
         self.is_client() || self.peer.role == Role::ThrottledLink
     }
@@ -60,8 +101,8 @@ impl Connection {
     /// Returns whether this subscriber has recently accepted data. Nobody waits for one that is
     /// stuck, but a link never is.
     pub(crate) fn is_reading(&self, now: Time) -> bool {
-        let limit = if self.peer.is_leaf() {
-            LEAF_STUCK_AFTER
+        let limit = if self.is_server() {
+            SERVER_STUCK_AFTER
         } else {
             STUCK_AFTER
         };
@@ -73,9 +114,9 @@ impl Connection {
         !self.waiting_publishers.is_empty()
     }
 
-    /// Lets `publisher` continue when this subscriber has caught up.
-    pub(crate) fn add_waiting_publisher(&mut self, publisher: Origin) {
-        self.waiting_publishers.insert(publisher);
+    /// Lets `publisher` continue when this subscriber has caught up. Returns whether it is new.
+    pub(crate) fn add_waiting_publisher(&mut self, publisher: Origin) -> bool {
+        self.waiting_publishers.insert(publisher)
     }
 }
 
@@ -107,7 +148,7 @@ impl Connections {
         let Some(publisher) = self.find_open(conn).filter(|c| c.may_be_throttled()) else {
             return;
         };
-        if reader.is_none() && !publisher.is_throttled(cx.now) {
+        if reader.is_none() && !publisher.is_throttled(cx.now) || publisher.is_held() {
             return;
         }
         // The protocol line counts, too. Otherwise empty messages would never use up the credit.
@@ -133,18 +174,37 @@ impl Connections {
         self.schedule_timer(key, cx.now + THROTTLE_TIME);
     }
 
-    /// Handles the notice of another shard that a subscriber of `conn` lags, or has caught up.
-    pub(crate) fn handle_lag_notice(&mut self, cx: &mut Context, conn: ConnRef, lags: bool) {
-        let Some(publisher) = self.find_open(conn).filter(|c| c.may_be_throttled()) else {
+    /// Handles a notice about a subscriber of `conn`. A route is never held, because that would
+    /// stop all of its accounts.
+    pub(crate) fn handle_lag_notice(&mut self, cx: &mut Context, conn: ConnRef, lag: Lag) {
+        let Some(publisher) = self
+            .find_open(conn)
+            .filter(|c| c.may_be_throttled() || c.peer.is_leaf() && lag != Lag::Client)
+        else {
             return;
         };
-        if !lags {
-            publisher.lagging_until = Time::ZERO;
-            return self.resume(cx, conn);
-        }
-        publisher.lagging_until = cx.now + REMOTE_THROTTLE_TIME;
-        if !publisher.waits_for(Wait::Subscriber) && !publisher.waits_for(Wait::Room) {
-            self.pause_briefly(cx, conn.key(), 0);
+        let must_wait =
+            publisher.is_link() || lag == Lag::Server && cx.config.limits.slow_fast_publishers;
+        match lag {
+            Lag::Server | Lag::Stuck if must_wait => {
+                publisher.lagging_until = Time::NEVER;
+                if !publisher.waits_for(Wait::Subscriber) {
+                    publisher.stall(cx, Wait::Subscriber);
+                    cx.stats.stalled_clients += 1;
+                }
+            }
+            Lag::Client if publisher.is_held() => {}
+            Lag::Client => {
+                publisher.lagging_until = cx.now + REMOTE_THROTTLE_TIME;
+                if !publisher.waits_for(Wait::Subscriber) && !publisher.waits_for(Wait::Room) {
+                    self.pause_briefly(cx, conn.key(), 0);
+                }
+            }
+            // The publisher may wait for another subscriber, which then repeats its notice.
+            Lag::Ended | Lag::Server | Lag::Stuck => {
+                publisher.lagging_until = Time::ZERO;
+                self.resume(cx, conn);
+            }
         }
     }
 
@@ -155,6 +215,9 @@ impl Connections {
             .find_open(conn)
             .filter(|c| c.waits_for(Wait::Subscriber))
         {
+            if publisher.is_held() {
+                publisher.lagging_until = Time::ZERO;
+            }
             publisher.throttle_credit_bytes = 0;
             publisher.wake(cx, Wait::Subscriber, Class::Busy);
         }
@@ -174,7 +237,7 @@ impl Connections {
     pub(super) fn check_throttle(&mut self, cx: &mut Context, key: ConnKey) {
         let publisher = &mut self[key];
         let until = publisher.stalled_at + THROTTLE_TIME;
-        match publisher.waits_for(Wait::Subscriber) {
+        match publisher.waits_for(Wait::Subscriber) && !publisher.is_held() {
             true if until <= cx.now => publisher.wake(cx, Wait::Subscriber, Class::Busy),
             true => self.schedule_timer(key, until),
             false => {}

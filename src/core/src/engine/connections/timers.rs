@@ -48,6 +48,12 @@ impl Connection {
         matches!(self.final_read, FinalRead::Done { .. })
     }
 
+    /// Returns whether another server has sent something since the last PING, is not being read, or
+    /// takes its backlog.
+    pub(crate) fn shows_life(&self, now: Time) -> bool {
+        self.has_new_input || self.is_held() || self.is_stuck && self.is_reading(now)
+    }
+
     /// Returns whether a PING should measure the round-trip time now. Client libraries fail if it
     /// precedes their first PONG, and scripts with protocol 0 may expect no line that they have not
     /// caused.
@@ -78,7 +84,7 @@ impl Connection {
                 }
             };
         // The delay grows during a wait for room, because the other shard may be stopped for long.
-        let waited = match self.waits_for(Wait::Room) {
+        let waited = match self.waits_for(Wait::Room) || self.is_held() {
             true => cx.now.since(self.stalled_at),
             false => Duration::ZERO,
         };
@@ -197,12 +203,17 @@ impl Connections {
         let connection = self.table.at(key);
         let interval = ping_interval(cx, connection.peer.kind);
         let ping_max = cx.config.timeouts_for(connection.peer.kind).ping_max;
+        // On a slow line, PING and PONG wait behind the messages.
+        if connection.is_server() && connection.shows_life(cx.now) {
+            connection.ping.excuse();
+        }
         if connection.ping.will_be_stale(ping_max)
             && let Err(again) = connection.read_finally(cx)
         {
             return self.ping_timers.push(again, connection.id);
         }
         connection.final_read = FinalRead::NotNeeded;
+        connection.has_new_input = false;
         let action = connection
             .ping
             .handle_timeout(cx.now, activity, interval, ping_max);

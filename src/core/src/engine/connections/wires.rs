@@ -3,13 +3,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
-use crate::engine::Level;
-use crate::engine::context::Context;
 use crate::interest::ConnKey;
+use crate::leaf::WrappedReplies;
 use crate::permissions::Permissions;
 use crate::proto::route::write::{self, LineStart};
 use crate::proto::route::{Dialect, RouteInfo};
@@ -53,6 +51,17 @@ pub(crate) struct Wire {
     pub(crate) chosen_for: Cell<u64>,
     /// Earliest time of the next log line about dropped messages.
     pub(crate) next_warning: Time,
+    /// Whether the connection has dropped messages for lack of room.
+    pub(crate) was_full: bool,
+    /// Whether publishers may wait because the server lags, and must learn when it is stuck.
+    pub(crate) holds_publishers: bool,
+    /// Whether a message needs only its line of dialect two: no reply permit, and no wrapped
+    /// subject.
+    pub(crate) is_plain: bool,
+    /// Largest body that was sent in bytes, or 0 if none was larger than a line may be.
+    pub(crate) largest_body: Cell<usize>,
+    /// Reply subjects that the gateways of a hub have wrapped.
+    pub(crate) wrapped: WrappedReplies,
 }
 
 impl Wire {
@@ -60,6 +69,7 @@ impl Wire {
     pub(crate) fn of_route(info: &RouteInfo, is_pinned: bool, has_headers: bool) -> Self {
         Wire {
             dialect: info.dialect(),
+            is_plain: info.dialect() == Dialect::Two,
             is_pinned,
             has_via: info.via,
             has_imports: info.imports,
@@ -83,6 +93,11 @@ impl Wire {
             outbound: None,
             chosen_for: Cell::new(0),
             next_warning: Time::ZERO,
+            was_full: false,
+            holds_publishers: false,
+            is_plain: true,
+            largest_body: Cell::new(0),
+            wrapped: WrappedReplies::default(),
         }
     }
 }
@@ -201,7 +216,7 @@ impl Wires {
         has_headers: bool,
         buffer: &'a mut Option<LineStart>,
     ) -> Option<&'a [u8]> {
-        let is_verbatim = wire.dialect == Dialect::Two && (wire.has_headers || !has_headers);
+        let is_verbatim = wire.is_plain && (wire.has_headers || !has_headers);
         match is_verbatim && !self.is_uncounted(wire, id) {
             true => self.message_start(wire, id, has_headers, buffer),
             false => None,
@@ -217,23 +232,6 @@ impl Connections {
 
     pub(crate) fn wires_mut(&mut self) -> &mut Wires {
         &mut self.wires
-    }
-
-    /// Counts and logs messages for a leaf connection that has reached `max_pending`. It serves
-    /// many clients, so only the write deadline closes it.
-    #[cold]
-    pub(crate) fn drop_for_full_leaf(&mut self, cx: &mut Context, key: ConnKey, count: u64) {
-        const WARNING_INTERVAL: Duration = Duration::from_secs(5);
-        cx.stats.dropped_at_leafnodes += count;
-        if let Some(wire) = self
-            .wires
-            .get_mut(key)
-            .filter(|it| it.next_warning <= cx.now)
-        {
-            wire.next_warning = cx.now + WARNING_INTERVAL;
-            let text = format_args!("Slow Consumer Detected: dropping messages above max_pending");
-            cx.log.add(Level::Warn, &self[key].peer, text);
-        }
     }
 
     /// Like [`with_output`](Self::with_output), and also returns the wires.

@@ -13,6 +13,7 @@ use crate::engine::peers::{Envelope, GroupList, Requests};
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::prices::TRACE_WORK;
+use crate::engine::snapshot::DropReason;
 use crate::interest::{ConnKey, Group, MatchSet, StillReceives, Sub, SubId, Subs, Target};
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, Meter, NODE_WORK, REMOVAL_WORK, SKIP_WORK, count_steps,
@@ -480,8 +481,7 @@ impl<'a> Fanout<'a> {
     ) -> bool {
         let (connection, output) = self.connections.with_output(key);
         let before = connection.outbox.pending_bytes();
-        let is_overfull =
-            before > self.pending_bytes_max && connection.is_full(&self.cx.config.limits);
+        let is_overfull = before > self.pending_bytes_max && connection.is_full(self.cx);
         if !connection.is_open() || self.excluded == key || is_overfull {
             self.meter.charge(SKIP_WORK);
             return is_overfull && self.skip_overfull(key, count);
@@ -517,8 +517,7 @@ impl<'a> Fanout<'a> {
             self.meter.charge(output.pool().take_work());
         }
         if let Some(&id) = id.filter(|_| connection.is_watched()) {
-            self.scratch.watched.push(id);
-            (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(TRACE_WORK));
+            self.watch(id);
         }
         if pending >= self.early_flush_bytes {
             self.handle_large_outbox(key, pending);
@@ -526,12 +525,20 @@ impl<'a> Fanout<'a> {
         true
     }
 
+    /// Notes a copy that is logged, or that permits a reply.
+    #[inline(always)]
+    pub(super) fn watch(&mut self, id: SubId) {
+        self.scratch.watched.push(id);
+        (self.has_effects, self.stop_at) = (true, self.stop_at.saturating_sub(TRACE_WORK));
+    }
+
     /// Handles `count` messages for a connection that is full. Returns whether they count as
     /// received: a link refuses them, and is still a responder.
     #[cold]
     fn skip_overfull(&mut self, key: ConnKey, count: u64) -> bool {
         if self.connections[key].peer.is_leaf() {
-            self.connections.drop_for_full_leaf(self.cx, key, count);
+            self.connections
+                .count_drop(self.cx, key, DropReason::Full, count, b"");
             self.handle_large_outbox(key, self.connections[key].outbox.pending_bytes());
             return false;
         }
@@ -547,15 +554,19 @@ impl<'a> Fanout<'a> {
     /// slow consumer.
     #[inline(never)]
     fn handle_large_outbox(&mut self, key: ConnKey, pending: usize) {
+        if self.cx.is_cluster_shard && pending > self.pending_bytes_max / 2 {
+            return self.handle_lagging_server(key);
+        }
         // The limit is lower for a publisher on another shard, because more of its messages arrive
         // before it slows down.
         let quarters = if self.is_from_here { 3 } else { 2 };
         let reader = &self.connections[key];
         let usual = reader.lag_base_bytes(self.cx) / 4 * quarters;
-        let lags = (self.cx.config.limits.slow_fast_publishers || reader.is_link())
+        let lags = !reader.is_server()
+            && (self.cx.config.limits.slow_fast_publishers || reader.is_link())
             && pending > self.connections.lag_bytes(usual);
         let ((connection, output), now) = (self.connections.with_output(key), self.cx.now);
-        if pending > self.pending_bytes_max && !connection.is_link() && !connection.peer.is_leaf() {
+        if pending > self.pending_bytes_max && !connection.is_link() {
             self.has_effects = true;
             return output.mark_overfull(connection.id());
         }
@@ -568,6 +579,32 @@ impl<'a> Fanout<'a> {
                 // in each turn.
                 (connection.last_write_attempt, connection.is_blocked) = (now, false);
             }
+        }
+        if !connection.is_blocked {
+            output.mark_large(connection.id());
+        }
+    }
+
+    /// Makes the publisher wait for the fullest of its servers that still read.
+    #[cold]
+    fn handle_lagging_server(&mut self, key: ConnKey) {
+        let urgency = |it: &Connection| (it.is_reading(self.cx.now), it.outbox.pending_bytes());
+        let known = self
+            .progress
+            .lagging
+            .and_then(|it| self.connections.find(it))
+            .map(urgency);
+        let (connection, output) = self.connections.with_output(key);
+        self.has_effects = true;
+        if connection.peer.is_route() && connection.is_full(self.cx) {
+            return output.mark_overfull(connection.id());
+        }
+        if known < Some(urgency(connection)) {
+            self.progress.lagging = Some(connection.id());
+        }
+        // Only a write shows that a slow line moves.
+        if !connection.is_reading(self.cx.now) && connection.last_write_attempt != self.cx.now {
+            (connection.last_write_attempt, connection.is_blocked) = (self.cx.now, false);
         }
         if !connection.is_blocked {
             output.mark_large(connection.id());

@@ -7,6 +7,7 @@ use super::Reach;
 use super::copy::{Ending, Progress, Scratch};
 use super::forward::forward;
 use crate::engine::connections::Connections;
+use crate::engine::output::slow_down;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, Envelope, Permit, Requests, Unanswered};
 use crate::engine::refs::Origin;
@@ -114,30 +115,24 @@ fn report_refusal(parts: &mut Parts, message: &Envelope<'_>) {
 
 /// Slows the publisher of a finished delivery down if one of its subscribers lags.
 fn throttle(parts: &mut Parts, message: &Envelope<'_>, progress: &Progress) {
-    let Parts {
-        cx,
-        connections,
-        peers,
-        ..
-    } = parts;
     let origin = message.origin;
     let reader = progress
         .lagging
-        .and_then(|reader| connections.find_open(reader));
-    match (progress.reach, reader) {
-        (Reach::AllShards, reader) if origin.shard == cx.shard => {
-            let reader = reader.map(|reader| reader.id().key());
+        .and_then(|reader| parts.connections.find_open(reader));
+    match (progress.reach, reader.map(|reader| reader.id().key())) {
+        (_, Some(reader)) if parts.cx.is_cluster_shard && message.forwarded.is_none() => {
+            slow_down(parts, origin, reader)
+        }
+        (Reach::AllShards, reader) if origin.shard == parts.cx.shard => {
             let len = message.subject.len() + message.body_len;
-            connections.throttle(cx, origin.conn, len, reader);
+            parts
+                .connections
+                .throttle(&mut parts.cx, origin.conn, len, reader);
         }
         // A reply through an import passes the requester's shard, and may return to that of its
         // publisher.
         (Reach::AllShards | Reach::ThisShard, Some(reader)) if message.forwarded.is_none() => {
-            reader.add_waiting_publisher(origin);
-            match origin.shard == cx.shard {
-                true => connections.handle_lag_notice(cx, origin.conn, true),
-                false => peers.notify_publisher(origin, true),
-            }
+            slow_down(parts, origin, reader)
         }
         _ => {}
     }
@@ -202,7 +197,7 @@ fn handle_watched(
             }
             cx.quota.charge(PERMIT_WORK + reply_len);
         }
-        if receiver.is_traced() {
+        if receiver.is_traced() && !receiver.is_server() {
             let quoted = message.subject.len() + sub.sid().len() + reply_len;
             cx.quota.charge(TRACE_WORK + quoted * QUOTED_BYTE_WORK);
             let verb = if message.headers_len > 0 && receiver.client.headers {

@@ -388,7 +388,7 @@ fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
         ..
     } = parts;
     match notice {
-        Notice::Lag(conn, lags) => connections.handle_lag_notice(cx, conn, lags),
+        Notice::Lag(conn, lag) => connections.handle_lag_notice(cx, conn, lag),
         Notice::BatchSize(bytes) => peers.set_batch_bytes(from, bytes),
         Notice::Congestion(changes) => peers.set_congestion(from, changes),
         Notice::Round(report) => peers.record_report(from, report),

@@ -1,7 +1,7 @@
 //! Admits the messages of a leaf connection.
 //!
 //! Unlike those of a client, its permissions apply before a mapping, because the other server
-//! filters with the same lists. It may use reserved reply subjects, and gets no status 503.
+//! filters with the same lists. It may use most reserved reply subjects, and gets no status 503.
 
 use super::Handled;
 use super::translated::{conclude, run_steps};
@@ -10,16 +10,19 @@ use crate::engine::Edge;
 use crate::engine::connections::Farewell;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed};
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
-use crate::engine::leaves::words_bytes_max;
+use crate::engine::leaves::{remember_wrapping, with_room, words_bytes_max};
 use crate::engine::parts::Parts;
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
+use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
-use crate::leaf::stays_local;
+use crate::leaf::{is_exempt_in_go, may_be_reply, stays_local};
 use crate::proto::leaf::parse_leaf_message;
 use crate::proto::route::{Recipients, RouteLimits, RoutedMessage};
 use crate::proto::{Headers, Publish};
-use crate::subject::{is_reserved_subject, is_service_reply, unwrap_gateway_reply};
+use crate::subject::{
+    is_jetstream_api, is_reserved_subject, is_service_reply, unwrap_gateway_reply,
+};
 
 /// Parser limits for a leaf that has not logged in. Its CONNECT can have a JWT and a deny list.
 pub(super) const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
@@ -51,11 +54,15 @@ impl<'a> Arrival<'a> {
         parts: &Parts,
         key: ConnKey,
     ) -> Option<Self> {
-        parts.connections.wires().get(key)?;
+        let wire = parts.connections.wires().get(key)?;
         let config = &parts.cx.config;
         let connection = &parts.connections[key];
         // A hub does not know the limit of its leaf.
-        let limit = usize::try_from(connection.payload_bytes_max(&config.limits)).ok();
+        let own = connection.payload_bytes_max(&config.limits);
+        let has_room = wire.has_via && own == config.limits.payload_bytes_max;
+        let limit = usize::try_from(own)
+            .ok()
+            .map(|it| if has_room { with_room(it) } else { it });
         Some(Arrival {
             imports,
             deliveries,
@@ -90,10 +97,12 @@ impl<'a> Arrival<'a> {
                 && routed.headers_len.is_none()
                 && self.fits(&routed, len)
                 && !imports::is_special(routed.subject)
-                && routed.reply.and_then(unwrap_gateway_reply).is_none()
+                && routed
+                    .reply
+                    .is_none_or(|it| unwrap_gateway_reply(it).is_none() && !is_jetstream_api(it))
                 && parts.connections[self.key].may_publish(routed.subject, parts.cx.now);
             let handled = match is_ordinary {
-                true => as_handled(self.deliver(parts, edge, &routed, op, false), len),
+                true => self.handle_admitted(parts, edge, &routed, (op, len)),
                 false => self.handle_any(parts, edge, routed, op),
             };
             match handled {
@@ -122,6 +131,13 @@ impl<'a> Arrival<'a> {
     ) -> Handled {
         let key = self.key;
         let len = op.len();
+        if let Some(wrapped) = routed.reply
+            && let Some(plain) = unwrap_gateway_reply(wrapped)
+            && self.fits(&routed, len)
+            && let Err(full) = remember_wrapping(parts, edge, key, plain, wrapped)
+        {
+            return Handled::Blocked(full.into());
+        }
         let resumed = self.imports.resume(parts, key);
         if resumed.is_none() && !self.admit(parts, &routed, len) {
             parts.connections[key].count_received(
@@ -146,7 +162,7 @@ impl<'a> Arrival<'a> {
             ),
             None => (routed, op),
         };
-        // No client may publish to the wrapped subject. The plain one reaches the requester, too.
+        // No client may publish to the wrapped subject.
         if let Some(reply) = routed.reply.and_then(unwrap_gateway_reply) {
             routed.reply = Some(reply);
             routed.tail = None;
@@ -157,7 +173,7 @@ impl<'a> Arrival<'a> {
             // Mappings and imports have got another copy.
             return match is_reserved_subject(routed.subject, self.is_system) {
                 true => Handled::Done(len),
-                false => as_handled(self.deliver(parts, edge, &routed, op, false), len),
+                false => self.handle_admitted(parts, edge, &routed, (op, len)),
             };
         }
         let publish = as_publish(&routed);
@@ -166,7 +182,7 @@ impl<'a> Arrival<'a> {
             || publish.is_trace_only();
         let begin = || may_need_plan.then(|| self.imports.begin(parts, key, &publish))?;
         let Some(mut plan) = resumed.or_else(begin) else {
-            return as_handled(self.deliver(parts, edge, &routed, op, false), len);
+            return self.handle_admitted(parts, edge, &routed, (op, len));
         };
         let result = self.run_plan(parts, edge, &routed, op, &mut plan);
         conclude(self.imports, parts, (key, len), plan, result)
@@ -189,11 +205,27 @@ impl<'a> Arrival<'a> {
             return false;
         }
         if !self.fits(routed, len) {
-            connection.drop_oversized(cx, subject, routed.body.len());
+            connections.count_drop(cx, self.key, DropReason::TooLarge, 1, subject);
+            return false;
+        }
+        // The answer of a service would be a request with the rights of that service.
+        if routed
+            .reply
+            .is_some_and(|it| is_jetstream_api(unwrap_gateway_reply(it).unwrap_or(it)))
+        {
+            connections.count_drop(cx, self.key, DropReason::Forbidden, 1, subject);
             return false;
         }
         let is_allowed = is_service_reply(subject) || connection.may_publish(subject, cx.now);
-        if !is_allowed && !connection.peer.is_dialled() {
+        if !is_allowed
+            && (is_exempt_in_go(subject)
+                || connection
+                    .permissions()
+                    .is_some_and(|it| may_be_reply(it, subject)))
+        {
+            // The leaf could not know.
+            cx.stats.denied_publishes += 1;
+        } else if !is_allowed && !connection.peer.is_dialled() {
             connections.refuse_publish(cx, self.key, subject, None);
             connections.end(
                 cx,
@@ -254,6 +286,25 @@ impl<'a> Arrival<'a> {
         Ok(true)
     }
 
+    /// Handles a message that needs no plan. Its operation had `len` bytes.
+    #[inline(always)]
+    fn handle_admitted(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        routed: &RoutedMessage<'_>,
+        (op, len): (&[u8], usize),
+    ) -> Handled {
+        match self.deliver(parts, edge, routed, op, false) {
+            Ok(Outcome::Plain) => Handled::Plain(len),
+            Ok(Outcome::Settled) => Handled::Done(len),
+            Err(blocked) => {
+                parts.connections[self.key].allow_again(routed.subject);
+                Handled::Blocked(blocked)
+            }
+        }
+    }
+
     /// Delivers an admitted message in the account of its connection.
     #[inline(always)]
     fn deliver(
@@ -291,16 +342,6 @@ impl<'a> Arrival<'a> {
         Ok(self
             .relay
             .deliver(self.deliveries, parts, edge, found, relayed))
-    }
-}
-
-/// Translates the result of the delivery of an operation with `len` bytes.
-#[inline(always)]
-fn as_handled(result: Result<Outcome, Blocked>, len: usize) -> Handled {
-    match result {
-        Ok(Outcome::Plain) => Handled::Plain(len),
-        Ok(Outcome::Settled) => Handled::Done(len),
-        Err(blocked) => Handled::Blocked(blocked),
     }
 }
 

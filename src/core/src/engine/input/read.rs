@@ -102,6 +102,7 @@ impl Engine {
         connection.record_read(cx.now);
         match received {
             Received::Bytes(n) => {
+                connection.has_new_input = true;
                 cx.quota.charge(n / RECEIVED_BYTES_PER_WORK);
                 let has_more = n == asked || connection.has_backlog || edge.has_more_input();
                 if connection.is_active() && !has_more {

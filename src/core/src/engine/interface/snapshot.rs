@@ -47,8 +47,10 @@ pub struct ShardStats {
     pub out_msgs: u64,
     /// Number of payload bytes delivered to clients.
     pub out_bytes: u64,
-    /// Number of connections closed as slow consumers.
+    /// Number of connections closed as slow consumers, or kept open with dropped messages.
     pub slow_consumers: u64,
+    /// Number of the slow consumers that were kept open.
+    pub full_leaves: u64,
     /// Number of the slow consumers that were leaf connections.
     pub slow_leaves: u64,
     /// Number of connections closed because of unanswered PINGs.
@@ -342,6 +344,44 @@ pub struct LeafSnapshot {
     pub is_websocket: bool,
 }
 
+/// Why a message has not crossed a connection to another server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DropReason {
+    /// Too much was pending.
+    Full,
+    /// The message or its line exceeds a limit.
+    TooLarge,
+    /// The other server may not send it.
+    Forbidden,
+    /// The connection has ended with a backlog, which counts as one message.
+    Ended,
+}
+
+impl DropReason {
+    /// Returns the reason as a clause that follows "because".
+    pub fn text(self) -> &'static str {
+        match self {
+            DropReason::Full => "its backlog exceeds max_pending",
+            DropReason::TooLarge => "they exceed max_payload or the line limit",
+            DropReason::Forbidden => "their reply subjects are requests to JetStream",
+            DropReason::Ended => "it has ended with a backlog",
+        }
+    }
+}
+
+/// The messages that one connection to another server has dropped for one reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Drops {
+    /// Id of the connection.
+    pub cid: u64,
+    /// Name of the other server, or else its address.
+    pub name: String,
+    /// Why they were dropped.
+    pub reason: DropReason,
+    /// Time of the last drop.
+    pub at: Time,
+}
+
 /// State of a configured remote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteSnapshot {
@@ -351,6 +391,8 @@ pub struct RemoteSnapshot {
     pub urls: Vec<String>,
     /// Time for which there has been no connection. `None` while there is one.
     pub down_for: Option<Duration>,
+    /// Whether the connection is open, but the hub leaves a PING unanswered and sends nothing.
+    pub is_silent: bool,
     /// Why the last attempt has failed or the last connection has ended.
     pub last_error: Option<String>,
 }

@@ -13,7 +13,7 @@ use crate::engine::parts::Parts;
 use crate::engine::routes::log;
 use crate::engine::{Edge, Level, NewConnection};
 use crate::interest::{ConnKey, NAMELESS_ORIGIN};
-use crate::leaf::told_lists;
+use crate::leaf::{told_lists, told_publish_lists};
 use crate::port::PortKind;
 use crate::proto::ProtocolError;
 use crate::proto::info::{AccountInfo, ServerInfo};
@@ -161,7 +161,7 @@ fn send_info(parts: &mut Parts, key: ConnKey, connect: Option<&LeafConnect>) {
         },
         via: connect.is_some_and(|it| it.via),
         import: rules.and_then(|it| told_lists(&it.subscribe)),
-        export: rules.and_then(|it| told_lists(&it.publish)),
+        export: rules.and_then(told_publish_lists),
     };
     parts.connections.send(&mut parts.cx, key, &info.line());
 }

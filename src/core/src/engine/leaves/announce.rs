@@ -14,6 +14,7 @@ use crate::engine::parts::Parts;
 use crate::engine::routes::ANNOUNCED_AHEAD_BYTES;
 use crate::engine::schedule::Share;
 use crate::interest::{ConnKey, Holder, Offer, OfferKey};
+use crate::leaf::may_be_reply;
 use crate::leaf::stays_local;
 use crate::meter::RECEIVER_WORK;
 use crate::proto::encode;
@@ -287,7 +288,7 @@ fn new_weight(offer: &Offer<'_>, connection: &Connection, holder: Holder) -> Opt
     offer.new_weight(holder).filter(|_| {
         connection
             .permissions()
-            .is_none_or(|it| it.may_publish_some(subject))
+            .is_none_or(|it| it.may_publish_some(subject) || may_be_reply(it, subject))
             || is_loop_subject(subject)
             || is_service_reply(subject) && subject.ends_with(b".>")
     })

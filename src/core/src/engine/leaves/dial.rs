@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Leaves;
+use super::gateways::forget_old_wrappings;
+use super::payloads::with_room;
 use super::session::{Session, Stage};
 use crate::auth::User;
 use crate::client::CloseReason;
@@ -32,8 +34,15 @@ impl Leaves {
     /// Visits all connections after such a change.
     pub(super) fn follow_origin(&mut self, parts: &mut Parts, routes: &Routes) {
         let info = &parts.cx.config.info;
+        let shared_name = parts
+            .cx
+            .config
+            .leaves
+            .as_ref()
+            .map_or("", |it| &it.cluster_name);
         let origin = match parts.cx.config.cluster {
             Some(_) => routes.origin(),
+            None if !shared_name.is_empty() => shared_name,
             None if info.server_name == info.server_id => "",
             None => &info.server_name,
         };
@@ -93,6 +102,9 @@ impl Leaves {
         greeting: HubGreeting,
     ) {
         let until = parts.cx.now + LOGIN_TIMEOUT;
+        if let Some(id) = opened.dial.filter(|_| opened.encryption.is_some()) {
+            self.dialler.demand_tls(id);
+        }
         self.sessions
             .insert(key, Session::new(opened, Stage::AwaitingInfo(until)));
         let Some(dial) = opened.dial.and_then(|id| self.dialler.attempt(id)) else {
@@ -148,6 +160,9 @@ impl Leaves {
                 parts.connections.schedule_timer(key, until)
             }
             Stage::AwaitingInfo(_) => end(parts, key, CloseReason::AuthenticationTimeout),
+            Stage::Established if parts.connections[key].peer.is_dialled() => {
+                forget_old_wrappings(parts, key)
+            }
             _ => {}
         }
     }
@@ -161,10 +176,13 @@ impl Leaves {
         if info.connect_info && matches!(session.stage, Stage::AwaitingInfo(_)) {
             self.join(parts, key, id, info);
         }
+        let learned = self.payload_limit(parts, key);
         // A hub that has not accepted the login must not learn more by naming other addresses.
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
             if info.max_payload != 0 {
-                wire.body_bytes_max = usize::try_from(info.max_payload).unwrap_or(usize::MAX);
+                let told = usize::try_from(info.max_payload).unwrap_or(usize::MAX);
+                let told = if wire.has_via { with_room(told) } else { told };
+                wire.body_bytes_max = told.min(learned);
             }
             self.dialler.discover(id, info);
         }

@@ -12,28 +12,35 @@
 //! | `session.rs` | what both ends do when a connection is established, and when it ends |
 //! | `operations.rs` | the operations other than messages, and loops |
 //! | `announce.rs` | the interest that the other server learns |
+//! | `gateways.rs` | replies to the other clusters of a hub |
+//! | `payloads.rs` | limits for the size of messages |
 
 mod accept;
 mod announce;
 mod dial;
+mod gateways;
 mod operations;
+mod payloads;
 mod session;
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
+use super::connections::Connection;
 use super::deliver::Relay;
 use super::parts::Parts;
-use super::routes::{Routes, end, route_limits};
+use super::routes::{Routes, SILENCE_MAX, end, route_limits};
 use super::snapshot::{ConnSnapshot, LeafSnapshot, RemoteSnapshot};
 use super::{Edge, EngineConfig};
 use crate::client::CloseReason;
-use crate::interest::ConnKey;
+use crate::interest::{AccountId, ConnKey};
 use crate::leaf::{Dialler, LeafConfig, outbound};
 use crate::permissions::{AccessLists, Permissions};
 use crate::time::Time;
 use announce::Announcer;
+pub(crate) use gateways::remember_wrapping;
+pub(crate) use payloads::with_room;
 use session::{Identity, Session, Stage};
 
 /// Returns the most bytes of subjects and names that a leaf connection may send in one line. A
@@ -63,6 +70,8 @@ pub(crate) struct Leaves {
     /// Whether a connection has completed the exchange of interest since the last report.
     has_joined: bool,
     relay: Relay,
+    /// The learned limit for the messages to a server in an account, and the time of its end.
+    payload_limits: BTreeMap<(AccountId, String), (usize, Time)>,
 }
 
 impl Leaves {
@@ -82,6 +91,7 @@ impl Leaves {
             default_outbound: Arc::new(outbound(AccessLists::default(), false)),
             has_joined: false,
             relay: Relay::default(),
+            payload_limits: BTreeMap::new(),
         }))
     }
 
@@ -200,8 +210,17 @@ impl Leaves {
     /// Returns the state of the configured remotes.
     ///
     /// # Cost
-    /// Linear in the number of configured URLs.
-    pub(crate) fn remotes(&self, now: Time) -> Vec<RemoteSnapshot> {
+    /// Linear in the number of configured URLs and of connections.
+    pub(crate) fn remotes(&self, parts: &Parts, now: Time) -> Vec<RemoteSnapshot> {
+        let is_silent = |key| {
+            let hub: &Connection = &parts.connections[key];
+            !hub.shows_life(now) && hub.ping.is_overdue(now, SILENCE_MAX)
+        };
+        let silent = Vec::from_iter(
+            self.sessions
+                .iter()
+                .filter_map(|(&key, it)| it.dial.filter(|_| is_silent(key))),
+        );
         let snapshots = self.dialler.targets().iter().map(|target| RemoteSnapshot {
             account: Arc::clone(&target.remote().account),
             urls: target
@@ -210,6 +229,7 @@ impl Leaves {
                 .iter()
                 .map(ToString::to_string)
                 .collect(),
+            is_silent: target.attempt_id().is_some_and(|id| silent.contains(&id)),
             down_for: target.down_since().map(|since| now.since(since)),
             last_error: target.last_error().map(str::to_owned),
         });

@@ -12,7 +12,7 @@ use crate::engine::peers::FullLane;
 use crate::engine::routes::{Wanted, end, log, set_weight, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, server_sid};
-use crate::leaf::stays_local;
+use crate::leaf::{is_exempt_in_go, stays_local};
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::RouteOp;
 use crate::proto::{ProtocolError, encode};
@@ -79,6 +79,9 @@ impl Leaves {
     fn handle_error(&mut self, parts: &mut Parts, key: ConnKey, text: &[u8]) {
         let text = format!("Leafnode Error {}", shown(text));
         log(parts, Level::Error, key, format_args!("{text}"));
+        if text.contains("Maximum Payload Violation") {
+            self.learn_payload_limit(parts, key);
+        }
         if text.contains(LOOP) || text.contains(SAME_CLUSTER) {
             self.session(key).pause = LONG_PAUSE;
             end(parts, key, CloseReason::ProtocolViolation);
@@ -104,6 +107,9 @@ impl Leaves {
             && !stays_local(subject, false)
         {
             parts.cx.stats.denied_subscriptions += 1;
+            if is_exempt_in_go(subject) {
+                return false;
+            }
             format!(
                 "Permissions Violation for Subscription to {}",
                 Quoted(subject)

@@ -10,6 +10,7 @@ use crate::client::CloseReason;
 use crate::engine::connections::{Side, Wire};
 use crate::engine::parts::Parts;
 use crate::engine::routes::{log, route_reason, shown};
+use crate::engine::snapshot::DropReason;
 use crate::engine::{Level, NewConnection};
 use crate::interest::ConnKey;
 use crate::leaf::{entry, outbound};
@@ -43,6 +44,8 @@ pub(super) struct Session {
     pub(super) is_websocket: bool,
     /// Name of the other server, as the log shows it.
     name: Box<str>,
+    /// Start of the id of the other server.
+    pub(super) server_id: String,
     /// Key of the connection in [`Leaves::accepted`].
     identity: Option<Identity>,
     /// Permissions with which the connection was established.
@@ -66,6 +69,7 @@ impl Session {
             dial: opened.dial,
             is_websocket: opened.is_websocket_leaf,
             name: Box::default(),
+            server_id: String::new(),
             identity: None,
             permissions: None,
             payload_bytes_max: 0,
@@ -101,7 +105,12 @@ impl Leaves {
             .unwrap_or_default();
         lists.deny.extend(other.deny_pub.iter().filter_map(entry));
         let side = if is_hub { Side::Hub } else { Side::Leaf };
+        self.session(key).server_id = format!("{:.64}", other.server_id);
         let wire = Wire {
+            body_bytes_max: self.payload_limit(parts, key),
+            is_plain: permissions
+                .as_ref()
+                .is_none_or(|it| it.responses().is_none()),
             has_via: other.via,
             origin: other.cluster.as_bytes().into(),
             outbound: Some(match lists == AccessLists::default() && !is_system {
@@ -169,6 +178,11 @@ impl Leaves {
         let reason = route_reason(reason);
         if let Stage::Established = session.stage {
             parts.cx.stats.leaves -= 1;
+            if parts.connections[key].is_stuck {
+                parts
+                    .connections
+                    .count_drop(&mut parts.cx, key, DropReason::Ended, 1, b"");
+            }
             self.announcer.remove(parts, key);
             let text = format_args!(
                 "Leafnode connection closed: {reason} - Remote: {}",

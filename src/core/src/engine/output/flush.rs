@@ -14,7 +14,7 @@ use std::mem;
 
 use crate::client::CloseReason;
 use crate::client::outbox::SLICES_MAX;
-use crate::engine::connections::{Connection, Farewell};
+use crate::engine::connections::{Connection, Farewell, Lag};
 use crate::engine::context::Context;
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::schedule::policy::{self, FLUSH_BYTES_MAX, POSTPONED_TIME_MAX};
@@ -294,7 +294,7 @@ pub(crate) fn resume_publishers(parts: &mut Parts, key: ConnKey) {
         cx.quota.charge(RECEIVER_WORK);
         match publisher.shard == cx.shard {
             true => connections.resume(cx, publisher.conn),
-            false => peers.notify_publisher(publisher, false),
+            false => peers.notify_publisher(publisher, Lag::Ended),
         }
     }
 }

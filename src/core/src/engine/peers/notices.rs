@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::{Notice, Report};
+use crate::engine::connections::Lag;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::{Batch, Edge, Lane};
 use crate::shard_set::ShardSet;
@@ -19,7 +20,7 @@ struct Unsent {
     /// Report of the present round.
     report: Option<Report>,
     /// Whether a subscriber lags, for each publisher.
-    lags: BTreeMap<ConnRef, bool>,
+    lags: BTreeMap<ConnRef, Lag>,
 }
 
 /// Unsent notices for all shards.
@@ -104,8 +105,8 @@ impl Notices {
         self.shards.iter().any(has_report)
     }
 
-    pub(super) fn set_lag(&mut self, publisher: Origin, lags: bool) {
-        self.of(publisher.shard).lags.insert(publisher.conn, lags);
+    pub(super) fn set_lag(&mut self, publisher: Origin, lag: Lag) {
+        self.of(publisher.shard).lags.insert(publisher.conn, lag);
     }
 
     /// Encodes the notices for shard `to`, which then count as sent.
@@ -118,7 +119,7 @@ impl Notices {
         let lags = unsent
             .lags
             .into_iter()
-            .map(|(conn, lags)| Notice::Lag(conn, lags));
+            .map(|(conn, lag)| Notice::Lag(conn, lag));
         let size = unsent.batch_bytes.map(Notice::BatchSize);
         for notice in lags
             .chain(size)

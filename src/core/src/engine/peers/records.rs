@@ -36,6 +36,7 @@ use super::envelope::{Envelope, Forwarded, Groups, HASH_BYTES, Permit};
 use super::requests::RequestId;
 use crate::bytes::take;
 use crate::engine::Batch;
+use crate::engine::connections::Lag;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::interest::{AccountId, ClientChange, Label, client_changes};
 use crate::proto::{Run, RunLens, RunShape};
@@ -93,7 +94,7 @@ pub(crate) enum Detour {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     /// Whether a subscriber of this publisher lags, or has caught up.
-    Lag(ConnRef, bool),
+    Lag(ConnRef, Lag),
     /// Size of the batches that the shard wants to receive, in bytes.
     BatchSize(usize),
     /// Number of times that the shard's congestion has begun or ended. While it is odd, clients
@@ -115,7 +116,7 @@ pub(crate) struct Unanswered<'a> {
 impl Notice {
     pub(super) fn write(self, out: &mut Vec<u8>) {
         let (kind, value) = match self {
-            Notice::Lag(conn, lags) => (lags.into(), conn.bits()),
+            Notice::Lag(conn, lag) => (5 + lag as u8, conn.bits()),
             Notice::BatchSize(bytes) => (2, bytes as u64),
             Notice::Congestion(changes) => (3, changes),
             Notice::Round(it) => (4, u64::from(it.is_active) | u64::from(it.objects) << 1),
@@ -127,7 +128,10 @@ impl Notice {
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let ([kind], value) = (take_array(bytes)?, take_u64(bytes)?);
         Some(match kind {
-            0 | 1 => Notice::Lag(ConnRef::from_bits(value), kind == 1),
+            5.. => {
+                let lags = [Lag::Ended, Lag::Client, Lag::Server, Lag::Stuck];
+                Notice::Lag(ConnRef::from_bits(value), *lags.get(usize::from(kind - 5))?)
+            }
             2 => Notice::BatchSize(value as usize),
             3 => Notice::Congestion(value),
             _ => Notice::Round(super::Report {
@@ -847,8 +851,8 @@ mod tests {
             reply: b"re",
         };
         let notices = [
-            Notice::Lag(report.origin.conn, true),
-            Notice::Lag(report.origin.conn, false),
+            Notice::Lag(report.origin.conn, Lag::Stuck),
+            Notice::Lag(report.origin.conn, Lag::Ended),
             Notice::BatchSize(4096),
             Notice::Congestion(3),
             Notice::Round(crate::engine::peers::Report {

@@ -4,6 +4,7 @@ use super::delayed::Place;
 use super::envelope::Groups;
 use super::outbound::BUFFER_BYTES_MAX;
 use super::{Detour, Envelope, Peers, Unanswered};
+use crate::engine::connections::Lag;
 use crate::engine::context::Context;
 use crate::engine::refs::Origin;
 use crate::engine::{Batch, Edge, Lane, Mutant};
@@ -189,8 +190,8 @@ impl Peers {
     }
 
     /// Tells a publisher on another shard that one of its subscribers lags, or has caught up.
-    pub(crate) fn notify_publisher(&mut self, publisher: Origin, lags: bool) {
-        self.notices.set_lag(publisher, lags);
+    pub(crate) fn notify_publisher(&mut self, publisher: Origin, lag: Lag) {
+        self.notices.set_lag(publisher, lag);
     }
 
     /// Returns the smallest size in bytes at which a batch for one of `shards` is sent at once.

@@ -7,7 +7,7 @@ use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;
 use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals, Page,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, Drops, LeafSnapshot, OwnerTotals, Page,
     RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot, SubjectCount, Traffic,
 };
 use crate::engine::{Engine, SystemEvent};
@@ -406,6 +406,11 @@ impl Engine {
     pub fn remotes(&self, now: Time) -> Vec<RemoteSnapshot> {
         self.leaves
             .as_ref()
-            .map_or_else(Vec::new, |leaves| leaves.remotes(now))
+            .map_or_else(Vec::new, |leaves| leaves.remotes(&self.parts, now))
+    }
+
+    /// Returns the connections to other servers that have dropped messages last.
+    pub fn drops(&self) -> Vec<Drops> {
+        self.parts.connections.drops().clone().into()
     }
 }

@@ -18,7 +18,7 @@ const GROUP_MEMBERS_MAX: u32 = 4096;
 const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
 
 /// Adds a subscription of another server, if the permissions allow it.
-pub(super) fn add_interest(
+pub(crate) fn add_interest(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
@@ -68,7 +68,7 @@ pub(super) fn add_interest(
     Ok(())
 }
 
-pub(super) fn remove_interest(parts: &mut Parts, key: ConnKey, sid: &[u8]) {
+pub(crate) fn remove_interest(parts: &mut Parts, key: ConnKey, sid: &[u8]) {
     let Parts {
         cx,
         connections,

@@ -24,7 +24,7 @@ const PROBE_SILENCE: Duration = Duration::from_secs(1);
 /// How long a peer has to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a peer may leave a PING unanswered and send nothing, until monitoring calls it silent.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Plans the first PING of a route that has just been registered.
 pub(super) fn schedule_first_ping(parts: &mut Parts, key: ConnKey) {

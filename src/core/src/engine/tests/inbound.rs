@@ -5,6 +5,7 @@ use super::rights::{config_with_users, log_in, only};
 use super::test_shard::millis;
 use super::tickets::{publish, send_alone, subscriber};
 use crate::engine::Limits;
+use crate::engine::connections::Lag;
 use crate::engine::refs::Origin;
 use crate::permissions::{Responses, Rules};
 
@@ -153,7 +154,7 @@ fn slow_down_notice_throttles_a_publisher_until_the_resume_notice() {
         s.run_until_idle();
     };
     subscriber(&mut s, 1, "foo");
-    notify(&mut s, true);
+    notify(&mut s, Lag::Client);
     s.send(publisher, "PING\r\n");
     assert_eq!(s.received(publisher), "");
     // After the longest pause, the publisher may send only a little.
@@ -161,7 +162,7 @@ fn slow_down_notice_throttles_a_publisher_until_the_resume_notice() {
     assert_eq!(s.received(publisher), "PONG\r\n");
     s.send(publisher, publish("foo", 1000).repeat(100) + "PING\r\n");
     assert_eq!(s.received(publisher), "");
-    notify(&mut s, false);
+    notify(&mut s, Lag::Ended);
     assert_eq!(s.received(publisher), "PONG\r\n");
 }
 

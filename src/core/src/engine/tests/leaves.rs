@@ -58,6 +58,7 @@ impl Server {
         config.leaves = Some(LeafConfig {
             remotes: remotes.map(Arc::new).into(),
             reconnect_delay: millis(1000),
+            ..LeafConfig::default()
         });
         let mut server = Server(Shards::in_cluster(3, SERVERS as u16, &config));
         for shard in 0..=SERVERS {

@@ -20,7 +20,7 @@ use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, Origin, source_key};
 use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::Nanos;
-use crate::links::protocol::Message;
+use crate::links::protocol::{Message, nats_field};
 use crate::runtime::NEVER;
 use crate::services::Account;
 use crate::store::Fault;
@@ -38,6 +38,19 @@ fn identity(account: &Account, contents: &Contents) -> String {
         account.name(),
         contents.config().name
     )
+}
+
+/// Works like [`identity`] without the creation time. Returns `None` on a server without a name,
+/// because another one could then have the same place.
+fn place(account: &Account, contents: &Contents) -> Option<String> {
+    let options = account.services().options();
+    let server = Some(&options.site.server_name).filter(|it| !it.is_empty())?;
+    Some(format!(
+        "{server} {} {} {}",
+        options.domain,
+        account.name(),
+        contents.config().name
+    ))
 }
 
 /// The readers of a stream, in the order of its configuration and of its positions.
@@ -103,6 +116,7 @@ impl Sources {
                 continue;
             }
             let owner = identity(&self.account, contents);
+            let place = place(&self.account, contents);
             let last = contents.store().last();
             let last_time = contents.store().last_time();
             let position = contents.positions().get(index);
@@ -114,7 +128,7 @@ impl Sources {
             } else if reader.is_mirror() || position.origin == Origin::Unknown {
                 position.origin.note_seen(last_time);
             }
-            reader.start(position, &owner, &self.account, gate);
+            reader.start(position, (&owner, place), &self.account, gate);
             starts += 1;
         }
     }
@@ -149,8 +163,12 @@ impl Sources {
             let passed = answer["delivered"]["stream_seq"].as_u64().unwrap_or(0);
             let passed = passed.min(SEQUENCE_MAX / 2);
             let config = ConsumerConfig::deserialize(config).unwrap_or_default();
-            let told = config.origin_created();
-            let origin = told.map_or(position.origin, Origin::CreatedAt);
+            let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
+            let told = config.origin_created().map(Origin::CreatedAt).or(named);
+            if told.is_none() && !config.is_durable() && passed < position.sequence {
+                reader.note_behind();
+            }
+            let origin = told.unwrap_or(position.origin);
             let is_news = std::mem::replace(&mut position.origin, origin) != origin;
             if position.sequence > 0 {
                 if is_news {
@@ -166,7 +184,13 @@ impl Sources {
         }
         let error = answer
             .get("error")
-            .and_then(|it| ApiError::deserialize(it).ok());
+            .and_then(|it| ApiError::deserialize(it).ok())
+            .map(
+                |it| match it.err_code == ApiError::identity_mismatch("").err_code {
+                    true => ApiError::ORIGIN_CREATED_ANEW,
+                    false => it,
+                },
+            );
         if error == Some(ApiError::ORIGIN_CREATED_ANEW) && !reader.is_mirror() {
             reader.forget_consumer(&self.account);
             position.sequence = 0;

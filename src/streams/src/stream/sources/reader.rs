@@ -253,11 +253,12 @@ impl SourceReader {
         .publish(gate.events());
     }
 
-    /// Asks the origin for a new consumer. `owner` tells the copying stream from all others.
+    /// Asks the origin for a new consumer. `owner` tells the copying stream from all others, and
+    /// `place` from all but those that it replaces.
     pub(super) fn start(
         &mut self,
         position: &SourcePosition,
-        owner: &str,
+        (owner, place): (&str, Option<String>),
         account: &Account,
         gate: &mut Gate,
     ) {
@@ -276,7 +277,12 @@ impl SourceReader {
         self.confirmed = 0;
         self.confirm(position.sequence, gate);
         let token = runtime.random_name(12);
-        let (subject, config) = self.request(position, &token, runtime);
+        let (subject, mut config) = self.request(position, &token, runtime);
+        if let Some(place) = place.filter(|_| config.feeds_external_copy()) {
+            config.set_copy_place(self.digest(&place));
+        }
+        let identity = position.origin.identity();
+        let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
         let body = json!({ "stream_name": self.source.name, "config": config }).to_string();
         let reply = subjects::server_reply(&token);
         let attempt = self.attempt.insert(Attempt {
@@ -294,7 +300,7 @@ impl SourceReader {
         Message {
             subject: subject.as_bytes(),
             reply: reply.as_bytes(),
-            headers: b"",
+            headers: headers.unwrap_or_default().as_bytes(),
             payload: body.as_bytes(),
         }
         .publish(gate.events());
@@ -325,13 +331,22 @@ impl SourceReader {
             };
     }
 
+    /// Returns a hash of this source and its `owner`.
+    fn digest(&self, owner: &str) -> String {
+        HEXLOWER.encode(&Sha256::digest(format!("{owner} {}", self.key))[..8])
+    }
+
+    /// Reports an origin that ends before the last copy, and cannot tell whether it is the same.
+    pub(super) fn note_behind(&mut self) {
+        self.error = Some(ApiError::ORIGIN_BEHIND);
+    }
+
     /// Returns the name for the next request. That of a durable consumer outlasts a restart.
     fn next_name(&self, owner: &str, runtime: &Runtime) -> String {
         let is_reused = self.confirmation != Confirmation::Acknowledgements;
         if is_reused && self.is_external() {
-            let digest = Sha256::digest(format!("{owner} {}", self.key));
             // A mirror that becomes a source must keep its consumer.
-            format!("JS_SRC_{}", HEXLOWER.encode(&digest[..8]))
+            format!("JS_SRC_{}", self.digest(owner))
         } else if is_reused && !self.consumer.is_empty() {
             self.consumer.clone()
         } else {
@@ -473,7 +488,7 @@ impl SourceReader {
         let may_repeat = self.is_external();
         let attempt = self.attempt.as_mut()?;
         if let Some([_, sequence, consumer_sequence, time, pending]) =
-            subjects::foreign_delivery_numbers(message.reply)
+            subjects::delivery_numbers(message.reply)
         {
             self.lag = pending;
             let passed = if may_repeat {

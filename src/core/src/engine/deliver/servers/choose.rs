@@ -233,13 +233,22 @@ impl<'a> Fanout<'a> {
         } else {
             0
         };
-        for (is_distant, count) in [(false, near), (true, distant)] {
+        // A leaf connection that lags is the last choice.
+        let lag_bytes = self.pending_bytes_max / 2;
+        let rounds = [
+            (false, near, usize::MAX),
+            (true, distant, lag_bytes),
+            (true, distant, self.pending_bytes_max),
+            (true, distant, usize::MAX),
+        ];
+        for (is_distant, count, pending_max) in rounds {
             if count == 0 {
                 continue;
             }
             let fits = |member: &&Target| {
                 (count == members.len()
                     || is_behind_leaf(self.subs[member.sub].sid()) == is_distant)
+                    && self.connections[member.conn].outbox.pending_bytes() <= pending_max
                     && ways
                         .wire_to(member, self.connections, self.subs)
                         .is_some_and(&takes)

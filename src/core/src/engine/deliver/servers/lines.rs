@@ -10,6 +10,7 @@ use crate::engine::Limits;
 use crate::engine::connections::Side;
 use crate::engine::deliver::Fanout;
 use crate::engine::peers::Envelope;
+use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
 use crate::proto::Run;
 use crate::proto::leaf::LINE_BYTES_MAX;
@@ -127,8 +128,11 @@ impl Fanout<'_> {
             is_counted: !wires.is_uncounted(wire, message.account),
             body_bytes_max: (wire.side != Side::Route).then_some(wire.body_bytes_max),
         };
-        if wire.dialect == Dialect::One {
-            return self.send_to_each(receivers, message, form);
+        if !wire.is_plain {
+            return match wire.dialect {
+                Dialect::One => self.send_to_each(receivers, message, form),
+                Dialect::Two => self.send_with_replies(receivers, message, form),
+            };
         }
         let line = &mut self.scratch.line;
         line.clear();
@@ -157,6 +161,51 @@ impl Fanout<'_> {
                 .unwrap_or(message.subject),
         );
         self.finish_line(key, receivers, message, form);
+    }
+
+    /// Sends a message on a leaf connection that has reply permits or wrapped reply subjects.
+    #[cold]
+    fn send_with_replies(&mut self, receivers: &[Receiver], message: &Envelope<'_>, form: Form) {
+        let key = receivers[0].target.conn;
+        let Some(wire) = self.connections.wires().get(key) else {
+            return;
+        };
+        let subject = receivers[0]
+            .imported_subject(self.set)
+            .unwrap_or(message.subject);
+        let line = &mut self.scratch.line;
+        line.clear();
+        if let Some(via) = via_of(message, wire) {
+            write::via(line, via);
+        }
+        line.extend_from_slice(if form.has_headers { b"HMSG " } else { b"LMSG " });
+        push_word(line, wire.wrapped.get(subject).unwrap_or(subject));
+        self.finish_line(key, receivers, message, form);
+        if self.connections[key].has_permissions() {
+            self.watch(receivers[0].target.sub);
+        }
+    }
+
+    /// Returns whether a leaf connection takes a message of this size, and counts it if not.
+    #[inline(always)]
+    fn fits_leaf(
+        &mut self,
+        key: ConnKey,
+        message: &Envelope<'_>,
+        line_len: usize,
+        body_len: usize,
+        body_bytes_max: usize,
+    ) -> bool {
+        let fits = body_len <= body_bytes_max && line_len <= LINE_BYTES_MAX;
+        if !fits {
+            self.connections
+                .count_drop(self.cx, key, DropReason::TooLarge, 1, message.subject);
+        } else if body_len > LINE_BYTES_MAX
+            && let Some(wire) = self.connections.wires().get(key)
+        {
+            wire.largest_body.update(|it| it.max(body_len));
+        }
+        fits
     }
 
     /// Sends a message to each of the `receivers` on a route of dialect one.
@@ -210,10 +259,12 @@ impl Fanout<'_> {
                 // Long names must not cost the other subscribers their message.
                 let len = line.len() + name.len() + SIZES_BYTES_MAX;
                 match place > 0 && len > form.line_bytes_max(&self.cx.config.limits) {
-                    true => self.connections[key].drop_oversized(
+                    true => self.connections.count_drop(
                         self.cx,
+                        key,
+                        DropReason::TooLarge,
+                        1,
                         message.subject,
-                        message.body_len,
                     ),
                     false => push_word(line, name),
                 }
@@ -226,11 +277,12 @@ impl Fanout<'_> {
             rest_of_line = 0;
         }
         let body_len = message.body_len - skipped;
+        let line_len = line.len() + rest_of_line;
         if form
             .body_bytes_max
-            .is_some_and(|max| body_len > max || line.len() + rest_of_line > LINE_BYTES_MAX)
+            .is_some_and(|max| !self.fits_leaf(key, message, line_len, body_len, max))
         {
-            return self.connections[key].drop_oversized(self.cx, message.subject, body_len);
+            return;
         }
         let is_sent = self.append_to_server(
             key,

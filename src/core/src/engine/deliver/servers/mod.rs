@@ -80,7 +80,6 @@ impl Fanout<'_> {
             let chosen = &self.scratch.servers;
             if let (&[only], None) = (&chosen.receivers[..], &chosen.origin) {
                 self.send_to_one(only, message);
-                self.spare_other_receivers(&[only]);
                 return true;
             }
             // All servers get new options at once, so a reload holds no delivery here.
@@ -94,7 +93,6 @@ impl Fanout<'_> {
         {
             self.send_run(receivers, message, run);
         }
-        self.spare_other_receivers(&chosen.receivers);
         self.scratch.servers = chosen;
         true
     }
@@ -124,7 +122,6 @@ impl Fanout<'_> {
                 break;
             }
         }
-        self.spare_other_receivers(&chosen.receivers);
         let is_done = chosen.served == chosen.receivers.len();
         self.scratch.servers = chosen;
         is_done
@@ -181,27 +178,5 @@ impl Fanout<'_> {
             ..*receiver
         });
         others.find(|other| other.copy_key(set) == receiver.copy_key(set))
-    }
-
-    /// Lets the publisher pause for an accepted leaf only if no receiver of its message keeps up.
-    ///
-    /// # Cost
-    /// Linear in the number of receivers, whose choice was charged.
-    #[inline(always)]
-    fn spare_other_receivers(&mut self, chosen: &[Receiver]) {
-        self.progress.lagging.take_if(|lagging| {
-            let Some(leaf) = self
-                .connections
-                .find(*lagging)
-                .filter(|it| it.peer.is_leaf() && !it.peer.is_dialled())
-            else {
-                return false;
-            };
-            let mut receivers = chosen
-                .iter()
-                .filter_map(|it| self.connections.find(it.conn));
-            !self.set.shards().is_empty()
-                || receivers.any(|it| it.outbox.pending_bytes() < leaf.outbox.pending_bytes() / 16)
-        });
     }
 }
