@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::Sender;
 
@@ -18,6 +19,7 @@ pub struct Handle<C> {
     id: ShardId,
     control: Sender<C>,
     wake: Arc<Wake>,
+    is_started: Arc<AtomicBool>,
 }
 
 impl<C> Clone for Handle<C> {
@@ -26,13 +28,33 @@ impl<C> Clone for Handle<C> {
             id: self.id,
             control: self.control.clone(),
             wake: Arc::clone(&self.wake),
+            is_started: Arc::clone(&self.is_started),
         }
     }
 }
 
 impl<C> Handle<C> {
     pub(crate) fn new(id: ShardId, control: Sender<C>, wake: Arc<Wake>) -> Self {
-        Self { id, control, wake }
+        Self {
+            id,
+            control,
+            wake,
+            is_started: Arc::new(AtomicBool::new(true)),
+        }
+    }
+
+    /// Marks a spare shard, or its start. Until then it counts as asleep, because it needs no CPU.
+    pub(crate) fn set_started(&self, is_started: bool) {
+        match is_started {
+            true => self.wake.end_sleep(),
+            false => self.wake.announce_sleep(),
+        }
+        self.is_started.store(is_started, Ordering::Release);
+    }
+
+    /// Returns `false` for a [spare shard](crate::start_with_spare) until it runs.
+    pub fn is_started(&self) -> bool {
+        self.is_started.load(Ordering::Acquire)
     }
 
     /// Returns the shard's ID.
@@ -45,8 +67,11 @@ impl<C> Handle<C> {
     /// The queue is unbounded, so callers that forward network data must apply their own limit.
     ///
     /// # Errors
-    /// Returns [`ShardEnded`] and drops the message if the shard has stopped.
+    /// Returns [`ShardEnded`] and drops the message if the shard has stopped, or is not started.
     pub fn send(&self, message: C) -> Result<(), ShardEnded> {
+        if !self.is_started() {
+            return Err(ShardEnded);
+        }
         self.control.send(message).map_err(|_| ShardEnded)?;
         self.wake.wake();
         Ok(())

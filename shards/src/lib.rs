@@ -112,7 +112,7 @@ pub use memory::{
     avoid_allocator_pauses, release_free_memory, set_mmap_threshold, set_trim_threshold,
 };
 #[cfg(not(loom))]
-pub use runtime::{Runtime, start};
+pub use runtime::{Runtime, start, start_with_spare};
 #[cfg(not(loom))]
 pub use scheduling_trial::try_scheduling_calls;
 pub use send_queue::unacknowledged_bytes;

@@ -3,7 +3,8 @@
 //! [`start`] selects the driver and returns after every shard has created its driver and its
 //! service. A server therefore runs on all of its shards or on none.
 
-use std::sync::Arc;
+use std::fmt;
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,22 @@ pub struct Runtime<C> {
     failures: Receiver<ShardFailure>,
     reports: Receiver<(ShardId, Report)>,
     threads: Vec<JoinHandle<()>>,
+    /// The lock only keeps the runtime `Sync`.
+    spare: Mutex<Option<Unstarted>>,
+}
+
+/// Shard that has its lanes and its handle, but no thread yet.
+struct Unstarted {
+    name: String,
+    run: Box<dyn FnOnce() + Send>,
+    permit: Sender<()>,
+    reports: Sender<(ShardId, Report)>,
+}
+
+impl fmt::Debug for Unstarted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
 }
 
 /// Starts `config.shards` threads. Each creates a driver and calls `make` to build its service.
@@ -49,13 +66,30 @@ where
     S: Service,
     F: Fn(ShardId, Lanes<S::Batch>) -> S + Send + Sync + 'static,
 {
-    if config.shards == 0 || config.shards > usize::from(u16::MAX) {
+    start_with_spare(config, false, make)
+}
+
+/// Works like [`start`]. If `has_spare` is set, one more shard gets lanes and a handle. It has no
+/// thread before [`Runtime::start_spare`], and is never pinned.
+///
+/// # Errors
+/// Fails like [`start`].
+pub fn start_with_spare<S, F>(
+    config: Config,
+    has_spare: bool,
+    make: F,
+) -> Result<Runtime<S::Control>, StartError>
+where
+    S: Service,
+    F: Fn(ShardId, Lanes<S::Batch>) -> S + Send + Sync + 'static,
+{
+    if config.shards == 0 || config.shards > usize::from(u16::MAX) - usize::from(has_spare) {
         return Err(StartError::ShardCount(config.shards));
     }
     let make = Arc::new(make);
     let mut refusal = None;
     if config.driver != DriverChoice::Epoll {
-        match try_uring(&config, &make)? {
+        match try_uring(&config, has_spare, &make)? {
             Ok(runtime) => return Ok(runtime),
             Err(why) if config.driver == DriverChoice::Uring => {
                 return Err(StartError::Uring(why.to_string()));
@@ -63,7 +97,7 @@ where
             Err(why) => refusal = Some(format!("{why}; running on the epoll driver")),
         }
     }
-    match launch(&config, DriverKind::Epoll, &make) {
+    match launch(&config, has_spare, DriverKind::Epoll, &make) {
         Ok(mut runtime) => {
             runtime.warnings.splice(0..0, refusal);
             Ok(runtime)
@@ -79,6 +113,7 @@ where
 /// outer error is fatal.
 fn try_uring<S, F>(
     config: &Config,
+    has_spare: bool,
     make: &Arc<F>,
 ) -> Result<Result<Runtime<S::Control>, Refusal>, StartError>
 where
@@ -88,7 +123,7 @@ where
     if let Err(refusal) = probe::check_uring() {
         return Ok(Err(refusal));
     }
-    match launch(config, DriverKind::Uring, make) {
+    match launch(config, has_spare, DriverKind::Uring, make) {
         Ok(runtime) => Ok(Ok(runtime)),
         // The limit of locked memory can suffice for one executor and not for all of them.
         Err(LaunchError::Driver { message, .. }) => Ok(Err(probe::executor_refusal(message))),
@@ -99,6 +134,7 @@ where
 /// Starts the shards with the given I/O driver. If any shard fails to start, all are stopped.
 fn launch<S, F>(
     config: &Config,
+    has_spare: bool,
     kind: DriverKind,
     make: &Arc<F>,
 ) -> Result<Runtime<S::Control>, LaunchError>
@@ -106,7 +142,7 @@ where
     S: Service,
     F: Fn(ShardId, Lanes<S::Batch>) -> S + Send + Sync + 'static,
 {
-    let mut launch = Launch::new::<S, F>(config, kind, make)?;
+    let mut launch = Launch::new::<S, F>(config, has_spare, kind, make)?;
     match launch.run_start_steps() {
         Ok(()) => Ok(launch.runtime),
         Err(launch_error) => {
@@ -141,14 +177,19 @@ struct Launch<C> {
 }
 
 impl<C: Send + 'static> Launch<C> {
-    fn new<S, F>(config: &Config, kind: DriverKind, make: &Arc<F>) -> Result<Self, StartError>
+    fn new<S, F>(
+        config: &Config,
+        has_spare: bool,
+        kind: DriverKind,
+        make: &Arc<F>,
+    ) -> Result<Self, StartError>
     where
         S: Service<Control = C>,
         F: Fn(ShardId, Lanes<S::Batch>) -> S + Send + Sync + 'static,
     {
         let cpus = placement::allowed_cpus();
         let plan = Plan::new(config.shards, config.pin, &cpus);
-        let wakes: Arc<[_]> = (0..config.shards)
+        let wakes: Arc<[_]> = (0..config.shards + usize::from(has_spare))
             .map(|_| Wake::new().map(Arc::new))
             .collect::<Result<_, _>>()
             .map_err(StartError::Resources)?;
@@ -163,11 +204,12 @@ impl<C: Send + 'static> Launch<C> {
                 failures,
                 reports,
                 threads: Vec::new(),
+                spare: Mutex::default(),
             },
             permits: Vec::new(),
         };
         for ((number, cpu), (wake, lanes)) in (0_u16..)
-            .zip(plan.cpus)
+            .zip(plan.cpus.into_iter().chain([None]))
             .zip(wakes.iter().cloned().zip(mesh))
         {
             let id = ShardId(number);
@@ -188,18 +230,39 @@ impl<C: Send + 'static> Launch<C> {
                 permits,
                 failures: failure_sender.clone(),
             };
-            let thread = thread::Builder::new()
-                .name(format!("{}-{number}", config.thread_name))
-                .spawn(move || shard_thread.run())
-                .map_err(StartError::Resources)?;
-            launch.runtime.threads.push(thread);
-            launch.permits.push(permit_sender);
-            launch
-                .runtime
-                .handles
-                .push(Handle::new(id, control_sender, wake));
+            let shard = Unstarted {
+                name: format!("{}-{number}", config.thread_name),
+                run: Box::new(move || shard_thread.run()),
+                permit: permit_sender,
+                reports: report_sender.clone(),
+            };
+            launch.add(
+                shard,
+                Handle::new(id, control_sender, wake),
+                id.index() == config.shards,
+            )?;
         }
         Ok(launch)
+    }
+
+    fn add(
+        &mut self,
+        shard: Unstarted,
+        handle: Handle<C>,
+        is_spare: bool,
+    ) -> Result<(), StartError> {
+        if is_spare {
+            handle.set_started(false);
+            self.runtime.spare = Mutex::new(Some(shard));
+        } else {
+            let thread = thread::Builder::new().name(shard.name).spawn(shard.run);
+            self.runtime
+                .threads
+                .push(thread.map_err(StartError::Resources)?);
+            self.permits.push(shard.permit);
+        }
+        self.runtime.handles.push(handle);
+        Ok(())
     }
 
     /// Runs the startup steps: create all drivers, build all services, start all loops.
@@ -291,9 +354,53 @@ impl<C> Runtime<C> {
         &self.warnings
     }
 
-    /// Returns the handles of all shards, ordered by shard number.
+    /// Returns the handles of all shards, ordered by shard number. A spare shard is the last.
     pub fn handles(&self) -> &[Handle<C>] {
         &self.handles
+    }
+
+    /// Starts the spare shard, and waits until it runs.
+    ///
+    /// # Errors
+    /// Returns the reason if it cannot start, or if there is none. It is tried only once.
+    pub fn start_spare(&mut self) -> Result<(), String> {
+        let spare = self.spare.get_mut().ok().and_then(Option::take);
+        let Unstarted {
+            name,
+            run,
+            permit,
+            reports,
+        } = spare.ok_or("no spare shard is left")?;
+        let thread = thread::Builder::new()
+            .name(name)
+            .spawn(run)
+            .map_err(|it| it.to_string())?;
+        let handle = &self.handles[self.threads.len()];
+        self.threads.push(thread);
+        let mut ends = Vec::new();
+        let result = loop {
+            match self.reports.recv_timeout(STEP_TIMEOUT) {
+                Ok((
+                    _,
+                    Report::DriverBuilt {
+                        driver: Err(reason),
+                        ..
+                    },
+                )) => break Err(reason),
+                Ok((_, Report::DriverBuilt { .. })) => drop(permit.send(())),
+                Ok((_, Report::Ready)) => {
+                    handle.set_started(true);
+                    break permit.send(()).map_err(|it| it.to_string());
+                }
+                Ok(end) => ends.push(end),
+                Err(_) => break Err("the shard does not answer".into()),
+            }
+        };
+        // These are for `join`.
+        for end in ends {
+            let _ = reports.send(end);
+        }
+        result
     }
 
     /// Returns the channel on which shard failures are reported.
@@ -325,6 +432,7 @@ impl<C> Runtime<C> {
     /// Returns the first failure immediately. The other shards may still be running, and nothing
     /// stops them.
     pub fn join(self) -> Result<(), ShardFailure> {
+        drop(self.spare);
         let mut running = self.threads.len();
         while running > 0 {
             match self.reports.recv() {

@@ -14,7 +14,7 @@ use gnatsd_core::engine::snapshot::{
     SubjectCount,
 };
 use gnatsd_core::route::Membership;
-use gnatsd_edge::shard::control::{Control, RouteReport, ShardReport};
+use gnatsd_edge::shard::control::{Control, RouteReport, ShardReport, started};
 use gnatsd_edge::shard::summary::{ClientCertificates, Summary};
 use gnatsd_shards::Handle;
 
@@ -134,7 +134,7 @@ impl ShardQueries for Vec<Handle<Control>> {
             let _ = shard.send(Control::Stats(to));
             answer
         };
-        self.iter().map(probe).collect()
+        started(self).iter().map(probe).collect()
     }
 
     fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable> {
@@ -228,7 +228,7 @@ impl ShardQueries for Vec<Handle<Control>> {
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
         // If there are routes, the last shard owns them.
-        let shard = self.last().ok_or(ShardUnavailable)?;
+        let shard = started(self).last().ok_or(ShardUnavailable)?;
         let response = send(shard, Control::Routes)?;
         response
             .recv_timeout(PAGE_TIME_MAX)
@@ -284,7 +284,7 @@ fn ask_all<T>(
     shards: &[Handle<Control>],
     request: impl Fn(usize, Sender<T>) -> Control,
 ) -> Result<Vec<T>, ShardUnavailable> {
-    let sent = shards.iter().enumerate();
+    let sent = started(shards).iter().enumerate();
     let responses: Result<Vec<_>, _> = sent
         .map(|(at, shard)| send(shard, |to| request(at, to)))
         .collect();
@@ -308,7 +308,8 @@ fn each_page<T>(
     request: impl Fn(u32, Sender<Page<T>>) -> Control,
     take: &mut dyn FnMut(T) -> ControlFlow<()>,
 ) -> Result<(), ShardUnavailable> {
-    let mut cursors: Vec<(&Handle<Control>, u32)> = shards.iter().map(|shard| (shard, 0)).collect();
+    let mut cursors: Vec<(&Handle<Control>, u32)> =
+        started(shards).iter().map(|shard| (shard, 0)).collect();
     while !cursors.is_empty() {
         let responses: Result<Vec<_>, _> = cursors
             .drain(..)

@@ -40,6 +40,7 @@ pub(super) struct OtherServers {
     cluster_name: String,
     /// Latest client URLs of the cluster peers, or `None` if no peer has joined yet.
     client_urls: Option<ClientUrls>,
+    is_started: bool,
 }
 
 impl OtherServers {
@@ -64,7 +65,12 @@ impl OtherServers {
             cluster_name: cluster_name.to_owned(),
             client_urls: None,
             rollout: None,
+            is_started: shard.is_some(),
         }
+    }
+
+    pub(super) fn is_started(&self) -> bool {
+        self.is_started
     }
 
     /// Returns the channel for the next change, and that for the end of the last one. Only one of

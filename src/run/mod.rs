@@ -22,6 +22,7 @@ mod reload;
 mod shards;
 pub mod signal_command;
 mod signals;
+mod spare;
 mod stop;
 mod streams;
 mod surplus;
@@ -262,8 +263,7 @@ impl Server {
         self.ports_file = PortsFile::write(prepared, &listeners.addresses());
         info!("Server is ready");
         listeners.serve(|_| true, acceptors, ports)?;
-        let route_shard = self.runtime.handles().get(self.shards.clients);
-        self.other_servers = OtherServers::start(route_shard, acceptors.ids(), &info.cluster);
+        self.connect_servers();
         self.certificates = watch_certificates(prepared, self.runtime.handles());
         Ok(())
     }

@@ -8,7 +8,7 @@ use gnatsd_core::engine::EngineConfig;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::clock::Clock;
-use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::control::{Control, started};
 use gnatsd_host::published::Published;
 use gnatsd_shards::Handle;
 
@@ -46,9 +46,10 @@ impl Monitor {
             failed_reloads: self.config.read().failed_reloads,
             ..config
         });
-        for (at, shard) in self.shards.iter().enumerate() {
+        let shards = started(&self.shards);
+        for (at, shard) in shards.iter().enumerate() {
             // Sending fails only if the server is stopping.
-            let _ = shard.send(Control::KeepClosed(closed_max(all, at, self.shards.len())));
+            let _ = shard.send(Control::KeepClosed(closed_max(all, at, shards.len())));
         }
         self.forget_missing_members();
     }

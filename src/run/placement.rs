@@ -8,9 +8,11 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, at, bounded, select}
 use gnatsd_core::engine::Move;
 use gnatsd_core::placement::{Policy, Sample};
 use gnatsd_core::time::Time;
-use gnatsd_edge::shard::control::{Control, FlowReport};
+use gnatsd_edge::shard::control::{Control, FlowReport, started};
 use gnatsd_shards::Handle;
 use log::debug;
+
+use super::forced_moves;
 
 /// Shortest time between two samples.
 const WINDOW: Duration = Duration::from_millis(200);
@@ -21,6 +23,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) struct PlacementThread {
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
+    traffic: Receiver<()>,
 }
 
 impl PlacementThread {
@@ -34,23 +37,34 @@ impl PlacementThread {
         client_shards: usize,
         traffic: Receiver<()>,
     ) -> Result<Option<Self>, String> {
-        // Only one thread may send plans.
-        if client_shards < 2 || super::forced_moves::start_if_wanted(shards) {
+        if client_shards < 2 {
             return Ok(None);
         }
         let (stop, stopped) = bounded(0);
         let placer = Placer {
-            shards: shards.to_vec(),
-            traffic,
+            shards: started(shards).to_vec(),
+            traffic: traffic.clone(),
             stopped,
             policy: Policy::default(),
             readings: vec![(Time::ZERO, Duration::ZERO); client_shards],
         };
         let builder = thread::Builder::new().name("placement".to_owned());
-        let thread = builder.spawn(move || placer.run());
+        let thread = builder.spawn(move || match forced_moves::is_wanted() {
+            true => forced_moves::run(&placer.shards, &placer.stopped),
+            false => placer.run(),
+        });
         let thread = thread.map_err(|e| format!("cannot start the thread for moves: {e}"))?;
         let (stop, thread) = (Some(stop), Some(thread));
-        Ok(Some(PlacementThread { stop, thread }))
+        Ok(Some(PlacementThread {
+            stop,
+            thread,
+            traffic,
+        }))
+    }
+
+    /// Waits for the end of the thread. Returns the channel for the start of the next one.
+    pub(super) fn stop(self) -> Receiver<()> {
+        self.traffic.clone()
     }
 }
 
@@ -74,6 +88,8 @@ struct Placer {
 
 impl Placer {
     fn run(mut self) {
+        // The shards may have signalled to an earlier thread, and do so again after a request.
+        self.ask();
         let mut start = Instant::now();
         while self.wait_for_window(start) {
             let end = Instant::now();

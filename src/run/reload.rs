@@ -196,6 +196,11 @@ impl Server {
     pub(super) fn apply_reload(&mut self, result: Result<Reload, Vec<String>>) {
         self.reloads.prepared = never();
         self.reloads.timeout = never();
+        let result = result.and_then(|reload| {
+            self.start_spare(&reload.prepared.options)
+                .map_err(|it| vec![it])?;
+            Ok(reload)
+        });
         let reload = match result {
             Ok(reload) => reload,
             Err(errors) => {
@@ -291,6 +296,7 @@ impl Server {
                 .end_denied_pulls(std::mem::take(&mut self.reloads.narrowings));
             jetstream.reconfigure(options);
         }
+        self.connect_servers();
         self.monitor.set_load_time(self.clock.now());
         self.health_thread.check_soon();
         info!("Reloaded server configuration");

@@ -24,6 +24,8 @@ pub(super) struct ShardCounts {
     pub(super) clients: usize,
     /// Whether an additional shard is reserved for routes and leaf connections.
     has_routes: bool,
+    /// Whether a reload can start that shard instead.
+    has_spare: bool,
 }
 
 impl ShardCounts {
@@ -37,10 +39,13 @@ impl ShardCounts {
         ShardCounts {
             clients: configured.saturating_sub(usize::from(has_routes)).max(1),
             has_routes,
+            has_spare: !has_routes
+                && options.config_file.is_some()
+                && configured < SHARDS_MAX.into(),
         }
     }
 
-    /// Returns the total number of shards.
+    /// Returns the number of shards at the start.
     pub(super) fn total(self) -> usize {
         self.clients + usize::from(self.has_routes)
     }
@@ -48,7 +53,7 @@ impl ShardCounts {
     /// Returns the index of the shard reserved for other servers, if any.
     fn cluster_shard(self) -> Option<u16> {
         let shard = u16::try_from(self.clients).ok();
-        shard.filter(|_| self.has_routes)
+        shard.filter(|_| self.has_routes || self.has_spare)
     }
 }
 
@@ -75,9 +80,9 @@ pub(super) fn start_shards(
     };
     let count = u16::try_from(shards).unwrap_or(u16::MAX);
     let hash_seed = random_number();
-    let setups = (0..count).map(|shard| Setup {
+    let setups = (0..count + u16::from(counts_of_shards.has_spare)).map(|shard| Setup {
         shard,
-        shards: count,
+        shards: count.max(shard + 1),
         config: Arc::clone(&config.engine),
         cluster_shard,
         seed: random_number(),

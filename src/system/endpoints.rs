@@ -173,7 +173,7 @@ pub(super) fn inbox(server_id: &str) -> String {
 
 /// Returns the subscriptions of the internal client. Each request has its own, so that an unknown
 /// one gets the status 503.
-pub(super) fn subjects(server_id: &str, has_other_servers: bool) -> Vec<String> {
+pub(super) fn subjects(server_id: &str) -> Vec<String> {
     let mut subjects = vec!["$SYS.REQ.SERVER.PING".into(), "$SYS.REQ.USER.*.INFO".into()];
     for (kind, target, table) in [
         ("SERVER", "PING", &FOR_ANY_SERVER[..]),
@@ -184,12 +184,17 @@ pub(super) fn subjects(server_id: &str, has_other_servers: bool) -> Vec<String> 
         let names = table.iter().map(|(name, _)| name);
         subjects.extend(names.map(|name| format!("$SYS.REQ.{kind}.{target}.{name}")));
     }
-    if has_other_servers {
-        let events = ["*.STATSZ", "*.LAMEDUCK", "*.SHUTDOWN", "ACCOUNT.*.CONNS"];
-        subjects.extend(events.map(|event| format!("$SYS.SERVER.{event}")));
-        subjects.push(inbox(server_id));
-    }
     subjects
+}
+
+/// Returns the further subscriptions on a server that is connected to others.
+pub(super) fn subjects_of_servers(server_id: &str) -> Vec<String> {
+    let events = ["*.STATSZ", "*.LAMEDUCK", "*.SHUTDOWN", "ACCOUNT.*.CONNS"];
+    events
+        .iter()
+        .map(|event| format!("$SYS.SERVER.{event}"))
+        .chain([inbox(server_id)])
+        .collect()
 }
 
 /// Returns the meaning of a subject that matches one of the [`subjects`].
@@ -225,7 +230,7 @@ mod tests {
 
     #[test]
     fn every_subscription_has_a_meaning_and_none_is_repeated() {
-        let subjects = subjects("ID", true);
+        let subjects = [subjects("ID"), subjects_of_servers("ID")].concat();
         for subject in &subjects {
             assert!(find(&subject.replace('*', "A")).is_some(), "{subject}");
         }
@@ -238,6 +243,6 @@ mod tests {
     #[test]
     fn lone_server_does_not_listen_to_events() {
         let is_request = |subject: &String| subject.starts_with("$SYS.REQ.");
-        assert!(subjects("ID", false).iter().all(is_request));
+        assert!(subjects("ID").iter().all(is_request));
     }
 }

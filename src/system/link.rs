@@ -25,8 +25,6 @@ pub(super) struct Link {
     shard: Handle<Control>,
     owner: LinkOwner,
     account: String,
-    /// The SUB lines and a PING.
-    opening: String,
     state: Mutex<State>,
     /// Signals that [`State::untaken_bytes`] has fallen.
     taken: Condvar,
@@ -34,9 +32,21 @@ pub(super) struct Link {
 
 #[derive(Debug)]
 struct State {
+    /// The subscriptions. Each has its index as its sid.
+    subjects: Vec<String>,
     id: LinkId,
     /// Number of sent bytes that the shard has not reported as taken.
     untaken_bytes: usize,
+}
+
+impl State {
+    /// Returns the SUB lines from the sid `first` on.
+    fn subscriptions(&self, first: usize) -> String {
+        let subjects = self.subjects.iter().enumerate().skip(first);
+        subjects
+            .map(|(sid, subject)| format!("SUB {subject} {sid}\r\n"))
+            .collect()
+    }
 }
 
 impl Link {
@@ -49,15 +59,14 @@ impl Link {
         subjects: &[String],
         to_reader: Sender<HandOver>,
     ) -> (Arc<Link>, LinkReader) {
-        let lines = subjects.iter().enumerate();
-        let lines = lines.map(|(sid, subject)| format!("SUB {subject} {sid}\r\n"));
         let link = Arc::new(Link {
             shard: shards[0].clone(),
             owner,
             account: account.to_owned(),
-            opening: lines.collect::<String>() + "PING\r\n",
+
             state: Mutex::new(State {
                 id: LinkId(0),
+                subjects: subjects.to_vec(),
                 untaken_bytes: 0,
             }),
             taken: Condvar::new(),
@@ -82,7 +91,8 @@ impl Link {
         let mut state = self.state();
         let old = state.id;
         state.id.0 += 1;
-        state.untaken_bytes = self.opening.len();
+        let opening = state.subscriptions(0) + "PING\r\n";
+        state.untaken_bytes = opening.len();
         self.command(vec![
             LinkCommand::Close(old),
             LinkCommand::Open {
@@ -90,9 +100,18 @@ impl Link {
                 account: self.account.clone(),
                 is_throttled: false,
             },
-            LinkCommand::Send(state.id, self.opening.clone().into_bytes()),
+            LinkCommand::Send(state.id, opening.into_bytes()),
         ]);
         self.taken.notify_all();
+    }
+
+    /// Adds subscriptions to this link and to later ones.
+    pub(super) fn subscribe(&self, subjects: &[String]) {
+        let mut state = self.state();
+        state.subjects.extend_from_slice(subjects);
+        let lines = state.subscriptions(state.subjects.len() - subjects.len());
+        state.untaken_bytes += lines.len();
+        self.command(vec![LinkCommand::Send(state.id, lines.into_bytes())]);
     }
 
     /// Returns whether [`send`](Self::send) would not wait.

@@ -41,7 +41,7 @@ use gnatsd_core::engine::SystemEvent;
 use gnatsd_core::interest::AccountId;
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::links::LinkOwner;
-use gnatsd_edge::shard::system::{SystemControl, event_queue};
+use gnatsd_edge::shard::system::{EventSender, SystemControl, event_queue};
 use gnatsd_shards::Handle;
 
 use crate::monitor::Pages;
@@ -66,6 +66,10 @@ pub struct System {
     /// Receives a value whenever the engine has handled all that the internal client sent before a
     /// PING.
     pongs: Receiver<()>,
+    /// The queue of the events, once a thread reads it.
+    events: Option<EventSender>,
+    /// Whether the internal client subscribes to the events of other servers.
+    hears_servers: bool,
 }
 
 impl System {
@@ -81,11 +85,12 @@ impl System {
             .system()
             .filter(|_| config.accounts.has_system_services());
         let Some((account, last)) = account.zip(shards.last()) else {
-            watch_leaves(pages, shards)?;
             return Ok(System {
                 shared: None,
                 reloads: never(),
                 pongs: never(),
+                events: None,
+                hears_servers: false,
             });
         };
         let (to_queue, events) = event_queue();
@@ -93,8 +98,11 @@ impl System {
             // Sending fails only if the shard has ended, and then the process ends, too.
             let _ = shard.send(Control::System(SystemControl::Report(to_queue.clone())));
         }
-        let subjects =
-            endpoints::subjects(&config.info.server_id, config.options.connects_servers());
+        let (id, hears_servers) = (&config.info.server_id, config.options.connects_servers());
+        let mut subjects = endpoints::subjects(id);
+        if hears_servers {
+            subjects.extend(endpoints::subjects_of_servers(id));
+        }
         let (to_reader, hand_overs) = unbounded();
         let (link, reader) = Link::open(
             shards,
@@ -116,7 +124,34 @@ impl System {
             shared: Some(shared),
             reloads,
             pongs,
+            events: Some(to_queue),
+            hears_servers,
         })
+    }
+
+    /// Follows the other servers of `shard`, which a reload may have started or given its first
+    /// remote.
+    ///
+    /// # Errors
+    /// Returns an error if the process runs out of threads.
+    pub fn watch_servers(&mut self, pages: &Arc<Pages>, shard: &Handle<Control>) -> io::Result<()> {
+        let config = pages.config();
+        if let Some(shared) = self.shared.as_ref().filter(|_| !self.hears_servers) {
+            shared
+                .link
+                .subscribe(&endpoints::subjects_of_servers(&config.info.server_id));
+            self.hears_servers = true;
+        } else if self.events.is_none() && config.has_leaves() && config.options.jetstream.is_some()
+        {
+            self.events = Some(watch_leaves(pages)?);
+        } else {
+            return Ok(());
+        }
+        if let Some(events) = self.events.clone() {
+            // Sending fails only if the shard has ended, and then the process ends, too.
+            let _ = shard.send(Control::System(SystemControl::Report(events)));
+        }
+        Ok(())
     }
 
     /// Tells the services that a reload has been applied.
@@ -158,15 +193,8 @@ impl System {
 }
 
 /// Tells the streams about new leaf connections on a server without a [`Worker`].
-fn watch_leaves(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<()> {
-    let config = pages.config();
-    let is_needed = config.has_leaves() && config.options.jetstream.is_some();
-    let Some(route_shard) = shards.last().filter(|_| is_needed) else {
-        return Ok(());
-    };
+fn watch_leaves(pages: &Arc<Pages>) -> io::Result<EventSender> {
     let (to_queue, events) = event_queue();
-    // Sending fails only if the shard has ended, and then the process ends, too.
-    let _ = route_shard.send(Control::System(SystemControl::Report(to_queue)));
     let pages = Arc::clone(pages);
     let watch = move || {
         let mut select = Select::new();
@@ -181,5 +209,5 @@ fn watch_leaves(pages: &Arc<Pages>, shards: &[Handle<Control>]) -> io::Result<()
     thread::Builder::new()
         .name("system".to_owned())
         .spawn(watch)
-        .map(drop)
+        .map(|_| to_queue)
 }

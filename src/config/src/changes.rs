@@ -382,14 +382,14 @@ impl Changes {
         }
     }
 
-    /// Records changes for leaf nodes. The block needs a shard, so only a restart can add it.
+    /// Records changes for leaf nodes. Only a restart opens or closes their port.
     fn compare_leaves(&mut self, old: Option<&LeafOptions>, new: Option<&LeafOptions>) {
-        let (Some(old), Some(new)) = (old, new) else {
-            return self.refuse("leafnodes", &old.is_some(), &new.is_some());
-        };
-        self.refuse("leafnodes host", &old.host, &new.host);
-        self.refuse("leafnodes port", &old.port, &new.port);
-        self.secret("leafnodes", old, new);
+        if let Some((old, new)) = old.zip(new) {
+            self.refuse("leafnodes host", &old.host, &new.host);
+        }
+        let port = |block: Option<&LeafOptions>| block.map_or(0, |it| it.port);
+        self.refuse("leafnodes port", &port(old), &port(new));
+        self.secret("leafnodes", &old, &new);
     }
 
     /// Adds a log line with the new value if the option has changed.

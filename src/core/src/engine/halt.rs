@@ -224,14 +224,8 @@ impl Engine {
 
     /// Returns whether the report of the present round is due (rules K7 and K9).
     fn may_report(&mut self, halt: &Halt) -> bool {
-        let Parts {
-            cx,
-            interest,
-            peers,
-            ..
-        } = &mut self.parts;
-        let is_announced = interest.pending_changes() + interest.outgoing_len() == 0
-            && interest.client_changes().is_none_or(|it| it.is_empty());
+        let is_announced = self.has_announced();
+        let Parts { cx, peers, .. } = &self.parts;
         let is_done = !self.deliveries.has_held()
             && !peers.has_delayed()
             && (is_announced || cx.is_mutant(Mutant::UnannouncedMove));

@@ -93,8 +93,11 @@ pub struct Engine {
     imports: Imports,
     /// Routes to other servers. `None` on shards that serve clients.
     routes: Option<Box<Routes>>,
-    /// Leaf connections. `None` unless the shard has `routes` and the server a block `leafnodes`.
+    /// Leaf connections. `None` unless the shard has `routes` and the server has had a block
+    /// `leafnodes`.
     leaves: Option<Box<Leaves>>,
+    /// Seed for `leaves`, which a reload can add.
+    seed: u64,
     memory: Memory,
     closed: ClosedConnections,
     ledger: Ledger,
@@ -127,7 +130,8 @@ impl Engine {
             interest.record_changes();
         }
         let has_servers = cx.is_cluster_shard;
-        if !has_servers && setup.cluster_shard.is_some() {
+        let has_spare = setup.cluster_shard == Some(shards);
+        if !has_servers && !has_spare && setup.cluster_shard.is_some() {
             interest.record_clients();
         }
         let mut parts = Parts {
@@ -138,9 +142,11 @@ impl Engine {
         };
         Engine {
             routes: has_servers.then(|| Box::new(Routes::new(&mut parts, seed))),
-            leaves: has_servers.then(|| Leaves::new(&mut parts, seed)).flatten(),
+            leaves: (has_servers && setup.config.leaves.is_some())
+                .then(|| Leaves::new(&mut parts, seed)),
+            seed,
             parts,
-            deliveries: Deliveries::new(shard, shards, seed),
+            deliveries: Deliveries::new(shard, shards + u16::from(has_spare), seed),
             imports: Imports::new(seed ^ setup.hash_seed),
             memory: Memory::new(shards),
             closed: ClosedConnections::new(setup.closed_max),

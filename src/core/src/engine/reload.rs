@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::leaves::Leaves;
 use super::parts::Parts;
 use super::subject_sample::SubjectSample;
 use super::{Edge, Engine, EngineConfig};
@@ -21,6 +22,13 @@ impl Engine {
         connections.begin_reload(cx, &config);
         if let Some(routes) = &mut self.routes {
             routes.reconfigure(&mut self.parts, &config);
+            if self.leaves.is_none() && config.leaves.is_some() {
+                let leaves = self.leaves.insert(Leaves::new(&mut self.parts, self.seed));
+                // A spare shard must first learn the interest of the others.
+                if config.cluster.is_some() {
+                    leaves.start();
+                }
+            }
         }
         if let Some(leaves) = &mut self.leaves {
             leaves.reconfigure(&mut self.parts, &config);
@@ -33,6 +41,28 @@ impl Engine {
         }
         cx.config = config;
         cx.plan_next_pick();
+    }
+
+    /// Begins to work with the [spare shard](super::Setup::cluster_shard), which now runs. All
+    /// other shards must do so between the same two halts. It may connect to servers when each of
+    /// them [has announced](Self::has_announced) its interest.
+    pub fn join_spare(&mut self) {
+        debug_assert!(!self.is_moving(), "a shard joins in a halt");
+        let Parts {
+            connections,
+            interest,
+            peers,
+            ..
+        } = &mut self.parts;
+        peers.join_spare();
+        interest.introduce(|key| &connections[key].subs);
+    }
+
+    /// Returns whether all changes of interest are on their way to the other shards.
+    pub fn has_announced(&mut self) -> bool {
+        let interest = &mut self.parts.interest;
+        interest.pending_changes() + interest.outgoing_len() == 0
+            && interest.client_changes().is_none_or(|it| it.is_empty())
     }
 
     /// Returns whether new options are still being applied to open connections. Connections that

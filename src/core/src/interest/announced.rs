@@ -169,6 +169,9 @@ impl Hashed for TextKey {
 enum PendingChange {
     Literal(u64),
     Text(u32),
+    /// The same entries for a new shard. They may be gone by now.
+    RepeatedLiteral(u64),
+    RepeatedText(u32),
 }
 
 /// Tracks which subscriptions were announced to the other shards (threads), and which changes are
@@ -455,7 +458,52 @@ impl Announced {
             match pending {
                 PendingChange::Literal(hash) => self.encode_literal(hash),
                 PendingChange::Text(at) => self.encode_text(at),
+                PendingChange::RepeatedLiteral(hash) => self.repeat_literal(hash),
+                PendingChange::RepeatedText(at) => self.repeat_text(at),
             }
+        }
+    }
+
+    /// Marks all interest to be announced again. That changes nothing on a shard that knows it.
+    pub(super) fn repeat_all(&mut self) {
+        let literals = self
+            .literals
+            .iter()
+            .map(|it| PendingChange::RepeatedLiteral(it.hash));
+        for change in literals.chain(
+            self.table
+                .iter()
+                .map(|it| PendingChange::RepeatedText(it.at)),
+        ) {
+            self.pending.push(change);
+        }
+    }
+
+    #[cold]
+    fn repeat_literal(&mut self, hash: u64) {
+        if self
+            .literals
+            .find(hash, |it| it.hash == hash)
+            .is_some_and(|it| it.is_announced)
+        {
+            self.outgoing.push(InterestChange::Literal {
+                hash,
+                has_subscribers: true,
+            });
+        }
+    }
+
+    #[cold]
+    fn repeat_text(&mut self, at: u32) {
+        if self.texts.contains(at) {
+            let text = &self.texts[at];
+            let (subject, queue) = text.parts();
+            self.outgoing.push(InterestChange::Text {
+                account: text.account,
+                subject,
+                queue,
+                weight: text.announced_weight,
+            });
         }
     }
 

@@ -447,6 +447,15 @@ impl ClientSubscriptions {
         Some((entry.account, subject, queue))
     }
 
+    /// Returns the account, subject and queue group of each subscription.
+    pub(super) fn all(&self) -> impl Iterator<Item = (AccountId, &[u8], &[u8])> {
+        let entries = self
+            .subscriptions
+            .iter()
+            .map(|it| &self.subjects[it.1.subject]);
+        entries.map(|it| (it.account, it.parts().0, it.parts().1))
+    }
+
     /// Adds or removes the subscription `id` of the accepted leaf with the id `cid`.
     pub(super) fn count_leaf(
         &mut self,

@@ -13,8 +13,9 @@ use std::rc::Rc;
 
 use super::client_changes::ClientChange;
 use super::offers::{Holder, Offers};
+use super::shadows::route_sid;
 use super::subs::{LEAF_MARK, is_behind_leaf};
-use super::{ConnKey, Interest, Sub, SubId};
+use super::{ConnKey, ConnSubs, Interest, Sub, SubId};
 use crate::proto::route::{IMPORTERS_ORIGIN, write};
 use crate::subject::is_loop_subject;
 
@@ -51,13 +52,48 @@ pub(super) struct LeafInterest {
 }
 
 impl Interest {
-    /// Starts collecting the interest that leaf connections learn. Must be called before any
-    /// subscription is added.
+    /// Starts collecting the interest that leaf connections learn.
+    ///
+    /// # Cost
+    /// Linear in the subscriptions of the cluster. Only an operator can cause this, and only once.
     pub(crate) fn collect_for_leaves(&mut self, has_routes: bool) {
-        self.leaves = Some(Box::new(LeafInterest {
+        let leaves = self.leaves.insert(Box::new(LeafInterest {
             has_routes,
             ..LeafInterest::default()
         }));
+        for interest in self.clients.iter().flat_map(|it| it.all()) {
+            leaves.offers.count(interest, Holder::SERVER, 1);
+        }
+        let of_routes = self.subs.iter().filter(|it| it.1.is_local()).map(|it| it.0);
+        for id in Vec::from_iter(of_routes) {
+            // Only the subscriptions of a leaf need the id of their connection.
+            self.pass_on(0, id, None);
+        }
+    }
+
+    /// Queues all subscriptions for a shard for servers that has started late. `subs_of` returns
+    /// those of a connection.
+    ///
+    /// # Cost
+    /// Linear in their number. Only an operator can cause this, and only once.
+    pub(crate) fn introduce<'a>(&mut self, subs_of: impl Fn(ConnKey) -> &'a ConnSubs) {
+        let was_alone = self.announced.is_none();
+        let announced = self.announced.get_or_insert_default();
+        announced.repeat_all();
+        let changes = self.client_changes.get_or_insert_default();
+        for (id, sub) in self.subs.iter().filter(|it| it.1.is_local()) {
+            let (account, subject, queue) =
+                (sub.announced_account(), sub.subject(), sub.queue_name());
+            if was_alone {
+                announced.add_later(&self.hashes, account, subject, queue);
+            }
+            let sid = if sub.parent().is_some() {
+                &route_sid(id)[..]
+            } else {
+                sub.sid()
+            };
+            changes.start(account, subs_of(sub.conn()).cid(), sid, subject, queue);
+        }
     }
 
     /// Returns the interest that leaf connections learn, if this shard collects it.

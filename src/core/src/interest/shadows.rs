@@ -37,7 +37,7 @@ impl Shadows {
 }
 
 /// Returns a sid that distinguishes a shadow on the shard for routes. No client can send it.
-fn route_sid(id: SubId) -> [u8; 5] {
+pub(super) fn route_sid(id: SubId) -> [u8; 5] {
     let [a, b, c, d] = id.0.to_le_bytes();
     [b' ', a, b, c, d]
 }

@@ -39,6 +39,9 @@ pub enum Control {
     Configure(Arc<ShardConfig>, Rollout),
     /// Starts connecting to peer servers. Sent only to the shard that owns the routes.
     StartRoutes(RouteServices),
+    /// Begins to work with the spare shard. The next new options count as applied when it has the
+    /// interest of this one.
+    JoinSpare,
     /// Reports the addresses of a name of other servers, or why it has none.
     Resolved(DialId, Result<Vec<SocketAddr>, String>),
     /// Reports the result of an attempt to connect to another server.
@@ -103,6 +106,7 @@ impl Control {
             // connection arrives under the options that it had.
             Control::Configure(..)
             | Control::CheckCertificates
+            | Control::JoinSpare
             | Control::KeepClosed(_)
             | Control::CloseSurplus(_)
             | Control::CloseClients(_)
@@ -111,6 +115,11 @@ impl Control {
             _ => engine.is_halted(),
         }
     }
+}
+
+/// Returns the handles without that of a spare shard that does not run.
+pub fn started(shards: &[Handle<Control>]) -> &[Handle<Control>] {
+    &shards[..shards.partition_point(Handle::is_started)]
 }
 
 /// Request to a shard for the inboxes of its imported requests. A consumer needs them to notice

@@ -65,11 +65,12 @@ pub(super) struct ShardLanes {
 }
 
 impl ShardLanes {
-    /// Wraps the inter-shard queues belonging to shard `own`.
-    pub(super) fn new(own: u16, rings: rings::Lanes<Batch>) -> Self {
+    /// Wraps the inter-shard queues belonging to shard `own`. `shards` was the argument of
+    /// [`configs`].
+    pub(super) fn new(own: u16, shards: usize, rings: rings::Lanes<Batch>) -> Self {
         ShardLanes {
             own,
-            entries: Lane::ALL.map(|lane| entries(lane, rings.shards().into())),
+            entries: Lane::ALL.map(|lane| entries(lane, shards)),
             rings,
             trim: TrimTimer::default(),
         }
@@ -253,8 +254,8 @@ mod tests {
             thread_name: "lanes".to_owned(),
             lanes: configs(3),
         };
-        let make = |id: ShardId, rings| TestShard {
-            lanes: ShardLanes::new(id.0, rings),
+        let make = |id: ShardId, rings: rings::Lanes<Batch>| TestShard {
+            lanes: ShardLanes::new(id.0, rings.shards().into(), rings),
             is_stopping: false,
         };
         rings::start(config, make).unwrap()

@@ -94,6 +94,8 @@ struct ShardService {
     events: Option<EventSender>,
     /// Handles of all shards if this one owns the links.
     shards: Vec<gnatsd_shards::Handle<Control>>,
+    /// Whether the spare shard may still lack older interest of this one.
+    is_joining: bool,
 }
 
 impl ShardService {
@@ -101,7 +103,7 @@ impl ShardService {
     fn new(
         engine: Engine,
         config: &Arc<ShardConfig>,
-        (lanes, moves): (gnatsd_shards::Lanes<Batch>, MovePort),
+        (lanes, moves): (ShardLanes, MovePort),
         clock: Clock,
         counts: Arc<OpenCounts>,
         memory: Arc<ClientMemory>,
@@ -111,7 +113,7 @@ impl ShardService {
         let sizes = Sizes::new(config.engine.limits.payload_bytes_max);
         ShardService {
             planted: PlantedPanic::from_env(engine.shard()),
-            lanes: ShardLanes::new(engine.shard(), lanes),
+            lanes,
             sockets: Sockets::new(counts, shard, sizes),
             services: Services {
                 config: LiveConfig::new(config),
@@ -134,6 +136,7 @@ impl ShardService {
             turn_cause: TurnCause::default(),
             events: None,
             shards: Vec::new(),
+            is_joining: false,
         }
     }
 
@@ -340,6 +343,14 @@ impl ShardService {
         engine.poll_config(&mut edge, now);
     }
 
+    /// Reports that the options are applied, if they are.
+    fn finish_rollout(&mut self) {
+        self.is_joining = self.is_joining && !self.engine.has_announced();
+        if !self.is_joining && self.engine.is_configured() {
+            self.services.config.finish();
+        }
+    }
+
     /// Carries out a request of the system account.
     fn serve_system(&mut self, io: &mut impl Io, request: SystemControl) {
         let (engine, mut edge, now) = self.parts(io);
@@ -520,6 +531,10 @@ impl Service for ShardService {
                 engine.prepare_reconfiguration(&mut edge, now);
                 self.services.config.receive(&config, rollout);
             }
+            Control::JoinSpare => {
+                engine.join_spare();
+                self.is_joining = true;
+            }
             Control::StartRoutes(routes) => {
                 edge.services.routes = Some(routes);
                 engine.start_routes(now);
@@ -600,8 +615,8 @@ impl Service for ShardService {
             self.pace.record(now, budget, took);
         }
         // The log line about the end of a reload follows all others of it.
-        if self.services.config.is_unfinished() && self.engine.is_configured() {
-            self.services.config.finish();
+        if self.services.config.is_unfinished() {
+            self.finish_rollout();
         }
         if self.engine.has_freed_much() | self.handshakes.has_freed_much() {
             self.services.memory.request_release();

@@ -17,7 +17,7 @@ use gnatsd_core::port::PortKind;
 use gnatsd_shards::Handle;
 
 use super::config::ShardConfig;
-use super::control::{Control, Rollout};
+use super::control::{Control, Rollout, started};
 use super::sockets::Socket;
 
 /// Sends new options to all shards.
@@ -25,6 +25,7 @@ use super::sockets::Socket;
 /// The returned channel disconnects once the options have been applied to all open connections.
 /// Only clients with a bcrypt check still in progress may keep their old permissions for longer.
 pub fn roll_out(shards: &[Handle<Control>], config: &Arc<ShardConfig>) -> Receiver<Infallible> {
+    let shards = started(shards);
     let (running, is_done) = bounded(0);
     let rollout = Rollout::new(shards, running);
     for shard in shards {

@@ -20,6 +20,9 @@ pub struct Setup {
     /// Total number of shards in the server, at most [`SHARDS_MAX`].
     pub shards: u16,
     /// Shard that owns the routes to other servers. `None` if the server is not in a cluster.
+    ///
+    /// If it equals `shards`, it is a spare one, which [may
+    /// join](crate::engine::Engine::join_spare) later.
     pub cluster_shard: Option<u16>,
     /// Server options, shared by all shards.
     pub config: Arc<EngineConfig>,

@@ -75,13 +75,14 @@ pub(crate) struct Leaves {
 }
 
 impl Leaves {
-    /// Creates the owner, or returns `None` if the server has no block `leafnodes`.
-    pub(crate) fn new(parts: &mut Parts, seed: u64) -> Option<Box<Self>> {
+    pub(crate) fn new(parts: &mut Parts, seed: u64) -> Box<Self> {
         let config = &parts.cx.config;
         let mut dialler = Dialler::new(seed);
-        dialler.configure(config.leaves.as_ref()?, parts.cx.now);
+        if let Some(block) = &config.leaves {
+            dialler.configure(block, parts.cx.now);
+        }
         parts.interest.collect_for_leaves(config.cluster.is_some());
-        Some(Box::new(Leaves {
+        Box::new(Leaves {
             sessions: BTreeMap::new(),
             accepted: BTreeMap::new(),
             announcer: Announcer::new(!seed),
@@ -92,7 +93,7 @@ impl Leaves {
             has_joined: false,
             relay: Relay::default(),
             payload_limits: BTreeMap::new(),
-        }))
+        })
     }
 
     /// Starts connecting to the hubs.

@@ -89,20 +89,28 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(own: u16, shards: u16, cluster_shard: Option<u16>) -> Self {
+        let places = shards + u16::from(cluster_shard == Some(shards));
         Peers {
             own,
             others: ShardSet::others(shards, own),
-            cluster_shard: cluster_shard.filter(|&shard| shard != own),
-            outbound: Outbound::new(shards),
-            inbox: Inbox::new(shards),
-            tickets: Tickets::new(shards),
-            notices: Notices::new(shards),
-            delayed: DelayedRecords::new(shards),
+            cluster_shard: cluster_shard.filter(|&shard| shard != own && shard != shards),
+            outbound: Outbound::new(places),
+            inbox: Inbox::new(places),
+            tickets: Tickets::new(places),
+            notices: Notices::new(places),
+            delayed: DelayedRecords::new(places),
             rounds: Rounds::default(),
             congested: ShardSet::NONE,
             room_requests: [ShardSet::NONE; 2],
             interest_buffer: Batch::default(),
         }
+    }
+
+    /// Adds the spare shard, as the one for other servers.
+    pub(crate) fn join_spare(&mut self) {
+        let spare = self.others.iter().count() as u16 + 1;
+        self.others.insert(spare);
+        self.cluster_shard = Some(spare);
     }
 
     /// Returns all shards except this one.
