@@ -43,11 +43,11 @@ def script(name: str, *scripts: str) -> Job:
     return Job(name, WAITS, "\n".join(f"scripts/{it} {SERVER}" for it in scripts), needs=("release", "tools"))
 
 
-def suite(name: str, *runs: str, places: int = 1) -> Job:
+def suite(name: str, *runs: str, places: int = 1, before: str = "") -> Job:
     """Returns a job that tests the release build from outside. Each run is a program in SUITES with its arguments."""
     programs = [run.split(" ", 1) for run in runs]
     lines = [f"python3 {SUITES}/{program} --server {SERVER} {arguments}" for program, arguments in programs]
-    commands = "\n".join(["source target/tools/peers", *lines])
+    commands = "\n".join(["source target/tools/peers", before, *lines])
     return Job(name, WAITS, commands, ("release", "tools"), places, only_with=f"{SUITES}/{programs[0][0]}")
 
 
@@ -112,6 +112,9 @@ JOBS = [
     # The pages need the newest nats-server, and not that of Debian.
     Job("pages", WAITS, f'PATH="$PWD/target/tools:$PATH" scripts/pages {SERVER}', ("release", "tools")),
     suite("leaves", "scenarios/leafnodes/run.py --jobs 4 -- --cores 4"),
+    # That suite has nats-server 2.9 and 2.15 as leaf and as hub. Here 2.12 takes the place of 2.15.
+    suite("leaves-2.12", "scenarios/leafnodes/run.py --jobs 4 --only '^(messages|queues)/.*@(leaf|hub)' -- --cores 1",
+          before='export NATS_NEWEST="$NATS_2_12"'),
     # The other scenarios need resolvers that this server refuses.
     suite("jwt", *(f"scenarios/jwt/run.py --only '^(?!.*/(cache|url)-)' --jobs 4 -- {extra}" for extra in BOTH)),
     suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",

@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::leaves::{hub_conf, leaf_conf};
+use super::leaves::{hub_conf, leaf_conf, wait_leaves};
 use super::metrics;
 use crate::callout;
 use crate::jetstream::{fill, login, request};
@@ -47,7 +47,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 31] = [
+const CASES: [(&str, Case); 33] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -65,6 +65,8 @@ const CASES: [(&str, Case); 31] = [
     ("member_missing", member_missing),
     ("route_down", route_down),
     ("remote_down", remote_down),
+    ("hub_silent", hub_silent),
+    ("messages_dropped", messages_dropped),
     ("certificate_expired", |cause| certificate(cause, -2)),
     ("account_unserved", account_unserved),
     ("storage_limit", |cause| limit(cause, "max_file: LIMIT", "")),
@@ -370,6 +372,30 @@ fn remote_down(cause: &str) {
     watched.expect(cause, Effect::None);
     let _hub = with_conf(&hub_conf(port)).start();
     watched.expect_end(cause);
+}
+
+fn hub_silent(cause: &str) {
+    let port = reserve_port();
+    let hub = with_conf(&hub_conf(port)).start();
+    let watched = Watched::start(with_conf(
+        &(leaf_conf("", port, "$G") + "ping_interval: '1s', ping_max: 999"),
+    ));
+    wait_leaves(&watched.server, 1);
+    hub.signal(Signal::STOP);
+    watched.expect(cause, Effect::None);
+    hub.signal(Signal::CONT);
+    watched.expect_end(cause);
+}
+
+fn messages_dropped(cause: &str) {
+    let port = reserve_port();
+    let watched = Watched::start(with_conf(&hub_conf(port)));
+    let mut leaf = RawClient::connect(([127, 0, 0, 1], port).into());
+    leaf.send("CONNECT {}\r\nLMSG a $JS.API.STREAM.DELETE.S 0\r\n\r\n");
+    watched.expect(cause, Effect::None);
+    if *AWAITS_LATE_ENDS {
+        watched.expect_end(cause);
+    }
 }
 
 /// Uses a certificate that has this many days left.

@@ -8,7 +8,7 @@ use gnatsd_sim::{MUTANTS, Moment, Options, Search, Summary, mutant_named, run, r
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
-       gnatsd-sim --clusters | --leaves | --accounts | --pressure [--seeds N | --seed N [--trace]] [--mutant NAME]
+       gnatsd-sim --clusters | --leaves | --accounts | --pressure | --slow-lines [--seeds N | --seed N [--trace]] [--mutant NAME]
        gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
@@ -22,6 +22,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --leaves       like --clusters, with trees of leaf nodes
   --accounts     simulate accounts with imports and mappings, on 1 to 3 servers
   --pressure     simulate replies through imports for a slow requester
+  --slow-lines   simulate bursts over a slow or stuck line between servers
   --shards N     so many shards instead of what the seed says
   --split        give all shards the smallest work budget
   --moves        move connections between the shards at random steps
@@ -85,6 +86,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--moves" => args.options.moves = true,
             "--accounts" => args.options.accounts = true,
             "--pressure" => args.options.pressure = true,
+            "--slow-lines" => args.options.slow_lines = true,
             "--split" => args.options.split = true,
             "--trace" => args.options.trace = true,
             "--mutants" => args.all_mutants = true,
@@ -119,6 +121,9 @@ fn check_combination(args: &Args) -> Result<(), String> {
         );
     }
     let is_other = options.clusters || options.accounts || args.search || args.all_mutants;
+    if options.slow_lines && (is_other || is_for_one_server || options.pressure) {
+        return Err("--slow-lines combines only with --split, --moves and --mutant".into());
+    }
     if options.pressure && (is_other || options.split || options.stop.or(options.reload).is_some())
     {
         return Err("--pressure combines only with --shards and --mutant".into());

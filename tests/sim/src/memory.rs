@@ -56,6 +56,8 @@ pub(crate) type Usage = [usize; OWNERS.len()];
 pub(crate) struct Accounts {
     /// Length in bytes of the longest operation that a client has sent.
     operation_bytes: usize,
+    /// Bytes above `max_pending` that a server may have while it holds its publishers.
+    pub(crate) room_for_holds: usize,
     /// Whether the operations of clients are long enough for some shard to share their bodies.
     has_shared_messages: bool,
     /// Number of queue subscriptions that clients have sent. A batch names the groups of a message.
@@ -181,7 +183,7 @@ impl Accounts {
             shard,
             "pending data",
             held.pending,
-            self.pending_bytes_max(limits),
+            self.pending_bytes_max(limits) + self.room_for_holds,
         );
         // The first and the last chunk may be almost empty. An idle connection has no chunks.
         let mut unused = if held.pending == 0 { 0 } else { 512 * KIB };

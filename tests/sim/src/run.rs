@@ -63,6 +63,7 @@ fn flags(options: &Options) -> String {
         .chain(options.leaves.then(|| " --leaves".to_owned()))
         .chain(accounts)
         .chain(options.pressure.then(|| " --pressure".to_owned()))
+        .chain(options.slow_lines.then(|| " --slow-lines".to_owned()))
         .chain(mutant)
         .chain(shards)
         .chain(split)
@@ -91,6 +92,8 @@ impl Runner {
         let stacks = &mut self.stacks;
         let result = if options.accounts {
             accounts::run(seed, options, stacks)
+        } else if options.slow_lines {
+            crate::cluster::run_slow_line(seed, options, stacks).map_err(|finding| vec![finding])
         } else if options.pressure {
             pressure::run(seed, options).map_err(|finding| vec![finding])
         } else if options.clusters {

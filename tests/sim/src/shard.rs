@@ -317,6 +317,9 @@ impl ShardEdge<'_> {
         }
         // The list is expensive. Routes that end are removed from it at once.
         let stats = self.owns_routes.then(|| engine.stats());
+        if let Some(count @ 1..) = stats.map(|it| it.dropped_at_leafnodes) {
+            shared.routes.drops = (count, !engine.drops().is_empty());
+        }
         if stats.is_some_and(|it| it.routes + it.leaves != shared.routes.registered.len() as u64) {
             let routes = other_servers(engine).map(|(it, id)| (it.cid as usize - 1, id));
             shared.routes.update(routes.collect());

@@ -115,6 +115,8 @@ pub(crate) struct RouteState {
     pub(crate) registered: Vec<(SocketId, String)>,
     /// Number of times that `registered` has changed.
     pub(crate) changes: u64,
+    /// Number of messages that leaf connections have dropped, and whether a page would show it.
+    pub(crate) drops: (u64, bool),
 }
 
 impl RouteState {

@@ -46,6 +46,8 @@ pub struct Options {
     pub accounts: bool,
     /// Whether to simulate a service that answers faster than its requester reads.
     pub pressure: bool,
+    /// Whether to simulate bursts over a slow line between servers.
+    pub slow_lines: bool,
     /// Whether to print every step of the simulation.
     pub trace: bool,
     /// Whether all shards have the smallest work budget, which suspends long operations at every

@@ -29,6 +29,7 @@ const RECONNECT_DEFAULT: Duration = Duration::from_secs(1);
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
     keys: &["leafnodes", "leaf"],
     about: "Accepts leaves, and dials hubs.",
+    change: Change::Live,
     inside: Some(|key| block::option_name(&[BLOCK], key)),
     is_unset: |value| values::is_zero_value(value) || values::is_disabled(value),
     effect: Effect::Read(read_block),

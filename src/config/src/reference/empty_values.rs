@@ -28,6 +28,9 @@ fn file_around(path: &str) -> String {
             )
         }
         "leafnodes.remotes" => "leaf { remotes: [{url: 'nats://h', @ }] }".into(),
+        "leafnodes.remotes.proxy" => {
+            "leaf { remotes: [{url: 'ws://h', proxy { URL: 'http://p:1', @ } }] }".into()
+        }
         "cluster" => "cluster { port: 1, @ }".into(),
         "websocket" => "websocket { port: 1, no_tls: true, @ }".into(),
         "accounts.NAME" => account("@"),

@@ -88,6 +88,10 @@ pub(super) fn file(path: &str, entry: &str) -> String {
         Some(("accounts", inner)) => account_file(inner, entry),
         Some(("mappings", _)) => format!("mappings {{ a: {{\n{entry}\nDEST: b, WEIGHT: 1 }} }}"),
         Some((_, "remotes")) => format!("leaf {{ remotes: [{{\n{entry}\nURL: 'nats://h' }}] }}"),
+        Some((_, "remotes.proxy")) => file(
+            "leafnodes.remotes",
+            &format!("proxy {{\n{entry}\nURL: 'http://p:1' }}"),
+        ),
         Some((_, "users")) => user(entry),
         Some((_, "limits.batch")) => file("jetstream.limits", &format!("batch {{\n{entry}\n}}")),
         Some((outer, inner)) => file(outer, &format!("{inner} {{\n{entry}\n}}")),

@@ -465,6 +465,9 @@ impl Announced {
     }
 
     /// Marks all interest to be announced again. That changes nothing on a shard that knows it.
+    ///
+    /// # Cost
+    /// Linear in the number of subjects. Only an operator can cause this, and only once.
     pub(super) fn repeat_all(&mut self) {
         let literals = self
             .literals

@@ -18,6 +18,8 @@ const CREATED_KEY: &str = "_nats.origin.created";
 
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
+/// End of the place of a copy in memory.
+const IN_MEMORY: &str = "-memory";
 
 /// Number of consumers for mirrors and sources that no limit for consumers counts.
 pub(crate) const FEEDING_CONSUMERS: usize = 1024;
@@ -184,13 +186,23 @@ impl ConsumerConfig {
 
     /// Names the place of a mirror or source. A stream that is created anew has the same one, and
     /// no two streams have it at the same time.
-    pub fn set_copy_place(&mut self, place: String) {
-        self.metadata.insert(PLACE_KEY.into(), place);
+    pub fn set_copy_place(&mut self, place: String, is_in_memory: bool) {
+        self.metadata.insert(
+            PLACE_KEY.into(),
+            place + if is_in_memory { IN_MEMORY } else { "" },
+        );
     }
 
     /// Returns the argument of [`set_copy_place`](Self::set_copy_place), if it was called.
     pub fn copy_place(&self) -> Option<&String> {
         self.metadata.get(PLACE_KEY).filter(|_| self.sourcing)
+    }
+
+    /// Returns whether two copies in memory ask for one name. Only their places tell them apart.
+    pub fn is_rival_of(&self, other: &Self) -> bool {
+        self.copy_place()
+            .zip(other.copy_place())
+            .is_some_and(|(own, other)| own != other && own.ends_with(IN_MEMORY))
     }
 
     /// Sets the acknowledgement policy for the consumer of a mirror or source. A work queue or

@@ -20,9 +20,14 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Writes the part of the reply subject that all deliveries of a consumer have.
     #[inline]
-    fn start_reply(&mut self, start: &str, stream: &str, consumer: &str) {
+    fn start_reply(&mut self, context: &Context<'_>, consumer: &str) {
         self.reply.clear();
-        for part in [start, stream, ".", consumer] {
+        for part in [
+            context.account().ack_start(),
+            &context.stream().name,
+            ".",
+            consumer,
+        ] {
             self.reply.extend_from_slice(part.as_bytes());
         }
         self.reply_start = self.reply.len();
@@ -130,11 +135,7 @@ impl Consumer {
         context: &mut Context<'_>,
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
-        scratch.start_reply(
-            context.account().ack_start(),
-            &context.stream().name,
-            &self.config().name,
-        );
+        scratch.start_reply(context, &self.config().name);
         if std::mem::take(&mut self.may_skip) && self.config().feeds_copy() {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.

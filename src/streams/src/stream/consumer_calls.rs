@@ -90,6 +90,10 @@ impl ConsumerCalls<'_> {
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
         {
             refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
+            refuse_if(
+                config.is_rival_of(self.consumer(id).config()),
+                ApiError::CONSUMER_NAME_IN_USE,
+            )?;
             self.make_way(id, &mut config)?;
         } else if let Some(id) = existing {
             return Ok(Created {

@@ -11,6 +11,7 @@
 //!            interest:     checks what the servers of a tree know of each other
 //!            liveness:     checks that routes stay open and come back
 //!            stage:        lends the servers to a simulation with other clients
+//!            slow_line:    sends bursts over a slow line, on a stage
 //! ```
 //!
 //! Each server has real engines, and its own lanes and sockets. One schedule chooses among the
@@ -28,6 +29,7 @@ mod plan;
 mod process;
 mod promises;
 mod rests;
+mod slow_line;
 mod stage;
 mod timeline;
 mod traffic;
@@ -54,6 +56,7 @@ use network::Network;
 use plan::{Event, HOSTS_MAX, Plan, SHARDS_MAX};
 use process::{Process, ProcessId};
 use rests::Rest;
+pub(crate) use slow_line::run_slow_line;
 pub(crate) use stage::{Cue, Stage};
 
 /// Maximum number of steps before a simulation is considered livelocked.

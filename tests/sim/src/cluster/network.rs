@@ -139,6 +139,8 @@ pub(super) struct Network {
     blocked_until: [[Time; HOSTS_MAX]; HOSTS_MAX],
     /// For each host, the delay of its connections. The greater delay of two hosts counts.
     latencies: [Duration; HOSTS_MAX],
+    /// The host with a slow line, and the bytes that pass it in each direction within its delay.
+    slow_line: Option<(HostId, usize)>,
     /// For each host, whether it has no power. Such a host does not refuse connections.
     pub(super) is_off: [bool; HOSTS_MAX],
 }
@@ -149,10 +151,17 @@ impl Network {
         Network {
             links: Vec::new(),
             links_total: 0,
+            slow_line: None,
             blocked_until: [[Time::ZERO; HOSTS_MAX]; HOSTS_MAX],
             latencies: std::array::from_fn(|_| Duration::from_micros(*rng.pick(micros))),
             is_off: [false; HOSTS_MAX],
         }
+    }
+
+    /// Lets the connections of a host carry only `bytes` in each `period`.
+    pub(super) fn slow_down(&mut self, host: HostId, bytes: usize, period: Duration) {
+        self.latencies[host] = period;
+        self.slow_line = Some((host, bytes));
     }
 
     pub(super) fn latency(&self, a: HostId, b: HostId) -> Duration {
@@ -262,6 +271,21 @@ impl Network {
         match self.next_transfer(link, from, now) {
             Some(Transfer::Reset) => sender.socket_mut().kill(),
             Some(Transfer::Eof) => receiver.socket_mut().is_closed = true,
+            Some(Transfer::Data)
+                if self
+                    .slow_line
+                    .is_some_and(|it| [sender.host, receiver.host].contains(&it.0)) =>
+            {
+                let bytes = self.slow_line.map_or(0, |it| it.1);
+                let (mut data, room) = (
+                    Vec::new(),
+                    bytes.saturating_sub(receiver.socket().outgoing.len()),
+                );
+                sender.socket_mut().read(room, &mut data);
+                receiver.socket_mut().outgoing.extend(data);
+                receiver.socket_mut().arrive(bytes);
+                self.links[at].ends[from].arrives_at = None;
+            }
             Some(Transfer::Data) => {
                 if receiver.socket().outgoing.is_empty() {
                     let data = std::mem::take(&mut sender.socket_mut().to_client);

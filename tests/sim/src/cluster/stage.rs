@@ -33,7 +33,9 @@ pub(crate) enum Cue {
 
 /// One server without routes, or a cluster whose routes never fail.
 pub(crate) struct Stage<'a> {
-    cluster: Cluster<'a>,
+    pub(super) cluster: Cluster<'a>,
+    /// Whether publishers may wait for a slow line, so that an idle cluster is not at rest.
+    pub(super) is_congested: bool,
     actors: Vec<Actor>,
     due: Vec<(usize, usize)>,
 }
@@ -45,9 +47,21 @@ impl<'a> Stage<'a> {
         (servers, clients): (usize, usize),
         options: &Options,
         stacks: &'a mut Vec<DefaultStack>,
+        configure: impl FnMut(&mut EngineConfig),
+    ) -> Self {
+        let plan = Plan::with_hosts(&mut rng, servers);
+        Stage::with_plan(rng, (plan, clients), options, stacks, configure)
+    }
+
+    /// Works like [`new`](Self::new) for the servers of a plan.
+    pub(super) fn with_plan(
+        rng: Rng,
+        (mut plan, clients): (Plan, usize),
+        options: &Options,
+        stacks: &'a mut Vec<DefaultStack>,
         mut configure: impl FnMut(&mut EngineConfig),
     ) -> Self {
-        let mut plan = Plan::with_hosts(&mut rng, servers);
+        let servers = plan.hosts.len();
         plan.severity = Severity::Healthy;
         let mut cluster = Cluster::with_plan(rng, plan, options, stacks);
         let (shards, others) = (HOSTS_MAX * SHARDS_MAX, LINK_ACTORS + clients);
@@ -65,6 +79,7 @@ impl<'a> Stage<'a> {
         Stage {
             cluster,
             actors: Vec::new(),
+            is_congested: false,
             due: Vec::new(),
         }
     }
@@ -111,7 +126,7 @@ impl<'a> Stage<'a> {
         actors.extend(due.iter().map(|&direction| cluster.link_actor(direction)));
         actors.extend(clients.iter().map(|at| Actor::Client(LINK_ACTORS + at)));
         let cue = match (!actors.is_empty()).then(|| cluster.schedule.pick(actors)) {
-            None => cluster.rest_or_wait(),
+            None => cluster.rest_or_wait(self.is_congested),
             Some(Actor::Client(at)) if at >= LINK_ACTORS => {
                 cluster.count_step();
                 Cue::Client(at - LINK_ACTORS)
@@ -140,9 +155,9 @@ impl<'a> Stage<'a> {
 
 impl Cluster<'_> {
     /// Moves the clock of an idle cluster to the next timer, unless all work is done.
-    fn rest_or_wait(&mut self) -> Cue {
+    fn rest_or_wait(&mut self, is_congested: bool) -> Cue {
         let next = self.next_timer();
-        if next.is_none_or(|time| time > self.now + SHORT_TIMER) {
+        if !is_congested && next.is_none_or(|time| time > self.now + SHORT_TIMER) {
             self.record_rest();
             if self.rests.last().is_some_and(|rest| rest.is_whole) {
                 self.schedule.change();

@@ -78,3 +78,18 @@ fn a_seed_of_a_cluster_replays_exactly_with_and_without_a_trace() {
         assert_eq!(first.unwrap(), second.unwrap(), "seed {seed}");
     }
 }
+
+#[test]
+fn slow_line_loses_nothing_and_stuck_line_shows_its_drops() {
+    let options = Options {
+        slow_lines: true,
+        ..Options::default()
+    };
+    let summary = crate::run_many(1, by_tier(20, 300), 2, 3, &options);
+    let failures = Vec::from_iter(summary.failures.iter().map(ToString::to_string));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(
+        summary.tally.copies < summary.tally.messages,
+        "no line was stuck"
+    );
+}

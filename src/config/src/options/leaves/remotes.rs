@@ -115,7 +115,8 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let path = text(value)?;
-            draft.file = (!path.is_empty()).then(|| RemoteLogin::CredentialsFile(with_home(path)));
+            draft.file =
+                (!path.is_empty()).then(|| RemoteLogin::CredentialsFile(with_variables(path)));
             Ok(())
         }),
         #[cfg(test)]
@@ -463,10 +464,17 @@ fn subject(text: &str) -> Result<String, Reason> {
     Err(Reason::Leaf(format!("{text:?}: {why}")))
 }
 
-/// Replaces `~` at the start of a path, as nats-server does for credentials.
-fn with_home(path: &str) -> String {
-    match (path.strip_prefix("~/"), std::env::var("HOME")) {
-        (Some(rest), Ok(home)) => format!("{home}/{rest}"),
-        _ => path.to_owned(),
-    }
+/// Replaces `~`, `$NAME` and `${NAME}` between the slashes of a path, as nats-server does for
+/// credentials. A variable that is not set stays.
+fn with_variables(path: &str) -> String {
+    let parts = path.split('/').enumerate().map(|(at, part)| {
+        let name = if (at, part) == (0, "~") {
+            Some("HOME")
+        } else {
+            part.strip_prefix('$')
+        };
+        name.and_then(|it| std::env::var(it.trim_matches(['{', '}'])).ok())
+            .unwrap_or_else(|| part.to_owned())
+    });
+    Vec::from_iter(parts).join("/")
 }

@@ -88,6 +88,12 @@ impl Connections {
         }
     }
 
+    /// Records the drop of one message that is too large.
+    #[cold]
+    pub(crate) fn count_oversized(&mut self, cx: &mut Context, key: ConnKey, subject: &[u8]) {
+        self.count_drop(cx, key, DropReason::TooLarge, 1, subject);
+    }
+
     /// Returns the connections that have dropped messages last.
     pub(crate) fn drops(&self) -> &VecDeque<Drops> {
         &self.drops

@@ -205,7 +205,7 @@ impl<'a> Arrival<'a> {
             return false;
         }
         if !self.fits(routed, len) {
-            connections.count_drop(cx, self.key, DropReason::TooLarge, 1, subject);
+            connections.count_oversized(cx, self.key, subject);
             return false;
         }
         // The answer of a service would be a request with the rights of that service.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Leaves;
 use crate::engine::parts::Parts;
-use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
 
 /// Most servers whose limits are remembered.
@@ -30,9 +29,7 @@ impl Leaves {
         else {
             return;
         };
-        parts
-            .connections
-            .count_drop(&mut parts.cx, key, DropReason::TooLarge, 1, b"");
+        parts.connections.count_oversized(&mut parts.cx, key, b"");
         if let Some(limit) = largest.checked_sub(1) {
             if self.payload_limits.len() >= LEARNED_MAX {
                 self.payload_limits.pop_first();

@@ -115,8 +115,11 @@ impl Sources {
                 reader.confirm(contents.positions().get(index).sequence, gate);
                 continue;
             }
-            let owner = identity(&self.account, contents);
-            let place = place(&self.account, contents);
+            let owner = reader::Owner {
+                identity: identity(&self.account, contents),
+                place: place(&self.account, contents),
+                is_in_memory: contents.directory().is_none(),
+            };
             let last = contents.store().last();
             let last_time = contents.store().last_time();
             let position = contents.positions().get(index);
@@ -128,7 +131,7 @@ impl Sources {
             } else if reader.is_mirror() || position.origin == Origin::Unknown {
                 position.origin.note_seen(last_time);
             }
-            reader.start(position, (&owner, place), &self.account, gate);
+            reader.start(position, &owner, &self.account, gate);
             starts += 1;
         }
     }

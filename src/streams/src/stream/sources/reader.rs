@@ -51,6 +51,15 @@ enum Confirmation {
     Acknowledgements,
 }
 
+/// The stream that keeps the copies.
+pub(super) struct Owner {
+    /// Text that tells it from other copies on any server, unless both are in memory.
+    pub(super) identity: String,
+    /// Text that tells it from all copies but those that it replaces.
+    pub(super) place: Option<String>,
+    pub(super) is_in_memory: bool,
+}
+
 /// One request for a consumer, and what that consumer has delivered.
 struct Attempt {
     /// Id of the subscriptions.
@@ -85,6 +94,8 @@ pub(super) struct SourceReader {
     retry_delay: Nanos,
     /// Whether a wait has been cut short since the last delivery, heartbeat or error.
     is_hurried: bool,
+    /// Whether a copy on another server has the usual name of the consumer.
+    has_rival: bool,
     /// Time of the last message, heartbeat or answer of the origin.
     heard_at: Option<Nanos>,
     /// Number of messages that the origin still has to deliver.
@@ -253,12 +264,11 @@ impl SourceReader {
         .publish(gate.events());
     }
 
-    /// Asks the origin for a new consumer. `owner` tells the copying stream from all others, and
-    /// `place` from all but those that it replaces.
+    /// Asks the origin for a new consumer.
     pub(super) fn start(
         &mut self,
         position: &SourcePosition,
-        (owner, place): (&str, Option<String>),
+        owner: &Owner,
         account: &Account,
         gate: &mut Gate,
     ) {
@@ -278,8 +288,12 @@ impl SourceReader {
         self.confirm(position.sequence, gate);
         let token = runtime.random_name(12);
         let (subject, mut config) = self.request(position, &token, runtime);
-        if let Some(place) = place.filter(|_| config.feeds_external_copy()) {
-            config.set_copy_place(self.digest(&place));
+        if let Some(place) = owner
+            .place
+            .as_ref()
+            .filter(|_| config.feeds_external_copy())
+        {
+            config.set_copy_place(self.digest(place), owner.is_in_memory);
         }
         let identity = position.origin.identity();
         let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
@@ -342,11 +356,12 @@ impl SourceReader {
     }
 
     /// Returns the name for the next request. That of a durable consumer outlasts a restart.
-    fn next_name(&self, owner: &str, runtime: &Runtime) -> String {
+    fn next_name(&self, owner: &Owner, runtime: &Runtime) -> String {
         let is_reused = self.confirmation != Confirmation::Acknowledgements;
         if is_reused && self.is_external() {
             // A mirror that becomes a source must keep its consumer.
-            format!("JS_SRC_{}", self.digest(owner))
+            let place = owner.place.as_ref().filter(|_| self.has_rival);
+            format!("JS_SRC_{}", self.digest(place.unwrap_or(&owner.identity)))
         } else if is_reused && !self.consumer.is_empty() {
             self.consumer.clone()
         } else {
@@ -447,6 +462,15 @@ impl SourceReader {
                     && error.err_code == ApiError::invalid_json("").err_code =>
             {
                 self.fall_back(account);
+            }
+            Some(error)
+                if error == ApiError::CONSUMER_NAME_IN_USE
+                    && !self.has_rival
+                    && self.is_external() =>
+            {
+                self.has_rival = true;
+                self.consumer.clear();
+                self.stop(account);
             }
             // At a start, the request can precede the subscription of the API. Until the consumer
             // exists, the origin keeps no message for it.

@@ -10,7 +10,6 @@ use crate::engine::Limits;
 use crate::engine::connections::Side;
 use crate::engine::deliver::Fanout;
 use crate::engine::peers::Envelope;
-use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
 use crate::proto::Run;
 use crate::proto::leaf::LINE_BYTES_MAX;
@@ -199,7 +198,7 @@ impl Fanout<'_> {
         let fits = body_len <= body_bytes_max && line_len <= LINE_BYTES_MAX;
         if !fits {
             self.connections
-                .count_drop(self.cx, key, DropReason::TooLarge, 1, message.subject);
+                .count_oversized(self.cx, key, message.subject);
         } else if body_len > LINE_BYTES_MAX
             && let Some(wire) = self.connections.wires().get(key)
         {
@@ -259,13 +258,9 @@ impl Fanout<'_> {
                 // Long names must not cost the other subscribers their message.
                 let len = line.len() + name.len() + SIZES_BYTES_MAX;
                 match place > 0 && len > form.line_bytes_max(&self.cx.config.limits) {
-                    true => self.connections.count_drop(
-                        self.cx,
-                        key,
-                        DropReason::TooLarge,
-                        1,
-                        message.subject,
-                    ),
+                    true => self
+                        .connections
+                        .count_oversized(self.cx, key, message.subject),
                     false => push_word(line, name),
                 }
             }

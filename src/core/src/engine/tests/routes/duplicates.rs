@@ -42,14 +42,16 @@ fn routes_get_a_ping_soon_and_then_every_30_seconds() {
     );
 }
 
+/// If only one direction works, the server that receives nothing closes the route.
 #[test]
-fn route_that_works_in_one_direction_only_is_closed() {
+fn route_is_stale_only_when_nothing_arrives() {
     let mut cluster = Cluster::alone();
     let route = join(&mut cluster, "TWO", 2);
     assert_eq!(
-        ping_times(&mut cluster, route, 63, "RMSG $G a 0\r\n\r\n"),
-        [1, 31]
+        ping_times(&mut cluster, route, 100, "RMSG $G a 0\r\n\r\n"),
+        [1, 31, 61, 91]
     );
+    assert_eq!(ping_times(&mut cluster, route, 83, ""), [21, 51]);
     let shard = cluster.cluster_shard(0);
     assert_eq!(shard.ended(route), Some(StaleConnection));
     assert_eq!(
