@@ -125,6 +125,22 @@ groups:
           summary: "{{ $labels.server_id }}: The connection to a hub is down{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Local clients and streams keep working. Check the hub, the network and the login."
 
+      - alert: GnatsdHubSilent
+        expr: gnatsd_health_cause{cause="hub_silent"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A hub does not answer{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Check the hub and the network. The connection is opened again after ping_max PINGs."
+
+      - alert: GnatsdMessagesDropped
+        expr: gnatsd_health_cause{cause="messages_dropped"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A connection to another server has dropped messages{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Check that server and its line, and give both servers the same max_payload."
+
       - alert: GnatsdCertificateExpired
         expr: gnatsd_health_cause{cause="certificate_expired"} == 1
         for: 0m

@@ -1,9 +1,11 @@
 //! The store directory: opens it, and derives the default limits from it.
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::LazyLock;
 
 use gnatsd_config::{JetStreamOptions, Prepared};
 use gnatsd_host::system_memory;
@@ -14,6 +16,9 @@ use log::{info, warn};
 
 use super::disk::RealDisk;
 use super::place::Place;
+
+/// See [`Site::run_id`]. The keys of the hasher are random bytes of the system.
+static RUN_ID: LazyLock<String> = LazyLock::new(|| RandomState::new().hash_one(()).to_string());
 
 /// Memory in bytes that is assumed if the system does not tell its size.
 const UNKNOWN_MEMORY_BYTES: usize = 256 * 1024 * 1024;
@@ -91,6 +96,7 @@ impl Store {
             limits: own.limits,
             site: Site {
                 server_name: prepared.options.server_name.clone().unwrap_or_default(),
+                run_id: RUN_ID.clone(),
                 has_leaves: prepared.options.leaves.is_some(),
                 has_long_acks: prepared.options.has_long_acks,
             },

@@ -99,7 +99,6 @@ impl Changes {
         self.value("port", &old.port, port);
         self.compare_fixed(old, new);
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
-        self.compare_log_lines(old, new);
         self.value("max_connections", &old.max_connections, max_connections);
         self.compare_logins(&old.authorization, authorization);
         self.compare_accounts(&old.accounts, accounts);
@@ -195,6 +194,7 @@ impl Changes {
     }
 
     fn compare_logs(&mut self, old: &Options, new: &Options) {
+        self.compare_log_lines(old, new);
         let (was, is) = (old.error_reports, new.error_reports);
         self.value("connect_error_reports", &was.connect, &is.connect);
         self.value("reconnect_error_reports", &was.reconnect, &is.reconnect);

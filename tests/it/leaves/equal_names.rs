@@ -72,3 +72,52 @@ fn copies_in_memory_each_get_all_messages_of_an_interest_stream() {
         });
     }
 }
+
+const PULL: &str = "PUB $JS.API.CONSUMER.MSG.NEXT.M.c r 0\r\n\r\n";
+
+#[test]
+fn mirrors_of_cloned_sites_keep_their_consumers_and_acknowledgements_apart() {
+    let hub = hub(
+        Driver::Epoll,
+        "",
+        "jetstream { store_dir: '@DIR@/store', domain: hub }",
+    )
+    .start();
+    let mut office = login(&hub, "");
+    create(&mut office, &json!({"name": "S", "retention": "interest"}));
+    let mirror = json!({"name": "M", "mirror": {"name": "S", "external": {"api": "$JS.hub.API"}}});
+    let mut edges =
+        ["north", "south"].map(|it| edge(&hub, "nats-0", "", &format!("cluster {{ name: {it} }}")));
+    for (_, client) in &mut edges {
+        create(client, &mirror);
+        request(
+            client,
+            "$JS.API.CONSUMER.CREATE.M.c",
+            r#"{"stream_name":"M","config":{"durable_name":"c","ack_policy":"all"}}"#,
+        );
+    }
+    wait_until(TIMEOUT, "a consumer for each", || {
+        request(&mut office, "$JS.API.STREAM.INFO.S", "")["state"]["consumer_count"] == 2
+    });
+    (0..2).for_each(|_| drop(request(&mut office, "S", "job")));
+    let [ack, _] = edges.each_mut().map(|(_, client)| {
+        client.send(PULL.repeat(2));
+        client.message();
+        client.message().reply.unwrap()
+    });
+    let [(_, one), (south, other)] = &mut edges;
+    // The own acknowledgement counts for earlier messages even if its own one is gone.
+    assert_eq!(
+        request(one, "$JS.API.STREAM.MSG.DELETE.M", r#"{"seq":2}"#)["success"],
+        true
+    );
+    expect_path(one, other);
+    one.send(format!("PUB {ack} 0\r\n\r\n"));
+    expect_path(one, &mut south.raw_client());
+    for (client, open) in [(one, 0), (other, 2)] {
+        assert_eq!(
+            request(client, "$JS.API.CONSUMER.INFO.M.c", "")["num_ack_pending"],
+            open
+        );
+    }
+}

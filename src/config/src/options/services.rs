@@ -142,8 +142,14 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
 ];
 
 fn read_feature_flags(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
-    let map = values::map(&entry.value.value).ok();
-    let mut has_others = map.is_none();
+    // Earlier versions have accepted any value.
+    let map = values::map(&entry.value.value).inspect_err(|it| {
+        findings.ignore(
+            &entry.value.position,
+            &it.clone().of_key(&entry.key).to_string(),
+        )
+    });
+    let mut has_others = false;
     for flag in map.iter().flat_map(|it| it.iter()) {
         match (&*flag.key, values::bool(&flag.value.value)) {
             ("js_ack_fc_v2", Ok(is_on)) => draft.options.has_long_acks = is_on,

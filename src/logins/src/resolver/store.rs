@@ -318,19 +318,24 @@ impl Store {
         };
         if is_better {
             self.check_room(account)?;
-            self.record(
-                account,
-                Some(File {
-                    state: State::Current,
-                    jwt: text.into(),
-                }),
-            );
-            // An unreadable file may be younger. The next read that works decides.
-            if self.has_directory() && !self.disk.has_failed_read(account) {
-                self.disk.write(account);
-            }
+            self.adopt(account, text);
         }
         Ok(is_better)
+    }
+
+    /// Stores an offered JWT.
+    fn adopt(&mut self, account: &Key, text: &str) {
+        self.record(
+            account,
+            Some(File {
+                state: State::Current,
+                jwt: text.into(),
+            }),
+        );
+        // An unreadable file may be younger. The next read that works decides.
+        if self.has_directory() && !self.disk.has_failed_read(account) {
+            self.disk.write(account);
+        }
     }
 
     /// Reports another server that does not follow the own entry of an account.

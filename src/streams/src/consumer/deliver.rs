@@ -135,7 +135,7 @@ impl Consumer {
         context: &mut Context<'_>,
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
-        scratch.start_reply(context, &self.config().name);
+        self.start_replies(context, scratch);
         if std::mem::take(&mut self.may_skip) && self.config().feeds_copy() {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.
@@ -310,6 +310,32 @@ impl Consumer {
         self.outlet.buffer().len() - start
     }
 
+    #[inline]
+    fn start_replies(&mut self, context: &Context<'_>, scratch: &mut Scratch) {
+        self.time_shift = self.time_shift(context);
+        scratch.start_reply(context, &self.config().name);
+    }
+
+    /// Returns by how much the time in a reply subject precedes that of its message.
+    ///
+    /// That time tells the acknowledgements of sites with equal names apart, but the mirrors of one
+    /// origin have equal times.
+    #[inline]
+    pub(crate) fn time_shift(&self, context: &Context<'_>) -> Nanos {
+        let config = self.config();
+        if context.stream().mirror.is_none()
+            || config.ack_policy == AckPolicy::None
+            || config.feeds_copy()
+        {
+            return 0;
+        }
+        let site = &context.account().services().options().site;
+        match site.has_leaves && !site.has_long_acks {
+            true => self.definition.created.rem_euclid(MILLISECOND),
+            false => 0,
+        }
+    }
+
     /// Writes the numbers of an acknowledgement subject after the first `start` bytes of `reply`.
     #[inline]
     fn write_reply(&self, record: &Record, deliveries: u64, reply: &mut Vec<u8>, start: usize) {
@@ -319,7 +345,7 @@ impl Consumer {
             deliveries,
             record.sequence,
             self.acks.position().consumer_sequence + 1,
-            record.time as u64,
+            record.time.wrapping_sub(self.time_shift) as u64,
             pending,
         ] {
             reply.push(b'.');

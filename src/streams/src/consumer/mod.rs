@@ -70,6 +70,8 @@ pub(crate) struct Consumer {
     definition_bytes: u64,
     /// Approximate memory of the largest pull request since none has waited.
     pull_bytes_max: usize,
+    /// The [`time_shift`](Self::time_shift) of the present deliveries.
+    time_shift: Nanos,
     /// Whether the journal has the consumer.
     is_stored: bool,
     cursor: Cursor,
@@ -141,6 +143,7 @@ impl Consumer {
             may_skip: true,
             is_overtaken: true,
             pull_bytes_max: 0,
+            time_shift: 0,
             purged: 0..0,
             delivered_at: 0,
             replayed: None,

@@ -97,6 +97,8 @@ pub struct Options {
 pub struct Site {
     /// The configured `server_name`, or an empty string.
     pub server_name: String,
+    /// A text that no other start of any server has, or an empty string.
+    pub run_id: String,
     /// Whether leaf connections can bring the acknowledgements of other servers.
     pub has_leaves: bool,
     /// Whether the subjects for acknowledgements and flow control name the domain and the account.

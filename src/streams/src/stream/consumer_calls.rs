@@ -600,25 +600,31 @@ impl ConsumerCalls<'_> {
     pub(super) async fn is_foreign(
         &mut self,
         id: ConsumerId,
-        subject: &[u8],
+        message: Message<'_>,
     ) -> Result<bool, Fault> {
-        let Some([_, sequence, _, time @ (1..), _]) = api::subjects::delivery_numbers(subject)
+        let numbers = api::subjects::delivery_numbers(message.subject);
+        let (consumers, store, context) = self.parts();
+        let (Some([_, sequence, _, time @ (1..), _]), Some(consumer)) =
+            (numbers, consumers.wake(id))
         else {
             return Ok(false);
         };
-        let (consumers, store, _) = self.parts();
+        let time = time
+            .cast_signed()
+            .saturating_add(consumer.time_shift(&context));
         Ok(match store.entry(sequence).await? {
-            Some(entry) => entry.time != time.cast_signed(),
-            // Without its message, an acknowledgement must not count for earlier ones.
+            Some(entry) => entry.time != time,
+            None if sequence > store.last() => true,
+            // It counts for earlier messages, so its time must lie between those of the neighbours.
+            None if consumer.config().ack_policy == AckPolicy::All => {
+                let next = store.scan(sequence..=store.last(), 1, |_, _| true).await?;
+                next.is_some_and(|it| it.time < time)
+                    || store.sequence_at(time.saturating_add(1)).await? < sequence
+            }
+            // The job is done here, so the worker of another site asks for the next one.
             None => {
-                sequence > store.last()
-                    || store
-                        .first()
-                        .await?
-                        .is_some_and(|it| it.sequence < sequence)
-                        && consumers
-                            .wake(id)
-                            .is_some_and(|it| it.config().ack_policy == AckPolicy::All)
+                context.stream().retention != Retention::Limits
+                    && matches!(Ack::parse(message.payload), Ack::Next(_))
             }
         })
     }

@@ -444,7 +444,7 @@ impl Stream {
             _ if self.stage == Stage::Ended || committer.health().is_offline() => {}
             Purpose::Acknowledgement | Purpose::LongAcknowledgement => {
                 if self.consumers().may_get_foreign_acks()
-                    && self.consumers().is_foreign(id, message.subject).await?
+                    && self.consumers().is_foreign(id, message).await?
                 {
                     return Ok(());
                 }

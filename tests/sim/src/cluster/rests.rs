@@ -122,7 +122,8 @@ impl Cluster<'_> {
         if self.rests.last().map(state) != Some(state(&rest)) {
             rest.is_whole = rest.is_calm
                 && hosts().all(|a| hosts().all(|b| self.plan.path(&rest, a, b).is_some()));
-            if rest.is_calm && self.plan.has_leaves() {
+            // The clients of a stage are not in the history.
+            if rest.is_calm && self.plan.has_leaves() && !self.clients.is_empty() {
                 self.check_interest(&rest);
             }
             self.rests.push(rest);

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use super::{Connection, Connections, Farewell, Role};
 use crate::accounts::Account;
 use crate::client::CloseReason;
-use crate::engine::NewConnection;
 use crate::engine::context::Context;
 use crate::engine::snapshot::{ShardStats, Traffic};
+use crate::engine::{Limits, NewConnection};
 use crate::interest::{ConnKey, Interest};
 use crate::proto::ParseLimits;
 
@@ -44,6 +44,14 @@ impl InternalClients {
     }
 }
 
+/// Returns the most pending bytes of another server that reads. Messages are on their way when its
+/// publishers are held, and those from other servers never wait.
+fn server_bytes_max(limits: &Limits) -> usize {
+    limits
+        .pending_bytes_max
+        .saturating_add(limits.link_bytes_max / 4)
+}
+
 impl Connection {
     /// Returns whether this is an internal client.
     #[inline]
@@ -65,14 +73,25 @@ impl Connection {
         let bytes_max = if self.is_link() {
             limits.link_bytes_max
         } else if self.is_server() && self.is_reading(cx.now) {
-            // Messages are on their way while its publishers are being held.
-            limits
-                .pending_bytes_max
-                .saturating_add(limits.link_bytes_max / 4)
+            server_bytes_max(limits)
         } else {
             0
         };
         self.outbox.pending_bytes() > bytes_max.max(limits.pending_bytes_max)
+    }
+
+    /// Works like [`is_full`](Self::is_full) for other lines than messages. A leaf connection that
+    /// is full of messages must still take interest and PINGs.
+    #[cold]
+    pub(super) fn takes_no_lines(&self, cx: &Context) -> bool {
+        let limits = &cx.config.limits;
+        match self.peer.is_leaf() {
+            true => {
+                self.outbox.pending_bytes()
+                    > server_bytes_max(limits).saturating_add(limits.pending_bytes_max)
+            }
+            false => self.is_full(cx),
+        }
     }
 
     /// Returns whether this is the connection of an application, which monitoring lists.

@@ -208,10 +208,8 @@ impl Connections {
         connection.outbox.push(&mut output.pool, lines, &[]);
         cx.quota.charge(lines.len());
         let (pending, limits) = (connection.outbox.pending_bytes(), &cx.config.limits);
-        // A leaf connection that is full of messages must still take interest and PINGs.
-        if pending > limits.pending_bytes_max
-            && (!connection.peer.is_leaf() || pending / 2 > limits.pending_bytes_max)
-        {
+
+        if pending > limits.pending_bytes_max && connection.takes_no_lines(cx) {
             output.mark_overfull(connection.id);
         } else if pending >= early_flush_bytes(limits) && !connection.is_blocked {
             output.mark_large(connection.id);

@@ -69,16 +69,12 @@ impl Connection {
         }
     }
 
-    pub(crate) fn waiting_publishers(&self) -> &BTreeSet<Origin> {
-        &self.waiting_publishers
-    }
-
     /// Returns whether this publisher waits until another server has room.
     pub(super) fn is_held(&self) -> bool {
         self.lagging_until == Time::NEVER
     }
 
-    /// Returns whether this publisher pauses for lagging clients. Another server does not,
+    /// Returns whether this publisher pauses for lagging subscribers. Another server does not,
     /// because its messages come from many publishers.
     fn may_be_throttled(&self) -> bool {
         self.is_client() || self.peer.role == Role::ThrottledLink
@@ -114,9 +110,9 @@ impl Connection {
         !self.waiting_publishers.is_empty()
     }
 
-    /// Lets `publisher` continue when this subscriber has caught up. Returns whether it is new.
-    pub(crate) fn add_waiting_publisher(&mut self, publisher: Origin) -> bool {
-        self.waiting_publishers.insert(publisher)
+    /// Lets `publisher` continue when this subscriber has caught up.
+    pub(crate) fn add_waiting_publisher(&mut self, publisher: Origin) {
+        self.waiting_publishers.insert(publisher);
     }
 }
 
@@ -174,13 +170,9 @@ impl Connections {
         self.schedule_timer(key, cx.now + THROTTLE_TIME);
     }
 
-    /// Handles a notice about a subscriber of `conn`. A route is never held, because that would
-    /// stop all of its accounts.
+    /// Handles a notice about a subscriber of `conn`.
     pub(crate) fn handle_lag_notice(&mut self, cx: &mut Context, conn: ConnRef, lag: Lag) {
-        let Some(publisher) = self
-            .find_open(conn)
-            .filter(|c| c.may_be_throttled() || c.peer.is_leaf() && lag != Lag::Client)
-        else {
+        let Some(publisher) = self.find_open(conn).filter(|c| c.may_be_throttled()) else {
             return;
         };
         let must_wait =

@@ -1,11 +1,13 @@
 //! What a delivery must know about the connections to other servers.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
+use crate::engine::refs::Origin;
 use crate::interest::ConnKey;
 use crate::leaf::WrappedReplies;
 use crate::permissions::Permissions;
@@ -55,6 +57,10 @@ pub(crate) struct Wire {
     pub(crate) was_full: bool,
     /// Whether publishers may wait because the server lags, and must learn when it is stuck.
     pub(crate) holds_publishers: bool,
+    /// Bytes of each publisher since the server began to lag.
+    pub(crate) lagging_bytes: BTreeMap<Origin, usize>,
+    /// Time at which the log says that publishers wait. `None` if none do.
+    pub(crate) hold_warning: Option<Time>,
     /// Whether a message needs only its line of dialect two: no reply permit, and no wrapped
     /// subject.
     pub(crate) is_plain: bool,
@@ -95,6 +101,8 @@ impl Wire {
             next_warning: Time::ZERO,
             was_full: false,
             holds_publishers: false,
+            lagging_bytes: BTreeMap::new(),
+            hold_warning: None,
             is_plain: true,
             largest_body: Cell::new(0),
             wrapped: WrappedReplies::default(),

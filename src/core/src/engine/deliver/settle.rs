@@ -116,15 +116,15 @@ fn report_refusal(parts: &mut Parts, message: &Envelope<'_>) {
 /// Slows the publisher of a finished delivery down if one of its subscribers lags.
 fn throttle(parts: &mut Parts, message: &Envelope<'_>, progress: &Progress) {
     let origin = message.origin;
+    let len = message.subject.len() + message.body_len;
     let reader = progress
         .lagging
         .and_then(|reader| parts.connections.find_open(reader));
     match (progress.reach, reader.map(|reader| reader.id().key())) {
         (_, Some(reader)) if parts.cx.is_cluster_shard && message.forwarded.is_none() => {
-            slow_down(parts, origin, reader)
+            slow_down(parts, origin, reader, len)
         }
         (Reach::AllShards, reader) if origin.shard == parts.cx.shard => {
-            let len = message.subject.len() + message.body_len;
             parts
                 .connections
                 .throttle(&mut parts.cx, origin.conn, len, reader);
@@ -132,7 +132,7 @@ fn throttle(parts: &mut Parts, message: &Envelope<'_>, progress: &Progress) {
         // A reply through an import passes the requester's shard, and may return to that of its
         // publisher.
         (Reach::AllShards | Reach::ThisShard, Some(reader)) if message.forwarded.is_none() => {
-            slow_down(parts, origin, reader)
+            slow_down(parts, origin, reader, len)
         }
         _ => {}
     }

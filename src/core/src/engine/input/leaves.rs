@@ -10,7 +10,7 @@ use crate::engine::Edge;
 use crate::engine::connections::Farewell;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed};
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
-use crate::engine::leaves::{remember_wrapping, with_room, words_bytes_max};
+use crate::engine::leaves::{fits_with_room, remember_wrapping, words_bytes_max};
 use crate::engine::parts::Parts;
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
@@ -40,6 +40,8 @@ pub(super) struct Arrival<'a> {
     is_system: bool,
     /// Largest body that is delivered, in bytes.
     body_bytes_max: usize,
+    /// Whether the other server may exceed that with what it has added itself.
+    has_room: bool,
     /// Longest line of a message that is delivered, in bytes.
     line_bytes_max: usize,
 }
@@ -60,9 +62,7 @@ impl<'a> Arrival<'a> {
         // A hub does not know the limit of its leaf.
         let own = connection.payload_bytes_max(&config.limits);
         let has_room = wire.has_via && own == config.limits.payload_bytes_max;
-        let limit = usize::try_from(own)
-            .ok()
-            .map(|it| if has_room { with_room(it) } else { it });
+        let limit = usize::try_from(own).ok();
         Some(Arrival {
             imports,
             deliveries,
@@ -72,6 +72,7 @@ impl<'a> Arrival<'a> {
                 .accounts
                 .system()
                 .is_some_and(|it| it.id() == connection.account()),
+            has_room,
             line_bytes_max: words_bytes_max(config),
             body_bytes_max: limit
                 .filter(|_| !connection.peer.is_dialled())
@@ -191,7 +192,9 @@ impl<'a> Arrival<'a> {
     /// Returns whether a message is within the limits. Its operation has `len` bytes.
     #[inline(always)]
     fn fits(&self, routed: &RoutedMessage<'_>, len: usize) -> bool {
-        routed.body.len() <= self.body_bytes_max && len - routed.body.len() <= self.line_bytes_max
+        (routed.body.len() <= self.body_bytes_max
+            || self.has_room && fits_with_room(routed, self.body_bytes_max))
+            && len - routed.body.len() <= self.line_bytes_max
     }
 
     /// Returns whether a message may be delivered. A leaf that ignores its permissions is closed.

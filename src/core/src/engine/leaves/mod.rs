@@ -40,7 +40,7 @@ use crate::permissions::{AccessLists, Permissions};
 use crate::time::Time;
 use announce::Announcer;
 pub(crate) use gateways::remember_wrapping;
-pub(crate) use payloads::with_room;
+pub(crate) use payloads::fits_with_room;
 use session::{Identity, Session, Stage};
 
 /// Returns the most bytes of subjects and names that a leaf connection may send in one line. A

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Leaves;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
+use crate::proto::route::RoutedMessage;
 
 /// Most servers whose limits are remembered.
 const LEARNED_MAX: usize = 4096;
@@ -13,8 +14,17 @@ const LEARNED_TIME: Duration = Duration::from_secs(600);
 
 /// Returns the limit between two of our servers for this `max_payload`. An answer of JetStream has
 /// a whole message in base64, which makes it a third larger.
-pub(crate) fn with_room(payload_bytes_max: usize) -> usize {
+pub(super) fn with_room(payload_bytes_max: usize) -> usize {
     payload_bytes_max.saturating_add(payload_bytes_max / 2)
+}
+
+/// Returns whether a message exceeds `max_payload` only by headers, or as an answer of JetStream.
+#[cold]
+pub(crate) fn fits_with_room(message: &RoutedMessage<'_>, payload_bytes_max: usize) -> bool {
+    let payload = &message.body[message.headers_len.unwrap_or(0)..];
+    let is_answer = || memchr::memmem::find(payload, b"\"io.nats.jetstream.api.").is_some();
+    message.body.len() <= with_room(payload_bytes_max)
+        && (payload.len() <= payload_bytes_max || is_answer())
 }
 
 impl Leaves {

@@ -291,6 +291,9 @@ pub(crate) fn resume_publishers(parts: &mut Parts, key: ConnKey) {
         ..
     } = parts;
     for publisher in connections.take_resumed(cx, key) {
+        if let Some(wire) = connections.wires_mut().get_mut(key) {
+            wire.lagging_bytes.remove(&publisher);
+        }
         cx.quota.charge(RECEIVER_WORK);
         match publisher.shard == cx.shard {
             true => connections.resume(cx, publisher.conn),

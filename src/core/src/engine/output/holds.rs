@@ -4,11 +4,11 @@ use std::mem;
 use std::time::Duration;
 
 use super::flush;
-use crate::engine::Edge;
 use crate::engine::connections::Lag;
 use crate::engine::parts::Parts;
 use crate::engine::refs::Origin;
 use crate::engine::schedule::prices::FLUSH_WORK;
+use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::meter::RECEIVER_WORK;
 
@@ -16,14 +16,33 @@ use crate::meter::RECEIVER_WORK;
 /// room only when a third of its buffer is free, which can take minutes on a slow line.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tells a publisher on any shard that its subscriber `key` lags.
-pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey) {
+/// Bytes that a publisher may send to a server that lags, before it is held. A service or a
+/// consumer that sends little there keeps serving its other clients.
+const FREE_BYTES: usize = 64 * 1024;
+/// Time for which publishers wait before the log tells it, and between two such lines.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Tells a publisher on any shard that its subscriber `key` lags. It has just sent `len` bytes.
+pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len: usize) {
     let now = parts.cx.now;
-    let is_new = parts.connections[key].add_waiting_publisher(publisher);
+    let has_room =
+        parts.connections[key].outbox.pending_bytes() < parts.cx.config.limits.pending_bytes_max;
+    parts.connections[key].add_waiting_publisher(publisher);
+    let mut is_new = true;
     let lag = parts.connections[key].lag(now);
     if lag != Lag::Client {
         parts.connections.schedule_timer(key, now + PROBE_INTERVAL);
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
+            let sent = wire.lagging_bytes.entry(publisher).or_default();
+            is_new = *sent < FREE_BYTES;
+            *sent = if has_room {
+                FREE_BYTES.min(*sent + len)
+            } else {
+                FREE_BYTES
+            };
+            if *sent < FREE_BYTES {
+                return;
+            }
             wire.holds_publishers |= lag == Lag::Server;
         }
     }
@@ -45,10 +64,13 @@ fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
 /// Handles the timer of a connection that may hold publishers. They go on once it is stuck.
 pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
     let (connection, now) = (&mut parts.connections[key], parts.cx.now);
-    if !connection.is_server() || !connection.is_open() || !connection.has_waiting_publishers() {
+    let lags =
+        connection.is_server() && connection.is_open() && connection.has_waiting_publishers();
+    warn_if_due(parts, key, lags);
+    if !lags {
         return;
     }
-    connection.is_blocked = false;
+    parts.connections[key].is_blocked = false;
     parts.cx.quota.charge(FLUSH_WORK);
     let sent_before = edge.buffered_bytes_sent(key);
     flush(parts, edge, key);
@@ -60,9 +82,27 @@ pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey)
         && let Some(wire) = parts.connections.wires_mut().get_mut(key)
         && mem::take(&mut wire.holds_publishers)
     {
-        for publisher in parts.connections[key].waiting_publishers().clone() {
+        let held = wire.lagging_bytes.iter().filter(|it| *it.1 == FREE_BYTES);
+        for publisher in Vec::from_iter(held.map(|it| *it.0)) {
             parts.cx.quota.charge(RECEIVER_WORK);
             notify(parts, publisher, Lag::Stuck);
         }
+    }
+}
+
+fn warn_if_due(parts: &mut Parts, key: ConnKey, lags: bool) {
+    let Some(wire) = parts.connections.wires_mut().get_mut(key) else {
+        return;
+    };
+    let now = parts.cx.now;
+    if !lags || !wire.holds_publishers {
+        wire.hold_warning = None;
+    } else if *wire.hold_warning.get_or_insert(now + WARNING_INTERVAL) <= now {
+        wire.hold_warning = None;
+        let text = format_args!("Publishers wait for this slow connection");
+        parts
+            .cx
+            .log
+            .add(Level::Warn, &parts.connections[key].peer, text);
     }
 }

@@ -40,11 +40,17 @@ fn identity(account: &Account, contents: &Contents) -> String {
     )
 }
 
-/// Works like [`identity`] without the creation time. Returns `None` on a server without a name,
-/// because another one could then have the same place.
+/// Works like [`identity`], with the server in place of the creation time.
+///
+/// A copy in files deletes the consumer of an earlier one with its place. Cloned sites have equal
+/// names, so it names this start of the server. A copy in memory must be known after a restart.
 fn place(account: &Account, contents: &Contents) -> Option<String> {
     let options = account.services().options();
-    let server = Some(&options.site.server_name).filter(|it| !it.is_empty())?;
+    let server = match contents.directory() {
+        Some(_) => &options.site.run_id,
+        None => &options.site.server_name,
+    };
+    let server = Some(server).filter(|it| !it.is_empty())?;
     Some(format!(
         "{server} {} {} {}",
         options.domain,
