@@ -11,7 +11,7 @@ const OPTIONS_HEAD: &str = "\
 # Options
 
 This page lists the keys and flags that work, and [full.conf](../../full.conf) shows the keys as a
-[file](configuration.md). Those for [accounts](options-accounts.md), those for [streams](options-streams.md) and the [missing ones](options-missing.md) have pages of their own.
+[file](configuration.md). Those for [accounts](options-accounts.md), [streams](options-streams.md) and [leaf nodes](options-leafnodes.md), and the [missing ones](options-missing.md) have pages of their own.
 
 `tls.verify` stands for the key `verify` in the block `tls`. Further names in a row are aliases, or flags. A flag takes precedence over the
 file, and can have one dash or two.
@@ -30,6 +30,13 @@ const STREAMS_HEAD: &str = "\
 # Options for streams
 
 This page has the form of [options.md](options.md). An unknown key in a `jetstream` block is an error. In quotes, a size such as `\"10G\"` means 10 GiB here.
+";
+
+/// Text at the top of `options-leafnodes.md`.
+const LEAVES_HEAD: &str = "\
+# Options for leaf nodes
+
+This page lists the keys for [leaf nodes](leafnodes.md), in the form of [options.md](options.md).
 ";
 
 /// Text at the top of `options-missing.md`, up to the rows of its table.
@@ -69,7 +76,12 @@ pub(super) fn files() -> Vec<(&'static str, String)> {
     let missing = missing_page(&tables);
     let of_streams = tables.split_off(tables.len() - stream_tables().len());
     let of_accounts = tables.split_off(tables.len() - account_tables().len());
+    let of_leaves = Vec::from_iter(tables.extract_if(.., |it| it.title == "Leaf nodes"));
     vec![
+        (
+            "configs/manual/reference/options-leafnodes.md",
+            page(LEAVES_HEAD, &of_leaves),
+        ),
         (
             "configs/manual/reference/options.md",
             page(OPTIONS_HEAD, &tables),

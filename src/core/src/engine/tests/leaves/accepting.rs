@@ -251,7 +251,9 @@ fn older_interest_precedes_the_first_message() {
 #[test]
 fn full_leaf_loses_counted_messages_and_stays() {
     let mut config = config();
-    config.limits.pending_bytes_max = 10_000;
+    config.limits.pending_bytes_max = 6_000;
+    // A quarter of this is the room of a line that is not stuck yet.
+    config.limits.link_bytes_max = 16_000;
     let mut server = Server::with(config, []);
     let leaf = server.leaf("L", "", "LS+ a\r\n");
     server.0.set_room(leaf, 0);
