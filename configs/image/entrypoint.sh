@@ -1,4 +1,4 @@
-#!/bin/sh
+#!/bin/bash
 # Starts the server in the container image. It is also the program `nats-server` there.
 set -eu
 
@@ -27,6 +27,7 @@ find_store() {
 }
 if [ "${GNATSD_USER-}" = 65534 ] && [ -x $setpriv ] && ! setpriv $switch true 2>/dev/null &&
     [ -n "$(find_store 2>/dev/null)" ]; then
-    exec $setpriv $switch gnatsd "$@"
+    exec $setpriv $switch bash -c 'exec -a nats-server gnatsd "$@"' gnatsd "$@"
 fi
-exec gnatsd "$@"
+# With this name, `pidof` finds both nats-server and gnatsd.
+exec -a nats-server gnatsd "$@"

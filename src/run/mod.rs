@@ -6,6 +6,7 @@ mod arguments;
 mod cluster;
 mod forced_moves;
 mod health;
+mod health_socket;
 mod interfaces;
 mod lame_duck;
 mod listeners;
@@ -240,6 +241,7 @@ impl Server {
         self.open_ports(prepared)?;
         self.notify_with_status("READY=1");
         self.service_manager.start_watchdog(self.monitor.health());
+        health_socket::start(self.monitor.health());
         if wants_reload {
             self.request_reload(None);
         }
