@@ -187,7 +187,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A mirror or source has an error{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Make its origin available, or remove it from the stream."
+          description: "Make its origin available, or remove it from the stream. For another domain, check the leaf connection."
 
       - alert: GnatsdDeadLettersWaiting
         expr: gnatsd_health_cause{cause="dead_letters_waiting"} == 1
@@ -226,8 +226,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.server_id }}: An operator or account has less than a week left{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Push a new JWT of the account, or restart with one of the operator."
+          summary: "{{ $labels.server_id }}: A JWT has less than a week left{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Push a new JWT of the account, replace the credentials file of the remote, or restart with a new JWT of the operator."
 
       - alert: GnatsdReloadFailed
         expr: gnatsd_health_cause{cause="reload_failed"} == 1

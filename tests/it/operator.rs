@@ -3,6 +3,7 @@
 
 mod ends;
 mod logins;
+mod names;
 mod resolver;
 
 use std::path::Path;

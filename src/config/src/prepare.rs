@@ -56,6 +56,7 @@ impl Prepared {
         let accounts = compile_accounts(&options, previous)?;
         warnings.extend(callout_warning(&options, &accounts));
         warnings.extend(leaf_account_warning(&options));
+        warnings.extend(open_leaf_port_warning(&options));
         let mut errors = conflicts(&options);
         check_remotes(&options, &mut errors, &mut warnings);
         let ports =
@@ -124,6 +125,16 @@ fn leaf_account_warning(options: &Options) -> Option<String> {
     let account = block.account.as_ref()?;
     let text = format!("Leaf nodes enter the account of their login, and not always {account:?}");
     (!block.logins(&options.authorization).is_open()).then_some(text)
+}
+
+/// Returns a warning if only certificates keep clients out, and leaves need none.
+fn open_leaf_port_warning(options: &Options) -> Option<String> {
+    let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
+    let is_open = block.logins(&options.authorization).is_open()
+        && block.tls.as_ref().is_none_or(|it| !it.verify);
+    let text = "Clients need a certificate, but anybody can connect as a leaf node: \
+                add tls with verify, or authorization, to the leafnodes block";
+    (options.tls.as_ref()?.verify && is_open).then(|| text.to_owned())
 }
 
 /// Reads the files that each connection to a hub will read.

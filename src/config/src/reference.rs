@@ -175,7 +175,8 @@ fn stream_tables() -> [Table; 5] {
 
 /// Text at the top of `configs/full.conf`.
 const FULL_CONF_HEAD: &str = "\
-# All supported options, with their default values unless noted otherwise.
+# The supported options, with their default values unless noted otherwise. Those
+# for operators, auth callout and remotes are in jwt/ and leafnodes/.
 # Options after a \"#\" without a space are alternative names, or are off by
 # default. Remove the \"#\" to use them. The page \"Configuration\" of the manual
 # explains the syntax.
@@ -184,6 +185,17 @@ const FULL_CONF_HEAD: &str = "\
 /// Options that are commented out in the example configuration, because they conflict with other
 /// options in their block or need a special value.
 const ALTERNATIVES: [&str; 4] = ["user", "password", "token", "pinned_certs"];
+
+/// Returns whether a block has an example file of its own, because it does not fit the others.
+fn has_own_example(path: &str) -> bool {
+    [
+        "resolver",
+        "authorization.auth_callout",
+        "leafnodes.remotes",
+    ]
+    .iter()
+    .any(|it| path.starts_with(it))
+}
 
 /// Returns the content of `configs/full.conf`.
 fn full_conf() -> String {
@@ -210,7 +222,11 @@ fn full_conf() -> String {
 /// Renders an option of the block at `path` for the example configuration. Returns an empty string
 /// if there is no value to show.
 fn conf_option(row: &Row, path: &str, tables: &[Table]) -> String {
-    let Some(&key) = row.keys.first().filter(|_| row.support == Support::Works) else {
+    let Some(&key) = row
+        .keys
+        .first()
+        .filter(|_| row.support == Support::Works && !has_own_example(path))
+    else {
         return String::new();
     };
     let inner = tables
@@ -343,7 +359,11 @@ fn the_full_example_is_valid() {
         assert_eq!(errors(&uncommented), [""; 0]);
         assert_eq!(warnings(&uncommented), [""; 0]);
     }
-    for row in tables().iter().flat_map(|table| &table.rows) {
+    for row in tables()
+        .iter()
+        .filter(|it| !has_own_example(it.path))
+        .flat_map(|table| &table.rows)
+    {
         if row.support == Support::Works && !(row.default.is_empty() && row.example.is_empty()) {
             let mut words = text.split(|c: char| c != '_' && !c.is_alphanumeric());
             assert!(words.any(|word| word == row.keys[0]), "{:?}", row.keys);
@@ -517,6 +537,7 @@ fn defaults_are_those_of_the_options() {
             "leafnodes" => mistakes::file(table.path, text),
             "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
             path if path.starts_with("accounts") => mistakes::file(path, text),
+            path if has_own_example(path) => empty_values::file_around(path).replace('@', text),
             _ => text.to_owned(),
         };
         let rows = table.rows.iter().filter(|row| !row.default.is_empty());

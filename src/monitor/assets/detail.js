@@ -29,6 +29,7 @@ function facts(connection) {
     ["Name", connection.name],
     ["User", connection.authorized_user],
     ["Account", connection.account],
+    ["Account name", connection.name_tag !== connection.account && connection.name_tag],
     ["Address", address(connection.ip, connection.port)],
     ["Type", connection.type],
     ["Library", [lang, version].filter(Boolean).join(" ")],

@@ -24,6 +24,8 @@ const SHARDS_LIMIT = 9;
 const FOUND_MAX = 100;
 
 const field = (key) => (row) => row[key];
+/** Returns the name for people of a user or an account. */
+const label = (row) => row.label ?? row.name;
 const from = (size, column) => ({ ...column, from: size });
 
 const MSGS_IN = number("In/s", field("in_msgs_rate"), count, {
@@ -176,7 +178,29 @@ const routes = () => ({
   },
 });
 
-/** Returns a row for each listed leaf connection, and for each remote that is down. */
+/** Returns a row for each named server whose leaf connection has recently ended for good. */
+function lostLeafRows(snapshot, search) {
+  const { leaves, down_remotes, totals, now } = snapshot;
+  const isPart = snapshot.search ? leaves.length >= FOUND_MAX : leaves.length < totals.leafnodes;
+  // A lost hub has the row of its remote, and an unlisted leaf may be back.
+  if (isPart || down_remotes.length > 0) return [];
+  const identity = (row) => `${row.account} ${row.name}`;
+  const known = new Set(leaves.map(identity));
+  return found(snapshot, "closed", search)
+    .filter((row) => row.type === "leafnode" && row.name && now - row.stop < SPAN_MS)
+    .filter((row) => !known.has(identity(row)) && known.add(identity(row)))
+    .map(({ cid, name, user, account, ip, port, stop }) => ({
+      id: `#${cid}`,
+      name,
+      user,
+      account,
+      remark: address(ip, port),
+      state: "lost",
+      age: now - stop,
+    }));
+}
+
+/** Returns a row for each listed or lost leaf connection, and for each remote that is down. */
 function leafRows(snapshot, search) {
   const open = found(snapshot, "leaves", search).map((row) => ({
     ...row,
@@ -195,7 +219,7 @@ function leafRows(snapshot, search) {
     age: down_ms,
   }));
   const isMatch = (row) => matches(search, row.name, row.account, row.remark, row.state);
-  return [...down.filter(isMatch), ...open];
+  return [...down.filter(isMatch), ...lostLeafRows(snapshot, search), ...open];
 }
 
 const isNotUp = (row) => row.state !== "up";
@@ -298,7 +322,7 @@ const users = ({ searchFor }) => ({
   key: field("name"),
   order: busiestFirst,
   columns: [
-    name("User", field("name"), { onClick: (row) => searchFor(row.name) }),
+    name("User", label, { onClick: (row) => searchFor(row.name) }),
     from("medium", CLIENTS),
     from("large", SUBSCRIPTIONS),
     MSGS_IN,
@@ -309,7 +333,7 @@ const users = ({ searchFor }) => ({
     // Connections count for the user "(none)" until their login, which leaves an empty entry.
     rows: users
       .filter((row) => row.connections + row.in_msgs + row.out_msgs > 0)
-      .filter((row) => matches(search, row.name)),
+      .filter((row) => matches(search, row.name, row.label)),
     empty: "No client has logged in with a user name.",
   }),
 });
@@ -320,7 +344,7 @@ const accounts = ({ searchFor }) => ({
   key: field("name"),
   order: busiestFirst,
   columns: [
-    name("Account", field("name"), { onClick: (row) => searchFor(row.name) }),
+    name("Account", label, { onClick: (row) => searchFor(row.name) }),
     from("medium", CLIENTS),
     from("large", SUBSCRIPTIONS),
     MSGS_IN,
@@ -329,7 +353,7 @@ const accounts = ({ searchFor }) => ({
     from("medium", PENDING),
   ],
   select: ({ accounts }, search) => ({
-    rows: (accounts ?? []).filter((row) => matches(search, row.name)),
+    rows: (accounts ?? []).filter((row) => matches(search, row.name, row.label)),
     empty: "No account has been used.",
     isHidden: !accounts,
   }),
@@ -375,7 +399,7 @@ const streams = ({ searchFor }) => ({
   ],
   select: ({ jetstream: all }, search) => {
     if (!all) return { rows: [], empty: "", isHidden: true };
-    const rows = all.streams.filter((row) => matches(search, row.id));
+    const rows = all.streams.filter((row) => matches(search, row.id, row.account));
     const files = `${bytes(all.storage)} of ${bytes(all.max_storage)} in files`;
     const notes = [
       listed(rows, all.stream_count, "stream", search),
@@ -421,7 +445,7 @@ const consumers = () => ({
     number("Out/s", field("rate"), count, { hint: "Deliveries per second" }),
   ],
   select: ({ jetstream: all }, search) => {
-    const rows = (all?.consumers ?? []).filter((row) => matches(search, row.id));
+    const rows = (all?.consumers ?? []).filter((row) => matches(search, row.id, row.account));
     return {
       rows,
       note: all ? listed(rows, all.consumer_count, "consumer", search) : "",

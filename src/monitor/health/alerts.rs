@@ -1,4 +1,5 @@
-//! Writes the alert rules for the causes into `configs/prometheus-alerts.yml`.
+//! Writes the alert rules for the causes into `configs/prometheus-alerts.yml`, and their table into
+//! the manual.
 
 use std::path::Path;
 use std::{env, fs};
@@ -37,18 +38,39 @@ fn rules() -> String {
     text
 }
 
+/// Start of the table in the manual.
+const TABLE_HEAD: &str = "| cause | meaning | what to do | alert |\n| --- | --- | --- | --- |\n";
+
+fn table() -> String {
+    let rows = KINDS.iter().map(|kind| {
+        format!(
+            "| `{}` | {}. | {} | {} |\n",
+            kind.name,
+            kind.heading(),
+            kind.remedy,
+            kind.alert.map_or("", |it| it.0)
+        )
+    });
+    TABLE_HEAD.to_owned() + &String::from_iter(rows)
+}
+
 #[test]
 fn alerts_are_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs/prometheus-alerts.yml");
-    let text = fs::read_to_string(&path).unwrap();
-    let (own, _) = text.split_once(HEAD).expect("the group for the causes");
-    let wanted = format!("{own}{}", rules());
-    if env::var_os("UPDATE_PAGES").is_some() {
-        fs::write(&path, wanted).unwrap();
-    } else {
-        assert!(
-            text == wanted,
-            "run UPDATE_PAGES=1 cargo test --workspace --lib alerts"
-        );
+    for (file, head, end) in [
+        ("configs/prometheus-alerts.yml", HEAD, rules()),
+        ("configs/manual/reference/causes.md", TABLE_HEAD, table()),
+    ] {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+        let text = fs::read_to_string(&path).unwrap();
+        let (own, _) = text.split_once(head).expect("the part for the causes");
+        let wanted = format!("{own}{end}");
+        if env::var_os("UPDATE_PAGES").is_some() {
+            fs::write(&path, wanted).unwrap();
+        } else {
+            assert!(
+                text == wanted,
+                "run UPDATE_PAGES=1 cargo test --workspace --lib alerts"
+            );
+        }
     }
 }

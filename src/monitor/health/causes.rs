@@ -279,7 +279,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         find: |facts, found| {
             for (name, count) in &facts.report.unserved_accounts {
                 let text = "does not have JetStream, so its streams are kept but not served";
-                found.add(name, format!("Account '{}' {text}: {count}.", cut(name)));
+                found.add(
+                    name,
+                    format!("Account '{}' {text}: {count}.", account_name(facts, name)),
+                );
             }
         },
         ..Kind::NEW
@@ -320,7 +323,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "origin_failed",
         title: "a mirror or source has an error",
-        remedy: "Make its origin available, or remove it from the stream.",
+        remedy: "Make its origin available, or remove it from the stream. For another domain, \
+                 check the leaf connection.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdOriginFailed", "1m")),
@@ -369,7 +373,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
                     );
                     found.add(
                         name,
-                        format!("The auth service of account '{}' {text}.", cut(name)),
+                        format!(
+                            "The auth service of account '{}' {text}.",
+                            account_name(facts, name)
+                        ),
                     );
                 }
             }
@@ -399,7 +406,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
             for (key, reason) in &facts.resolver.unapplied {
                 found.add(
                     key,
-                    format!("Account {key} is out of date, because {reason}."),
+                    format!(
+                        "Account {} is out of date, because {reason}.",
+                        account_name(facts, key)
+                    ),
                 );
             }
         },
@@ -407,8 +417,9 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     },
     Kind {
         name: "jwt_expiring",
-        title: "an operator or account has less than a week left",
-        remedy: "Push a new JWT of the account, or restart with one of the operator.",
+        title: "a JWT has less than a week left",
+        remedy: "Push a new JWT of the account, replace the credentials file of the remote, \
+                 or restart with a new JWT of the operator.",
         log_after: A_WHILE,
         alert: Some(("GnatsdJwtExpiring", "5m")),
         find: expiring_jwts,
@@ -571,7 +582,34 @@ fn expiring_jwts(facts: &Facts<'_>, found: &mut Found) {
     for (kind, key, expires) in operators.chain(accounts) {
         if expires <= Timestamp::now().as_second() + WEEK_S {
             let at = Timestamp::from_second(expires).unwrap_or_default();
-            found.add(key, format!("The JWT of {kind} {key} is valid until {at}."));
+            found.add(
+                key,
+                format!(
+                    "The JWT of {kind} {} is valid until {at}.",
+                    account_name(facts, key)
+                ),
+            );
+        }
+    }
+    let now = Timestamp::now().as_second();
+    for remote in &facts.shards.remotes {
+        if let Some(expires) = remote.login_expires.filter(|it| *it <= now + WEEK_S) {
+            let (at, urls) = (
+                Timestamp::from_second(expires).unwrap_or_default(),
+                remote.urls.join(","),
+            );
+            let verb = if expires <= now {
+                "have expired"
+            } else {
+                "expire"
+            };
+            found.add(
+                &format!("{}/{urls}", remote.account),
+                format!(
+                    "The credentials for the hub at {} {verb} at {at}.",
+                    cut(&urls)
+                ),
+            );
         }
     }
 }
@@ -590,12 +628,16 @@ fn slow_consumers(facts: &Facts<'_>, found: &mut Found) {
 /// Adds a cause for each stream. `what` is the verb of its sentence.
 fn add_streams(facts: &Facts<'_>, faults: &StreamFaults, what: &str, found: &mut Found) {
     for fault in &faults.first {
-        let name = match facts.config.accounts.is_configured() {
-            true => format!("{}/{}", fault.account, fault.stream),
+        let name = |account: &str| match facts.config.accounts.is_configured() {
+            true => format!("{account}/{}", fault.stream),
             false => fault.stream.clone(),
         };
         let end = sentence_end(Some(&fault.reason));
-        found.add(&name, format!("The stream {} {what}{end}", cut(&name)));
+        let shown = name(&account_name(facts, &fault.account));
+        found.add(
+            &name(&fault.account),
+            format!("The stream {} {what}{end}", cut(&shown)),
+        );
     }
     found.add_unnamed(faults.count - faults.first.len());
 }
@@ -628,7 +670,7 @@ fn server_limits(facts: &Facts<'_>, found: &mut Found) {
 fn account_limits(facts: &Facts<'_>, found: &mut Found) {
     let is_recent = |at| Duration::from_nanos(facts.report.now.abs_diff(at)) <= EVENT_TIME;
     for account in &facts.report.accounts {
-        let name = cut(&account.name);
+        let (item, name) = (cut(&account.name), account_name(facts, &account.name));
         let limits = [
             (
                 account.usage.storage,
@@ -646,14 +688,18 @@ fn account_limits(facts: &Facts<'_>, found: &mut Found) {
             .find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)));
         if account.refused_at.is_some_and(is_recent) {
             found.add(
-                &name,
+                &item,
                 format!("Account '{name}' refuses messages that exceed its limit."),
             );
         } else if let Some((.., option)) = near {
             let text = format!("Account '{name}' uses at least {LIMIT_PERCENT} % of its {option}.");
-            found.add(&name, text);
+            found.add(&item, text);
         }
     }
+}
+
+fn account_name(facts: &Facts<'_>, name: &str) -> String {
+    facts.config.accounts.shown(&cut(name))
 }
 
 /// Returns whether at least [`LIMIT_PERCENT`] of a limit are in use.

@@ -81,11 +81,12 @@ struct AccountDetail {
 }
 
 impl AccountDetail {
-    fn new(account: AccountReport, leader: &str, with_config: bool) -> Self {
+    fn new(account: AccountReport, request: &Request<'_>, with_config: bool) -> Self {
+        let leader = &request.config.info.server_name;
         let streams = account.streams.into_iter();
         AccountDetail {
             id: account.name.clone(),
-            name: account.name,
+            name: request.config.accounts.name_tag(&account.name).to_owned(),
             // Tools read the limits of an account from these fields.
             stats: Stats {
                 reserved_memory: account.limits.max_memory.unwrap_or(u64::MAX),
@@ -241,7 +242,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         messages: usage.messages,
         bytes: usage.memory + usage.storage,
         account_details: accounts
-            .map(|it| AccountDetail::new(it, &request.config.info.server_name, with_config))
+            .map(|it| AccountDetail::new(it, request, with_config))
             .collect(),
         total: report.account_count,
     })
@@ -260,7 +261,7 @@ pub(super) fn account(request: &Request<'_>) -> Result<Content, PageError> {
     let account = account.ok_or_else(|| disabled("jetstream not enabled for this account"))?;
     request.json(&AccountDetail::new(
         account,
-        &request.config.info.server_name,
+        request,
         request.query.boolean("config")?,
     ))
 }

@@ -31,7 +31,7 @@ struct Subjectz<'a> {
 pub(super) struct SubjectInfo {
     /// `None` unless accounts are configured.
     #[serde(skip_serializing_if = "Option::is_none")]
-    account: Option<String>,
+    pub(super) account: Option<String>,
     subject: String,
     msgs: u64,
     bytes: u64,

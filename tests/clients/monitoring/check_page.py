@@ -334,6 +334,10 @@ def leaves_and_a_lost_hub_are_listed(browser: Browser, program: str) -> None:
                 expect(rows(page, "leaves")).to_have_count(0)
                 page.fill("#search", "onload")
                 expect(titles(page, "leaves")).to_have_text([name])
+                page.fill("#search", "west")
+                with configured(program, text.replace(name, "west")):
+                    expect(titles(page, "leaves")).to_have_text(["west"])
+                expect(page.locator("#leaves .marked")).to_contain_text("lost")
             with Client(edge, "till"), opened(browser, edge) as page:
                 expect(rows(page, "leaves")).to_contain_text(f"hub at {address}")
                 expect(page.locator("#state")).to_have_text("Healthy")

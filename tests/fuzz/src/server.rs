@@ -85,6 +85,7 @@ impl Server {
         let (engine, sockets) = &mut self.shards[1];
         opening.dial = Some(sockets.hub_dials.pop().expect("a remote").id);
         let greeting = HubGreeting {
+            expires: None,
             info: HubInfo {
                 client_id: 1,
                 info_on_connect: true,

@@ -42,6 +42,10 @@ fn both_ends_show_the_connection_and_count_it_apart_from_clients() {
         let mut writer = edge.raw_client();
         writer.send("PUB orders 5\r\n12345\r\n");
         reader.expect("MSG orders 1 5\r\n12345\r\n");
+        let is_of_edge = |line: &str| {
+            line.starts_with("gnatsd_leafz_conn_in_bytes{") && line.ends_with("name=\"edge\"} 5")
+        };
+        assert!(hub.http("/metrics").text().lines().any(is_of_edge));
 
         check_end(&hub, "edge", "A");
         check_end(&edge, "hub", "$G");
@@ -127,8 +131,10 @@ fn check_end(server: &Server, other: &str, account: &str) {
     assert_eq!(series["leafnodes"], 1.0);
     let label = format!("\"{other}\"");
     assert!(
-        !series.keys().any(|key| key.contains(&label)),
-        "a peer has chosen a label"
+        !series
+            .keys()
+            .any(|key| key.contains(&label) && !key.starts_with("leafz_")),
+        "a peer has chosen a label outside of the exporter's series"
     );
     for path in ["/varz", "/leafz", "/connz?auth=1", "/statez", "/metrics"] {
         assert!(!server.http(path).text().contains("hush"), "{path}");

@@ -131,6 +131,7 @@ fn start_engine(setup: Setup, mutant: Option<Mutant>, now: Time) -> Box<Engine> 
 /// Returns what a leaf needs of the first INFO of its hub.
 fn hub_greeting() -> HubGreeting {
     HubGreeting {
+        expires: None,
         info: HubInfo {
             client_id: 1,
             info_on_connect: true,

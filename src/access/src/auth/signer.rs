@@ -2,9 +2,10 @@
 
 use gnatsd_core::auth::{Credentials, Secret};
 
+use super::jwt::Outline;
 use super::nkey::KeyPair;
 
-/// Private key of a user, perhaps with its JWT. The JWT is passed on unread.
+/// Private key of a user, perhaps with its JWT. Only the hub checks the JWT.
 #[derive(Debug)]
 pub struct Signer {
     key: KeyPair,
@@ -47,6 +48,11 @@ impl Signer {
             jwt: Some(jwt.into()),
             ..Signer::from_seed(seed)?
         })
+    }
+
+    /// Returns the Unix time at which the JWT expires, if it does.
+    pub fn expires(&self) -> Option<i64> {
+        Some(Outline::of(self.jwt.as_ref()?.reveal()).expires).filter(|it| *it != i64::MAX)
     }
 
     /// Returns the fields of CONNECT that answer the `nonce` of a hub.

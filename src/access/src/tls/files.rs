@@ -148,7 +148,7 @@ pub(super) fn trust_store(
             }
             if trusted.is_empty() {
                 return Err(
-                    "clients are to be verified, but there is no 'ca_file' and the system has no authorities"
+                    "a client or hub is to be verified, but there is no 'ca_file' and the system has no authorities"
                         .to_owned(),
                 );
             }

@@ -23,7 +23,8 @@ use crate::values::{self, text};
 pub(crate) const BLOCK: &[Opt<Callout>] = &[
     Opt {
         keys: &["issuer"],
-        about: "Public account nkey that signs the answers.",
+        about: "Public nkey, which starts with `A`, whose seed the auth service signs its \
+                answers with.",
         effect: Effect::Set(|callout, value| {
             public_key(KeyKind::Account, "issuer", value)?;
             callout.issuer = text(value)?.to_owned();
@@ -38,7 +39,8 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
     },
     Opt {
         keys: &["auth_users", "users"],
-        about: "Users who log in without the service.",
+        about: "List of configured users who log in without asking the auth service. The \
+                service itself must be one of them.",
         effect: Effect::Set(|callout, value| {
             callout.auth_users = names(value)?;
             Ok(())
@@ -52,7 +54,9 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
     },
     Opt {
         keys: &["account", "acc"],
-        about: "Account of the service, or else `$G`.",
+        about: "Account in which the server sends its requests to the auth service. They \
+                contain passwords, so use one without other clients.",
+        default: "\"$G\"",
         effect: Effect::Set(|callout, value| {
             callout.account = text(value)?.to_owned();
             Ok(())
@@ -66,7 +70,8 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
     },
     Opt {
         keys: &["xkey", "key"],
-        about: "Public curve key that encrypts the requests.",
+        about: "Public curve key of the auth service, which starts with `X`. The server then \
+                encrypts its requests, so that no subscriber or stream can read the passwords.",
         effect: Effect::Set(|callout, value| {
             callout.xkey = Some(public_key(KeyKind::Curve, "xkey", value)?);
             Ok(())
@@ -80,7 +85,9 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
     },
     Opt {
         keys: &["allowed_accounts"],
-        about: "Users of other named accounts skip the service.",
+        about: "List of the accounts whose configured users must pass the auth service. Those \
+                of other accounts log in with their configured passwords. Without the list, the \
+                service decides about all.",
         effect: Effect::Set(|callout, value| {
             callout.allowed_accounts = names(value)?;
             Ok(())

@@ -28,7 +28,8 @@ const RECONNECT_DEFAULT: Duration = Duration::from_secs(1);
 /// Top-level option for leaf nodes.
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
     keys: &["leafnodes", "leaf"],
-    about: "Accepts leaves, and dials hubs.",
+    about: "Block for leaf nodes. With a port, this server is a hub that accepts leaves. \
+                With `remotes`, it is a leaf that connects to hubs. It can be both.",
     change: Change::Live,
     inside: Some(|key| block::option_name(&[BLOCK], key)),
     is_unset: |value| values::is_zero_value(value) || values::is_disabled(value),
@@ -45,7 +46,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
 pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     Opt {
         keys: &["listen"],
-        about: "Host and port.",
+        about: "Address and port on which a hub accepts leaves, such as `0.0.0.0:7422`. It \
+                replaces `host` and `port`.",
         effect: Effect::Set(|draft, value| {
             let (host, number) = listen(value)?;
             draft.options.port = port(number)?;
@@ -62,7 +64,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["host", "net"],
-        about: "Listening address.",
+        about: "Address on which a hub accepts leaves. The default stands for all addresses of \
+                the machine.",
         default: "\"0.0.0.0\"",
         effect: Effect::Set(|draft, value| {
             draft.options.host = text(value)?.trim_matches(['[', ']']).to_owned();
@@ -76,7 +79,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["port"],
-        about: "Port for leaves.",
+        about: "Port on which a hub accepts leaves, usually 7422. Without it, no leaf can \
+                connect, not even over WebSocket.",
         example: "7422",
         effect: Effect::Set(|draft, value| {
             draft.options.port = port(int(value)?)?;
@@ -91,7 +95,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["advertise", "leafnode_advertise"],
-        about: "Address that leaves are told.",
+        about: "Host and port that this hub tells its leaves for later connections. Set it if \
+                they reach the hub through NAT or a load balancer.",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.options.advertise = Advertise::parse(text(value)?)?;
@@ -105,7 +110,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["no_advertise"],
-        about: "Tells leaves no addresses.",
+        about: "Whether this hub keeps its own address and those of the other members from its \
+                leaves. They then use only their configured URLs.",
         default: "false",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
@@ -120,7 +126,10 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["authorization"],
-        about: "Replaces the logins of clients: `user` and `password`, or `nkey`, with `account`; or `users` with these. Also `timeout`.",
+        about: "Block with the logins of leaves. It has `user` and `password`, or `nkey`, and \
+                the `account` that the leaf joins. For several leaves, it has a list `users` of \
+                blocks with `user`, `password` and `account`. `timeout` limits the time for a \
+                login. Without users here, leaves log in like clients.",
         inside: Some(|key| block::option_name(login::TABLES, key)),
         change: Change::Live,
         effect: Effect::Read(login::read),
@@ -150,7 +159,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["tls"],
-        about: "Like `tls`.",
+        about: "Block with the certificate of the port for leaves, which then demands TLS. It \
+                has the keys of the `tls` block for clients, which does not apply to this port.",
         inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         change: Change::NewConnections,
         effect: Effect::Read(|draft, entry, findings| {
@@ -165,7 +175,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["reconnect", "reconnect_delay", "reconnect_interval"],
-        about: "Time between dials.",
+        about: "Time that a leaf waits before its next attempt to connect to a hub. After a \
+                failed attempt, it adds a random time of up to the same length.",
         default: "\"1s\"",
         is_duration: true,
         change: Change::Live,
@@ -181,7 +192,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["remotes"],
-        about: "List of hubs.",
+        about: "List of blocks, one for each connection that this server keeps to a hub. Each \
+                joins one local account to one account of the hub.",
         example: "[{url: \"tls://edge:s3cret@hub.example.com\"}]",
         change: Change::Live,
         effect: Effect::Read(remotes::read),

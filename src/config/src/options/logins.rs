@@ -251,7 +251,8 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
     },
     Opt {
         keys: &["auth_callout", "auth_hook"],
-        about: "A service decides about logins.",
+        about: "Block that lets a service of yours decide about each login, and choose the \
+                account and the permissions of the client.",
         is_unset: values::is_zero_value,
         inside: Some(|key| block::option_name(&[callout::BLOCK], key)),
         effect: Effect::Read(callout::read),

@@ -36,7 +36,9 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
             "root_operators",
             "root_operator",
         ],
-        about: "JWT of the trusted operator, its file, or a list of these.",
+        about: "JWT of the operator whose accounts this server admits, the path of a file with \
+                it, or a list of these. Clients then log in with JWTs, and the file can have no \
+                users.",
         is_unset: values::is_zero_value,
         effect: Effect::Read(read_operators),
         #[cfg(test)]
@@ -48,7 +50,9 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["resolver", "account_resolver", "accounts_resolver"],
-        about: "Source of its accounts: `MEMORY`, or a block.",
+        about: "Place for the JWTs of the accounts. A block with `type: full` and a `dir` \
+                stores those that you push. With `MEMORY`, the server has only those in \
+                `resolver_preload`.",
         is_unset: values::is_zero_value,
         effect: Effect::Read(read_resolver),
         #[cfg(test)]
@@ -57,7 +61,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["resolver_preload"],
-        about: "JWTs of accounts, by their public keys.",
+        about: "Block with JWTs of accounts that the server has without a push, each under its \
+                public key. It usually has that of the system account.",
         change: Change::Live,
         is_unset: values::is_zero_value,
         effect: Effect::Read(read_preload),
@@ -70,7 +75,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["default_sentinel"],
-        about: "Bearer JWT for clients that have no JWT.",
+        about: "Bearer JWT of a user, as which clients without a JWT log in. In an account with \
+                an auth service, it lets that service check their passwords.",
         change: Change::NewConnections,
         is_unset: values::is_zero_value,
         effect: Effect::Read(|draft, entry, findings| {
@@ -92,7 +98,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
 pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     Opt {
         keys: &["type"],
-        about: "`full` or `memory`.",
+        about: "Kind of the resolver: `full` stores pushed JWTs in `dir` and shares them with \
+                the other members, and `memory` has only the preloaded ones.",
         effect: Effect::Set(|_, value| is_memory(text(value)?).map(drop)),
         #[cfg(test)]
         tests: &[fails(
@@ -103,7 +110,8 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["dir"],
-        about: "Directory of the JWTs.",
+        about: "Directory in which the resolver `full` keeps one file for each account. Each \
+                server needs its own.",
         effect: Effect::Set(|resolver, value| {
             resolver.directory = values::path(text(value)?);
             Ok(())
@@ -117,7 +125,8 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["limit"],
-        about: "Most JWTs in the directory. 0 and -1 mean no limit.",
+        about: "Highest number of accounts that the resolver stores. It refuses the push of a \
+                further one. 0 and -1 mean no limit.",
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {
             resolver.limit = values::positive_or(values::int(value)?.max(0), usize::MAX)?;
@@ -132,7 +141,9 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["allow_delete"],
-        about: "Whether the operator may delete accounts.",
+        about: "Whether the resolver deletes an account when it gets a request that the \
+                operator has signed.",
+        default: "false",
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {
             resolver.allows_deletion = values::bool(value)?;
@@ -147,7 +158,9 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["hard_delete"],
-        about: "Whether a deletion keeps no copy.",
+        about: "Whether a deletion removes the file of the account. Otherwise that is renamed, \
+                and keeps other members from bringing the account back.",
+        default: "false",
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {
             resolver.deletes_files = values::bool(value)?;
@@ -162,7 +175,9 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["interval"],
-        about: "Time between comparisons with members and hubs, or else a minute.",
+        about: "Time between two comparisons of the stored JWTs with other members and hubs. A \
+                server that has missed a push catches up in this way.",
+        default: "\"1m\"",
         is_duration: true,
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {
@@ -179,7 +194,9 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["timeout"],
-        about: "Wait for their answers about an unknown account, or else 1.9 s.",
+        about: "Longest wait of a login for other members and hubs to send the JWT of an \
+                account that this server does not have.",
+        default: "\"1900ms\"",
         is_duration: true,
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {

@@ -538,7 +538,8 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["insecure"],
-        about: "Only in `cluster`: whether the certificate of a server that this one connects to is accepted \
+        about: "Only in `cluster` and in a remote: \
+                whether the certificate of a server that this one connects to is accepted \
                 without verification. `pinned_certs` still applies, and servers that connect are still verified.",
         default: "false",
         change: Change::NewConnections,

@@ -7,7 +7,7 @@ use crate::entries::empty::needs_value;
 use crate::test_support::{errors, read_options};
 
 /// Returns a valid file in which `@` marks the inside of the block at `path`.
-fn file_around(path: &str) -> String {
+pub(super) fn file_around(path: &str) -> String {
     let user = |inside| format!("authorization {{ users: [{{user: a, password: b, {inside} }}] }}");
     let account =
         |inside| format!("accounts {{ B {{ exports: [{{stream: a}}] }}, A {{ {inside} }} }}");
@@ -15,6 +15,11 @@ fn file_around(path: &str) -> String {
         "" => "@".into(),
         "http_authorization" => "http: 1, http_authorization { token: t, @ }".into(),
         "authorization.users" => user("@"),
+        "authorization.auth_callout" => format!(
+            "authorization {{ users: [{{user: a, password: b}}], \
+             auth_callout {{ ISSUER: {}, AUTH_USERS: [a], @ }} }}",
+            key("$ACCOUNT").public()
+        ),
         "permissions" => user("permissions { @ }"),
         "permissions.publish" => user("permissions { publish { @ } }"),
         "permissions.allow_responses" => user("permissions { allow_responses { @ } }"),

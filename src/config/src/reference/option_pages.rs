@@ -10,7 +10,7 @@ use crate::flag::with_dashes;
 const OPTIONS_HEAD: &str = "\
 # Options
 
-This page lists the keys and flags that work, and [full.conf](../../full.conf) shows the keys as a
+This page lists the keys and flags that work, and [full.conf](../../full.conf) shows most keys as a
 [file](configuration.md). Those for [accounts](options-accounts.md), [streams](options-streams.md) and [leaf nodes](options-leafnodes.md), and the [missing ones](options-missing.md) have pages of their own.
 
 `tls.verify` stands for the key `verify` in the block `tls`. Further names in a row are aliases, or flags. A flag takes precedence over the

@@ -127,6 +127,13 @@ impl Accounts {
         self.get(self.names.id(name)?)
     }
 
+    /// Returns how pages and the log [show](crate::auth::Label::shown) an account, which may have
+    /// been removed.
+    pub fn shown(&self, name: &str) -> String {
+        let terms = self.named(name.as_bytes()).and_then(|it| it.terms());
+        terms.map_or_else(|| name.to_owned(), |it| it.label.shown(name))
+    }
+
     /// Returns the [name for people](Account::name_tag) of an account, which may have been removed.
     pub fn name_tag<'a>(&'a self, name: &'a str) -> &'a str {
         self.named(name.as_bytes()).map_or(name, |it| it.name_tag())

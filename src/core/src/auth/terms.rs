@@ -55,6 +55,11 @@ impl Origin {
         self.public_jwt.len() + self.label.name.len() + tags.sum::<usize>()
     }
 
+    /// Returns the [name for people](Label::shown) of this user, if it appears as its key.
+    pub fn shown_user(&self, user: &str) -> Option<String> {
+        (!user.is_empty() && self.key == user).then(|| self.label.shown(user))
+    }
+
     /// Returns the fields that pages, events and shared requests have about the user.
     pub fn shown(&self) -> ShownOrigin {
         ShownOrigin {
@@ -87,6 +92,17 @@ pub struct Label {
     pub name: String,
     /// Texts of the form `key:value`, or single words.
     pub tags: Vec<String>,
+}
+
+impl Label {
+    /// Returns the name for people, such as `SHOP (ADXU4)`, or the `key` if there is none. Names
+    /// need not be unique, so the start of the key follows.
+    pub fn shown(&self, key: &str) -> String {
+        match self.name.trim() {
+            "" => key.to_owned(),
+            name => format!("{name:.64} ({key:.5})"),
+        }
+    }
 }
 
 /// What the JWT of an account demands of its users.

@@ -29,6 +29,7 @@ pub(crate) struct Target {
     /// Number of failed attempts since the last connection.
     failures: u32,
     was_connected: bool,
+    login_expires: Option<i64>,
     /// `None` while the connection is established.
     down_since: Option<Time>,
     last_error: Option<String>,
@@ -42,6 +43,11 @@ impl Target {
     /// Returns the attempt that is under way, or that has led to the open connection.
     pub(crate) fn attempt_id(&self) -> Option<DialId> {
         self.attempt.as_ref().map(|it| it.id)
+    }
+
+    /// Returns the Unix time at which the JWT of the last login expires.
+    pub(crate) fn login_expires(&self) -> Option<i64> {
+        self.login_expires
     }
 
     /// Returns since when there has been no connection, or `None` if there is one.
@@ -127,6 +133,7 @@ impl Dialler {
             due: now,
             failures: 0,
             was_connected: false,
+            login_expires: None,
             down_since: Some(now),
             last_error: None,
         }
@@ -163,6 +170,19 @@ impl Dialler {
     /// Returns an attempt, unless it has ended or its remote was removed.
     pub(crate) fn attempt(&self, id: DialId) -> Option<&HubDial> {
         self.targets[self.position(id)?].attempt.as_ref()
+    }
+
+    pub(crate) fn set_login_expiry(&mut self, id: DialId, expires: Option<i64>) {
+        if let Some(at) = self.position(id) {
+            self.targets[at].login_expires = expires;
+        }
+    }
+
+    /// Returns whether the attempt before `id` has failed with this error, too.
+    pub(crate) fn is_repeated(&self, id: DialId, error: &str) -> bool {
+        self.position(id)
+            .map(|at| &self.targets[at])
+            .is_some_and(|it| it.down_since.is_some() && it.last_error() == Some(error))
     }
 
     fn position(&self, id: DialId) -> Option<usize> {

@@ -92,4 +92,6 @@ pub struct HubGreeting {
     /// The fields `nkey`, `jwt` and `signature` for [`Remote::login`]. The engine adds the login of
     /// the URL.
     pub signed: Credentials,
+    /// Unix time at which that JWT expires.
+    pub expires: Option<i64>,
 }

@@ -7,6 +7,7 @@ use std::io::IoSlice;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use gnatsd_access::auth::Signer;
 use gnatsd_access::http::{check_tunnel, tunnel_request};
 use gnatsd_access::tls::{HandshakeFirst, Session, Step, TlsOptions, connect_to_hub};
 use gnatsd_access::websocket::{LeafRequest, Sizes, WebSocket};
@@ -94,11 +95,18 @@ pub(super) fn open(
         dial: Some(dial.id),
         ..NewConnection::new(ids.next(), peer.ip(), peer.port())
     };
-    let signed = signer.map(|it| it.sign(&info.nonce)).unwrap_or_default();
     Ok((
         LeafSocket::new(hub.stream, hub.layers, connection),
-        HubGreeting { info, signed },
+        greeting(info, signer),
     ))
+}
+
+fn greeting(info: HubInfo, signer: Option<Signer>) -> HubGreeting {
+    HubGreeting {
+        expires: signer.as_ref().and_then(Signer::expires),
+        signed: signer.map(|it| it.sign(&info.nonce)).unwrap_or_default(),
+        info,
+    }
 }
 
 /// Connects to the first address of `name` that answers within `timeout`.

@@ -193,7 +193,10 @@ impl<L> Resolver<L> {
         let is_reloaded = self.continue_waiting(&peers, now);
         self.apply_changed(is_reloaded, now);
         for account in self.tenants.expire(now.second()) {
-            warn!("The JWT of account {account} has expired");
+            warn!(
+                "The JWT of account {} has expired",
+                self.tenants.shown(&account)
+            );
         }
         self.seek_wanted(&peers, now);
         let is_complete = |(account, _): &mut (Key, L)| {
@@ -350,7 +353,8 @@ impl<L> Resolver<L> {
                     Ok(jwt) => self.tenants.load(jwt),
                     Err(denial) => {
                         self.outbox.log(format!(
-                            "The new JWT of account {account} is invalid: {denial}"
+                            "The new JWT of account {} is invalid: {denial}",
+                            self.tenants.shown(&account)
                         ));
                         if is_reload {
                             self.tenants.close(&account);

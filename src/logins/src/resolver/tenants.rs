@@ -89,6 +89,19 @@ impl Tenants {
         self.jwt(key).map(AccountJwt::terms)
     }
 
+    /// Returns the key of an account for the log, with the name in its last JWT.
+    pub(super) fn shown(&self, key: &str) -> String {
+        let name = self
+            .all
+            .get(key)
+            .and_then(|it| it.jwt.as_ref())
+            .map_or("", |it| &it.terms().label.name);
+        match name {
+            "" => key.to_owned(),
+            name => format!("{key} ({:?})", format!("{name:.64}")),
+        }
+    }
+
     fn is_system(&self, key: &str) -> bool {
         self.table.system().is_some_and(|it| **it.name() == *key)
     }
@@ -254,7 +267,8 @@ impl Tenants {
         let (mut specs, mut warnings) = (Vec::new(), Vec::new());
         for key in &self.replaced {
             let flaws = self.jwt(key).and_then(AccountJwt::flaws);
-            warnings.extend(flaws.map(|it| format!("Account {key} is loaded, but {it}")));
+            warnings
+                .extend(flaws.map(|it| format!("Account {} is loaded, but {it}", self.shown(key))));
         }
         let narrowings = self
             .replaced
@@ -262,7 +276,8 @@ impl Tenants {
             .filter_map(|key| self.narrowings(key))
             .flatten()
             .collect();
-        let warning = |key: &str, why: String| format!("An import of account {key} is off: {why}");
+        let warning =
+            |name: String, why: String| format!("An import of account {name} is off: {why}");
         // If a new JWT closes a cycle, its own import must be the one that is off.
         let (mut changed, replaced) = (
             Vec::from_iter(mem::take(&mut self.changed)),
@@ -274,7 +289,11 @@ impl Tenants {
             if let Some(jwt) = &self.all[&key].jwt {
                 let (mut spec, denials) = jwt.spec(|exporter| self.jwt(exporter), now);
                 spec.terms = self.terms(&key).cloned();
-                warnings.extend(denials.iter().map(|it| warning(&key, it.to_string())));
+                warnings.extend(
+                    denials
+                        .iter()
+                        .map(|it| warning(self.shown(&key), it.to_string())),
+                );
                 specs.push(spec);
             } else if self.is_system(&key) {
                 // The server itself stays in this account.
@@ -286,7 +305,7 @@ impl Tenants {
         for error in self.table.update(specs) {
             self.entangled.insert(Arc::clone(&error.account));
             warnings.push(warning(
-                &error.account,
+                self.shown(&error.account),
                 Printable(error.reason.as_bytes()).to_string(),
             ));
         }

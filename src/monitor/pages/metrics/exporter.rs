@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use gnatsd_core::accounts::{Accounts, DEFAULT_ACCOUNT};
+use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -38,6 +40,20 @@ const ACCOUNT_SERIES: [(&str, fn(&Usage) -> u64); 9] = [
     ("slow_consumers", |u| u.slow_consumers),
 ];
 
+/// Series of each leaf connection, in the same form.
+#[allow(clippy::type_complexity, reason = "the comment above names the parts")]
+const LEAF_SERIES: [(&str, fn(&ConnSnapshot) -> f64); 7] = [
+    ("info", |_| 1.0),
+    ("conn_rtt", |it| it.rtt.unwrap_or_default().as_secs_f64()),
+    ("conn_in_msgs", |it| it.in_msgs as f64),
+    ("conn_out_msgs", |it| it.out_msgs as f64),
+    ("conn_in_bytes", |it| it.in_bytes as f64),
+    ("conn_out_bytes", |it| it.out_bytes as f64),
+    ("conn_subscriptions_total", |it| it.subscriptions as f64),
+];
+/// Most leaf connections with series of their own.
+const LEAVES_MAX: usize = 1000;
+
 /// Writes the series for all pages that the exporter reads, except `/accstatz`.
 pub(super) fn write(
     out: &mut Exposition,
@@ -48,6 +64,9 @@ pub(super) fn write(
         write_field(out, "varz", figure.name, &figure.total(varz));
     }
     write_connz(out, varz, survey);
+    if varz.request.config.has_leaves() {
+        write_leafz(out, varz)?;
+    }
     let subsz = serde_json::to_value(Subsz::figures(&varz.reports))?;
     for (name, value) in subsz.as_object().into_iter().flatten() {
         write_field(out, "subsz", name, value);
@@ -88,14 +107,66 @@ pub(super) fn write(
 }
 
 /// Writes the series for `/accstatz`.
-pub(super) fn write_accstatz(out: &mut Exposition, accounts: &BTreeMap<&str, Usage>) {
+pub(super) fn write_accstatz(
+    out: &mut Exposition,
+    accounts: &BTreeMap<&str, Usage>,
+    table: &Accounts,
+) {
     for (name, read) in ACCOUNT_SERIES {
         out.metric(&format!("accstatz_{name}"), Type::Gauge, FIELD_HELP);
         for (account, usage) in accounts {
-            let labels = ["account", "account_id", "account_name"].map(|label| (label, *account));
+            let labels = [
+                ("account", *account),
+                ("account_id", account),
+                ("account_name", table.name_tag(account)),
+            ];
             out.series(&labels, read(usage));
         }
     }
+}
+
+/// Writes the series of the oldest leaf connections. Those of their single subjects are left out.
+fn write_leafz(out: &mut Exposition, varz: &Varz<'_>) -> Result<(), PageError> {
+    let kind = |name: &str| {
+        if name.ends_with("_total") {
+            Type::Untyped
+        } else {
+            Type::Gauge
+        }
+    };
+    let mut leaves = varz.request.pages.shards.leaves(ConnQuery::default())?;
+    out.metric("leafz_conn_nodes_total", Type::Untyped, FIELD_HELP)
+        .series(&[], leaves.len());
+    leaves.sort_unstable_by_key(|it| it.connection.cid);
+    // Two remotes of one account can lead to the same hub, and a series must not be repeated.
+    let labelled = BTreeMap::from_iter(leaves.iter().take(LEAVES_MAX).map(|leaf| {
+        let it = &leaf.connection;
+        (
+            (
+                it.account.name().unwrap_or(DEFAULT_ACCOUNT),
+                it.ip.to_string(),
+                it.port.to_string(),
+                crate::monitor::format::cut(&it.name),
+            ),
+            it,
+        )
+    }));
+    for (end, read) in LEAF_SERIES {
+        out.metric(&format!("leafz_{end}"), kind(end), FIELD_HELP);
+        for ((account, ip, port, name), leaf) in &labelled {
+            out.series(
+                &[
+                    ("account", account),
+                    ("account_id", account),
+                    ("ip", ip),
+                    ("port", port),
+                    ("name", name),
+                ],
+                read(leaf),
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Writes the sums over the open connections. Unlike those of the exporter, they cover all of them.

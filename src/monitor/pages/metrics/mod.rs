@@ -283,7 +283,7 @@ fn write_accounts(out: &mut Exposition, varz: &Varz<'_>, survey: &Survey) -> Res
             labelled.entry(account.name()).or_default();
         }
     }
-    exporter::write_accstatz(out, &labelled);
+    exporter::write_accstatz(out, &labelled, accounts);
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use gnatsd_config::MonitoringOptions;
+use gnatsd_core::accounts::Accounts;
 use gnatsd_streams::interface::{AccountReport, ConsumerReport, Nanos, Report, StreamReport};
 
 use super::exporter::FIELD_HELP;
@@ -99,6 +100,10 @@ pub(super) fn write(out: &mut Exposition, varz: &Varz<'_>) {
         .series(&server, u8::from(health.streams().is_none()));
     if let Some((streams, report)) = health.streams().zip(report) {
         write_totals(out, &server, streams, &report);
+        let server = Server {
+            labels: server,
+            accounts: &varz.request.config.accounts,
+        };
         write_accounts(out, &server, &report);
         write_streams(out, &server, &varz.info.server_name, &report);
         write_consumers(out, &server, &varz.info.server_name, &report);
@@ -198,13 +203,24 @@ fn write_each<T, V: Display>(
     }
 }
 
-fn account_labels<'a>(server: &Labels<'a>, account: &'a str) -> Labels<'a> {
-    let own = ["account", "account_name", "account_id"].map(|label| (label, account));
-    [&server[..], &own].concat()
+/// What the labels of all accounts are made of.
+struct Server<'a> {
+    labels: Labels<'a>,
+    accounts: &'a Accounts,
+}
+
+fn account_labels<'a>(server: &Server<'a>, account: &'a str) -> Labels<'a> {
+    let name = server.accounts.name_tag(account);
+    let own = [
+        ("account", name),
+        ("account_name", name),
+        ("account_id", account),
+    ];
+    [&server.labels[..], &own].concat()
 }
 
 fn stream_labels<'a>(
-    server: &Labels<'a>,
+    server: &Server<'a>,
     leader: &'a str,
     account: &'a str,
     stream: &'a StreamReport,
@@ -219,7 +235,7 @@ fn stream_labels<'a>(
 }
 
 /// Writes the series of the accounts that use most.
-fn write_accounts(out: &mut Exposition, server: &Labels<'_>, report: &Report) {
+fn write_accounts(out: &mut Exposition, server: &Server<'_>, report: &Report) {
     let mut accounts = Vec::from_iter(&report.accounts);
     accounts.sort_by_key(|it| Reverse(it.usage.storage + it.usage.memory));
     let chosen = accounts.into_iter().take(WATCHED_MAX);
@@ -228,7 +244,7 @@ fn write_accounts(out: &mut Exposition, server: &Labels<'_>, report: &Report) {
 }
 
 /// Writes the series of the watched streams, and of their mirrors and sources.
-fn write_streams(out: &mut Exposition, server: &Labels<'_>, leader: &str, report: &Report) {
+fn write_streams(out: &mut Exposition, server: &Server<'_>, leader: &str, report: &Report) {
     let online = watched::streams(report)
         .into_iter()
         .filter(|(_, it)| !it.is_offline);
@@ -276,7 +292,7 @@ fn write_streams(out: &mut Exposition, server: &Labels<'_>, leader: &str, report
 }
 
 /// Writes the series of the watched consumers.
-fn write_consumers(out: &mut Exposition, server: &Labels<'_>, leader: &str, report: &Report) {
+fn write_consumers(out: &mut Exposition, server: &Server<'_>, leader: &str, report: &Report) {
     let chosen = watched::consumers(report).into_iter().take(WATCHED_MAX);
     let items = Vec::from_iter(chosen.map(|(account, stream, consumer)| {
         let mut labels = stream_labels(server, leader, account, stream);

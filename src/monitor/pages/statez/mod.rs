@@ -9,7 +9,7 @@ mod search;
 mod streams;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use crate::monitor::history::COLUMNS;
 use crate::monitor::shards::sum;
 use crate::monitor::survey::{Survey, Usages};
 use readings::{LISTED_MAX, Reading};
-use rows::{ConnRow, DownRemoteRow, LeafRow, Link, OwnerRow, Rates};
+use rows::{ConnRow, DownRemoteRow, LeafRow, Link, OwnerRow, Rates, user_label};
 use search::Search;
 use streams::{StreamLists, StreamReading};
 
@@ -77,6 +77,8 @@ pub(super) struct SharedSample(Mutex<Option<Arc<Sample>>>);
 struct Sample {
     reading: Reading,
     streams: StreamReading,
+    /// Names for people of the listed users, by their keys.
+    labels: HashMap<String, String>,
     /// [`Overview`] as JSON.
     overview: Vec<u8>,
     /// [`Lists`] as JSON.
@@ -181,6 +183,11 @@ impl Sample {
             true => Some(subjectz::busiest(request, BY_MSGS_RATE)?),
             false => None,
         };
+        let mut users = match reading.users.keys().all(|name| name.is_empty()) {
+            true => Vec::new(),
+            false => busiest(previous, &reading, |of| &of.users),
+        };
+        let labels = label_users(request, &mut users, (&survey.loads, &closed), &last.labels)?;
         let overview = serde_json::to_vec(&Overview {
             server: server(&varz),
             totals: totals(&varz),
@@ -192,23 +199,25 @@ impl Sample {
             down_routes: down_routes.into_iter().map(Into::into).collect(),
             down_remotes: remotes
                 .iter()
-                .filter_map(DownRemoteRow::new)
+                .filter_map(|it| DownRemoteRow::new(request, it))
                 .take(LISTED_MAX)
                 .collect(),
-            users: match reading.users.keys().all(|name| name.is_empty()) {
-                true => Vec::new(),
-                false => busiest(previous, &reading, |of| &of.users),
-            },
-            accounts: has_accounts.then(|| busiest(previous, &reading, |of| &of.accounts)),
+            users,
+            accounts: has_accounts.then(|| account_rows(request, previous, &reading)),
             subjects: subjects.map(|all| {
                 let first = all.iter().take(SUBJECTS_MAX);
                 first
-                    .map(|count| SubjectInfo::new(request, count))
+                    .map(|count| {
+                        let mut row = SubjectInfo::new(request, count);
+                        row.account = row.account.map(|it| request.config.accounts.shown(&it));
+                        row
+                    })
                     .collect()
             }),
         })?;
         Ok(Sample {
             overview,
+            labels,
             lists: lists(request, &reading, &open, &closed, streams.lists(None))?,
             streams,
             reading,
@@ -315,6 +324,42 @@ fn busiest<'a>(
     rows
 }
 
+fn account_rows<'a>(
+    request: &Request<'_>,
+    previous: &Reading,
+    reading: &'a Reading,
+) -> Vec<OwnerRow<'a>> {
+    let mut rows = busiest(previous, reading, |of| &of.accounts);
+    for row in &mut rows {
+        row.label = Some(request.config.accounts.shown(&row.name)).filter(|it| *it != row.name);
+    }
+    rows
+}
+
+/// Gives the users of an operator the names in their JWTs, and returns these. Only a connection has
+/// a JWT, so a user without one keeps its `known` name.
+fn label_users(
+    request: &Request<'_>,
+    rows: &mut [OwnerRow<'_>],
+    (loads, closed): (&[ConnLoad], &[ConnSnapshot]),
+    known: &HashMap<String, String>,
+) -> Result<HashMap<String, String>, PageError> {
+    if request.config.options.resolver.is_none() {
+        return Ok(HashMap::new());
+    }
+    let mut wanted: HashSet<&str> = rows.iter().map(|it| &*it.name).collect();
+    let chosen = Vec::from_iter(loads.iter().filter(|it| wanted.remove(&*it.owner)));
+    let open = request.pages.shards.open_connections(&chosen)?;
+    let named = rows.iter_mut().filter_map(|row| {
+        let conn = open.iter().chain(closed).find(|it| *it.user == *row.name);
+        row.label = conn
+            .and_then(user_label)
+            .or_else(|| known.get(&*row.name).cloned());
+        Some((row.name.to_string(), row.label.clone()?))
+    });
+    Ok(named.collect())
+}
+
 fn is_closed_as_slow(conn: &ConnSnapshot) -> bool {
     conn.stop
         .is_some_and(|(_, reason)| reason.is_slow_consumer())
@@ -372,7 +417,9 @@ fn search(request: &Request<'_>, sample: &Sample, text: &[u8]) -> Result<Vec<u8>
     let search = Search::new(&String::from_utf8_lossy(text));
     let matches = |conn: &ConnSnapshot| {
         let is_slow = is_closed_as_slow(conn) || reading.of_connection(conn.cid).1;
-        search.matches(conn, super::connz::account_name(request, conn), is_slow)
+        let account =
+            super::connz::account_name(request, conn).map(|it| request.config.accounts.shown(it));
+        search.matches(conn, account.as_deref(), is_slow)
     };
     let shards = &request.pages.shards;
     let mut clients = Vec::new();

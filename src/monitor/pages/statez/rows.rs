@@ -56,7 +56,10 @@ pub(super) struct Flow {
 /// Row of a user, an account or a route.
 #[derive(Serialize)]
 pub(super) struct OwnerRow<'a> {
-    name: Cow<'a, str>,
+    pub(super) name: Cow<'a, str>,
+    /// Name for people, if `name` is a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) label: Option<String>,
     connections: u64,
     /// Address and start of the oldest connection of a route.
     #[serde(flatten)]
@@ -69,6 +72,7 @@ impl<'a> OwnerRow<'a> {
     pub(super) fn new(name: &'a str, usage: &Usage, rates: Rates) -> Self {
         OwnerRow {
             name: cut(name),
+            label: None,
             connections: usage.connections,
             link: None,
             flow: Flow {
@@ -115,7 +119,7 @@ pub(super) struct LeafRow<'a> {
 /// Row of a remote without a connection.
 #[derive(Serialize)]
 pub(super) struct DownRemoteRow<'a> {
-    account: Cow<'a, str>,
+    account: String,
     urls: &'a [String],
     down_ms: u128,
     last_error: Option<Cow<'a, str>>,
@@ -123,9 +127,9 @@ pub(super) struct DownRemoteRow<'a> {
 
 impl<'a> DownRemoteRow<'a> {
     /// Returns `None` if the remote has its connection.
-    pub(super) fn new(remote: &'a RemoteSnapshot) -> Option<Self> {
+    pub(super) fn new(request: &Request<'_>, remote: &'a RemoteSnapshot) -> Option<Self> {
         Some(DownRemoteRow {
-            account: cut(&remote.account),
+            account: request.config.accounts.shown(&cut(&remote.account)),
             urls: &remote.urls,
             down_ms: remote.down_for?.as_millis(),
             last_error: remote.last_error.as_deref().map(cut),
@@ -141,6 +145,11 @@ pub(super) fn shown_type(conn: &ConnSnapshot) -> &'static str {
     }
 }
 
+/// Returns the name for people of a user that appears as its key.
+pub(super) fn user_label(conn: &ConnSnapshot) -> Option<String> {
+    conn.origin.as_ref()?.shown_user(&conn.user)
+}
+
 /// Row of an open or closed connection.
 #[derive(Serialize)]
 pub(super) struct ConnRow<'a> {
@@ -148,7 +157,7 @@ pub(super) struct ConnRow<'a> {
     name: Cow<'a, str>,
     user: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    account: Option<Cow<'a, str>>,
+    account: Option<String>,
     lang: Cow<'a, str>,
     version: Cow<'a, str>,
     r#type: &'static str,
@@ -176,8 +185,8 @@ impl<'a> ConnRow<'a> {
         ConnRow {
             cid: conn.cid,
             name: cut(&conn.name),
-            user: cut(&conn.user),
-            account: account_name(request, conn).map(cut),
+            user: user_label(conn).map_or_else(|| cut(&conn.user), Cow::Owned),
+            account: account_name(request, conn).map(|it| request.config.accounts.shown(&cut(it))),
             lang: cut(&conn.lang),
             version: cut(&conn.version),
             r#type: shown_type(conn),

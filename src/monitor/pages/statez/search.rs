@@ -6,7 +6,7 @@ use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::ConnSnapshot;
 use gnatsd_host::text::host_port;
 
-use super::rows::shown_type;
+use super::rows::{shown_type, user_label};
 use crate::monitor::pages::metrics::NO_USER;
 
 /// Text to search for.
@@ -41,7 +41,8 @@ impl Search {
         account: Option<&str>,
         is_slow: bool,
     ) -> bool {
-        let user = match (account, &*conn.user) {
+        let label = user_label(conn);
+        let user = match (account, label.as_deref().unwrap_or(&conn.user)) {
             (Some(account), "") => account.to_owned(),
             (Some(account), user) => format!("{account}/{user}"),
             (None, user) => user.to_owned(),
@@ -54,6 +55,8 @@ impl Search {
                 &conn.name
             },
             &user,
+            &conn.user,
+            account.and(conn.account.name()).unwrap_or_default(),
             if conn.user.is_empty() { NO_USER } else { "" },
             &host_port(&conn.ip.to_string(), conn.port),
             &format!("{}{tls}", shown_type(conn)),

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use gnatsd_core::time::Time;
-use gnatsd_streams::interface::{ConsumerReport, Nanos, StreamReport};
+use gnatsd_streams::interface::{ConsumerReport, Nanos, OriginReport, StreamReport};
 use serde::Serialize;
 
 use super::search::Search;
@@ -138,7 +138,8 @@ impl StreamReading {
             Some(rounded(now.checked_sub(before?)? as f64 / seconds))
         };
         let has_accounts = varz.request.config.accounts.is_configured();
-        let shown = |account: &str| has_accounts.then(|| account.to_owned());
+        let shown =
+            |account| has_accounts.then(|| (account, varz.request.config.accounts.shown(account)));
 
         let known: HashMap<_, _> = previous.streams.iter().map(|row| (&*row.id, row)).collect();
         let streams = watched::streams(&report)
@@ -193,9 +194,18 @@ impl StreamReading {
 
     /// Returns the first streams and consumers of all, or of those that `search` finds.
     pub(super) fn lists(&self, search: Option<&Search>) -> Option<StreamLists<'_>> {
-        let is_found = |id: &str| search.is_none_or(|search| search.is_in(id));
-        let streams = self.streams.iter().filter(|row| is_found(&row.id));
-        let consumers = self.consumers.iter().filter(|row| is_found(&row.id));
+        let is_found = |id: &str, account: &Option<String>| {
+            search
+                .is_none_or(|search| search.is_in(id) || account.iter().any(|it| search.is_in(it)))
+        };
+        let streams = self
+            .streams
+            .iter()
+            .filter(|row| is_found(&row.id, &row.account));
+        let consumers = self
+            .consumers
+            .iter()
+            .filter(|row| is_found(&row.id, &row.account));
         Some(StreamLists {
             totals: self.totals.as_ref()?,
             streams: streams.take(WATCHED_MAX).collect(),
@@ -211,7 +221,7 @@ fn id(account: Option<&str>, names: &[&str]) -> String {
 }
 
 impl StreamRow {
-    fn new(account: Option<String>, stream: &StreamReport) -> Self {
+    fn new(account: Option<(&str, String)>, stream: &StreamReport) -> Self {
         let limits = [
             (stream.messages, stream.max_messages),
             (stream.bytes, stream.max_bytes),
@@ -221,10 +231,10 @@ impl StreamRow {
             .filter(|(_, max)| *max > 0)
             .map(|(used, max)| used as f64 / max as f64);
         let cut = |text: &str| format::cut(text).into_owned();
-        let origin_error = stream.origins.iter().find_map(|it| it.error.as_deref());
+        let origin_error = stream.origins.iter().find_map(OriginReport::fault);
         StreamRow {
-            id: id(account.as_deref(), &[&stream.name]),
-            account,
+            id: id(account.as_ref().map(|it| it.0), &[&stream.name]),
+            account: account.map(|it| it.1),
             name: stream.name.clone(),
             storage: (!stream.is_offline).then_some(if stream.is_in_memory {
                 "memory"
@@ -242,7 +252,7 @@ impl StreamRow {
                 .reduce(u64::saturating_add),
             has_lost: stream.has_lost,
             failure: stream.failure.as_deref().map(cut),
-            origin_error: origin_error.map(cut),
+            origin_error: origin_error.as_deref().map(cut),
             rate: None,
             sequence: stream.last_sequence,
         }
@@ -250,10 +260,17 @@ impl StreamRow {
 }
 
 impl ConsumerRow {
-    fn new(account: Option<String>, stream: &StreamReport, consumer: &ConsumerReport) -> Self {
+    fn new(
+        account: Option<(&str, String)>,
+        stream: &StreamReport,
+        consumer: &ConsumerReport,
+    ) -> Self {
         ConsumerRow {
-            id: id(account.as_deref(), &[&stream.name, &consumer.name]),
-            account,
+            id: id(
+                account.as_ref().map(|it| it.0),
+                &[&stream.name, &consumer.name],
+            ),
+            account: account.map(|it| it.1),
             stream: stream.name.clone(),
             name: consumer.name.clone(),
             backlog: consumer.pending,

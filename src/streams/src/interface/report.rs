@@ -217,6 +217,23 @@ pub struct OriginReport {
     pub error: Option<String>,
 }
 
+impl OriginReport {
+    /// Returns the error after the name of the origin, such as `TILL in domain west: ...`.
+    pub fn fault(&self) -> Option<String> {
+        let (name, error, api) = (&self.name, self.error.as_ref()?, &*self.api_prefix);
+        Some(
+            match api
+                .strip_prefix("$JS.")
+                .and_then(|it| it.strip_suffix(".API"))
+            {
+                Some(domain) => format!("{name} in domain {domain}: {error}"),
+                None if api.is_empty() => format!("{name}: {error}"),
+                None => format!("{name} at {api}: {error}"),
+            },
+        )
+    }
+}
+
 /// State of a consumer.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerReport {

@@ -235,8 +235,17 @@ fn add_faults(account: &Account, report: &mut Report) {
             continue;
         } else if let Some(failure) = &summary.failure {
             add(&mut report.failures, failure);
-        } else if let Some(error) = summary.origins.iter().find_map(|it| it.error.as_ref()) {
-            add(&mut report.origin_errors, &error.description);
+        } else if let [first, others @ ..] =
+            &Vec::from_iter(summary.origins.iter().filter(|it| it.error.is_some()))[..]
+        {
+            let more = match others.len() {
+                0 => String::new(),
+                count => format!(" (and {count} more)"),
+            };
+            add(
+                &mut report.origin_errors,
+                &(origin_report(first).fault().unwrap_or_default() + &more),
+            );
         }
     }
 }

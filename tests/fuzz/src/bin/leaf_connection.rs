@@ -99,7 +99,7 @@ impl Mode {
             leaves: Some(LeafConfig {
                 remotes: Vec::from_iter(self.is_dialled.then(|| Arc::new(self.remote()))),
                 reconnect_delay: Duration::from_secs(1),
-..LeafConfig::default()
+                ..LeafConfig::default()
             }),
             debug: self.is_traced,
             trace: self.is_traced,

@@ -37,6 +37,8 @@ pub struct Applicant {
     account: String,
     /// Name under which the user appears.
     name: String,
+    /// Start of the name in the JWT of a client, for the log.
+    title: String,
     proof: Proof,
 }
 
@@ -59,6 +61,7 @@ impl Applicant {
         let claims = claims.map_err(|it| it.within("user JWT"))?;
         let mut user = Applicant::new(&claims, shown.jwt.clone().unwrap_or_default())
             .map_err(|it| it.within("user JWT"))?;
+        user.title = format!("{:.64}", claims.fields().text("name").unwrap_or_default());
         claims.check_times(now).map_err(|it| user.blame(it))?;
         if let Some(signature) = shown.signature.as_ref().filter(|it| !it.is_empty()) {
             let key = decode_key("sub", KeyKind::User, &user.key)?;
@@ -106,6 +109,7 @@ impl Applicant {
             key,
             proof: Proof::Missing,
             jwt,
+            title: String::new(),
         })
     }
 
@@ -126,7 +130,14 @@ impl Applicant {
 
     /// Adds the keys of the user and its account to a denial.
     pub fn blame(&self, denial: Denial) -> Denial {
-        denial.within(&format!("user {} of account {}", self.key, self.account))
+        let title = match &*self.title {
+            "" => String::new(),
+            title => format!("{title:?}, "),
+        };
+        denial.within(&format!(
+            "{title}user {} of account {}",
+            self.key, self.account
+        ))
     }
 
     /// Returns whether the user only leads to the auth service of its account.

@@ -70,7 +70,8 @@ pub(crate) const PROXY: &[Opt<ProxyOptions>] = &[
     },
     Opt {
         keys: &["timeout"],
-        about: "Longest wait for the proxy to connect to the hub, or else 10 s.",
+        about: "Longest wait for the HTTP proxy to connect to the hub.",
+        default: "\"10s\"",
         is_duration: true,
         change: Change::NewConnections,
         effect: Effect::Set(|proxy, value| {

@@ -47,7 +47,9 @@ pub(crate) struct RemoteDraft {
 pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     Opt {
         keys: &["url", "urls"],
-        about: "One or more, with `nats`, `tls`, `ws` or `wss`.",
+        about: "URL of the hub, or a list with the members of its cluster, of which one is used \
+                at a time. The scheme is `nats`, `tls`, `ws` or `wss`. A login stands in front \
+                of the host, as in `tls://edge:s3cret@hub.example.com:7422`.",
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             draft.remote.urls = list(entry, url, findings);
@@ -81,7 +83,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["no_randomize", "dont_randomize"],
-        about: "Keeps their order.",
+        about: "Whether the URLs of this remote are tried in their given order, instead of a \
+                random one.",
+        default: "false",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.remote.keeps_order = bool(value)?;
@@ -96,7 +100,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["account", "local"],
-        about: "Local account, or else `$G`.",
+        about: "Account of this server that the connection joins to the hub. The login decides \
+                about the account at the hub.",
+        default: "\"$G\"",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.remote.account = text(value)?.into();
@@ -111,7 +117,8 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["credentials", "creds"],
-        about: "File with JWT and seed.",
+        about: "Path of a file with the JWT and the seed of a user, for a hub that has an \
+                operator. It is read again for each attempt to connect.",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let path = text(value)?;
@@ -128,7 +135,8 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["nkey", "seed"],
-        about: "Seed of a user.",
+        about: "Private seed, which starts with `SU`, for a hub that knows this leaf by its \
+                public nkey.",
         is_secret: true,
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
@@ -146,7 +154,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["tls"],
-        about: "Demands TLS. Like `tls`.",
+        about: "Block that makes this remote demand TLS. `ca_file` names the authority of the \
+                hub, in place of those of the system. `cert_file` and `key_file` are for a hub \
+                that verifies its leaves.",
         inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         change: Change::NewConnections,
         effect: Effect::Read(|draft, entry, findings| {
@@ -161,7 +171,8 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["deny_imports", "deny_import"],
-        about: "Subjects kept out.",
+        about: "Subjects that this server never takes from the hub, such as `[\"internal.>\"]`. \
+                Local clients can still publish them, and they still reach the hub.",
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             draft.remote.deny_imports = list(entry, subject, findings);
@@ -175,7 +186,8 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["deny_exports", "deny_export"],
-        about: "Subjects kept in.",
+        about: "Subjects that this server never sends to the hub, such as `[\"private.>\"]`. \
+                Local subscribers still get them, and the hub can still send them.",
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             draft.remote.deny_exports = list(entry, subject, findings);
@@ -189,7 +201,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["ignore_discovered_servers"],
-        about: "Dials only `url`.",
+        about: "Whether this remote uses only its configured URLs, and not the addresses of \
+                further members that the hub tells it.",
+        default: "false",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.remote.ignores_discovered = bool(value)?;
@@ -204,7 +218,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["disabled"],
-        about: "Does not dial.",
+        about: "Whether this remote stays in the file without being used. A reload then closes \
+                its connection.",
+        default: "false",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.is_disabled = bool(value)?;
@@ -219,7 +235,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["first_info_timeout"],
-        about: "Wait for TCP, and for INFO, or else 2 s.",
+        about: "Longest wait for the connection to the hub, and then for its greeting. Raise it \
+                on a line with long delays.",
+        default: "\"2s\"",
         is_duration: true,
         change: Change::Live,
         effect: Effect::Set(|draft, value| {

@@ -399,11 +399,29 @@ impl Connection {
         let name = self.client.texts.as_ref().map_or("", |texts| &texts.name);
         let user = if with_user { self.user_name() } else { "" };
         let (quoted_name, quoted_user) = (Quoted(name.as_bytes()), Quoted(user.as_bytes()));
-        match (name, user) {
+        let own = match (name, user) {
             ("", "") => String::new(),
             (_, "") => format!(" - Name {quoted_name}"),
             ("", _) => format!(" - User {quoted_user}"),
             _ => format!(" - Name {quoted_name}, User {quoted_user}"),
+        };
+        own + &self.jwt_names()
+    }
+
+    /// Returns the end of a log line with the names in the JWTs of a tenant, such as ` - Tenant
+    /// "SHOP/ann"`.
+    #[cold]
+    pub(crate) fn jwt_names(&self) -> String {
+        let account = self
+            .home()
+            .and_then(|it| it.terms())
+            .map(|it| &*it.label.name);
+        match account.zip(self.terms().map(|it| &*it.origin.label.name)) {
+            None | Some(("", "")) => String::new(),
+            Some((account, user)) => format!(
+                " - Tenant {}",
+                Quoted(format!("{account:.64}/{user:.64}").as_bytes())
+            ),
         }
     }
 

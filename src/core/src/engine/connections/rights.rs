@@ -193,7 +193,8 @@ impl Connections {
             &format!("Permissions Violation for Publish {words} {refused}"),
         );
         let user = Quoted(self[key].user_name().as_bytes());
-        let text = format_args!("Publish Violation - User {user}, {name} {refused}");
+        let names = self[key].jwt_names();
+        let text = format_args!("Publish Violation - User {user}, {name} {refused}{names}");
         cx.log.add(Level::Error, &self[key].peer, text);
     }
 
@@ -219,8 +220,9 @@ impl Connections {
         }
         self.send_error(cx, key, &text);
         let (user, sid) = (Quoted(self[key].user_name().as_bytes()), Printable(sid));
+        let names = self[key].jwt_names();
         let text = format_args!(
-            "Subscription Violation - User {user}, Subject {subject}{logged}, SID {sid}"
+            "Subscription Violation - User {user}, Subject {subject}{logged}, SID {sid}{names}"
         );
         cx.log.add(Level::Error, &self[key].peer, text);
     }

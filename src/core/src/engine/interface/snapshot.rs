@@ -393,6 +393,8 @@ pub struct RemoteSnapshot {
     pub down_for: Option<Duration>,
     /// Whether the connection is open, but the hub leaves a PING unanswered and sends nothing.
     pub is_silent: bool,
+    /// Unix time at which the JWT of the last login expires.
+    pub login_expires: Option<i64>,
     /// Why the last attempt has failed or the last connection has ended.
     pub last_error: Option<String>,
 }

@@ -102,6 +102,9 @@ impl Leaves {
         greeting: HubGreeting,
     ) {
         let until = parts.cx.now + LOGIN_TIMEOUT;
+        if let Some(id) = opened.dial {
+            self.dialler.set_login_expiry(id, greeting.expires);
+        }
         if let Some(id) = opened.dial.filter(|_| opened.encryption.is_some()) {
             self.dialler.demand_tls(id);
         }
@@ -113,6 +116,7 @@ impl Leaves {
         let HubGreeting {
             info,
             signed: mut credentials,
+            ..
         } = greeting;
         if info.client_id == 0 || info.leafnode_urls.is_none() && !info.info_on_connect {
             self.session(key).error = Some("attempted to connect to wrong port".to_owned());

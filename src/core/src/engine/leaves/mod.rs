@@ -231,6 +231,7 @@ impl Leaves {
                 .map(ToString::to_string)
                 .collect(),
             is_silent: target.attempt_id().is_some_and(|id| silent.contains(&id)),
+            login_expires: target.login_expires(),
             down_for: target.down_since().map(|since| now.since(since)),
             last_error: target.last_error().map(str::to_owned),
         });

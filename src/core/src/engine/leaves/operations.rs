@@ -78,7 +78,14 @@ impl Leaves {
     /// Logs an `-ERR` of the other server, which closes the connection itself if it has to.
     fn handle_error(&mut self, parts: &mut Parts, key: ConnKey, text: &[u8]) {
         let text = format!("Leafnode Error {}", shown(text));
-        log(parts, Level::Error, key, format_args!("{text}"));
+        // The end of the attempt repeats the error as often as the options say.
+        if !self
+            .session(key)
+            .dial
+            .is_some_and(|id| self.dialler.is_repeated(id, &text))
+        {
+            log(parts, Level::Error, key, format_args!("{text}"));
+        }
         if text.contains("Maximum Payload Violation") {
             self.learn_payload_limit(parts, key);
         }

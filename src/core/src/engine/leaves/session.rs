@@ -207,7 +207,7 @@ impl Leaves {
 fn log_start(parts: &mut Parts, key: ConnKey, other: &LeafConnect, is_system: bool) {
     let connection = &parts.connections[key];
     let account = connection.home().map_or("", |it| it.name());
-    let name = shown(other.name.as_bytes());
+    let name = format!("{}{}", shown(other.name.as_bytes()), connection.jwt_names());
     let text = format_args!("Leafnode connection created for account: {account} - Remote: {name}");
     parts.cx.log.add(Level::Info, &connection.peer, text);
     let own = &parts.cx.config.info;

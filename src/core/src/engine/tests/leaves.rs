@@ -132,6 +132,7 @@ impl Server {
         let shard = self.shard();
         opened.dial = Some(shard.sockets.hub_dials.pop().expect("an attempt").id);
         let greeting = HubGreeting {
+            expires: None,
             info,
             signed: Credentials::default(),
         };
