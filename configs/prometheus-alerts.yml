@@ -171,7 +171,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: Streams are at a limit of their account{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Raise the limit and reload, purge a stream, or shorten a duplicate window."
+          description: "Raise the limit and reload or push the account, purge a stream, or shorten a duplicate window."
 
       - alert: GnatsdMessagesRefused
         expr: gnatsd_health_cause{cause="messages_refused"} == 1
@@ -187,7 +187,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A mirror or source has an error{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Make its origin available, or remove it from the stream. For another domain, check the leaf connection."
+          description: "Make its origin available, or remove it from the stream. For another domain, check the leaf connection. If the stream itself is full, raise its limit."
 
       - alert: GnatsdDeadLettersWaiting
         expr: gnatsd_health_cause{cause="dead_letters_waiting"} == 1
@@ -227,7 +227,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A JWT has less than a week left{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Push a new JWT of the account, replace the credentials file of the remote, or restart with a new JWT of the operator."
+          description: "Push a new JWT of the account, or restart with one of the operator. For a remote, replace its credentials file, which its next connection uses."
 
       - alert: GnatsdReloadFailed
         expr: gnatsd_health_cause{cause="reload_failed"} == 1

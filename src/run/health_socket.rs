@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,10 @@ pub(super) fn start(health: &Arc<Health>) {
 }
 
 fn serve(path: &Path, health: Arc<Health>) -> io::Result<()> {
-    if fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket()) {
+    // The socket of a server that still runs must stay.
+    if fs::symlink_metadata(path).is_ok_and(|it| it.file_type().is_socket())
+        && UnixStream::connect(path).is_err()
+    {
         fs::remove_file(path)?;
     }
     let listener = UnixListener::bind(path)?;

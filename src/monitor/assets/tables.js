@@ -183,18 +183,21 @@ function lostLeafRows(snapshot, search) {
   const { leaves, down_remotes, totals, now } = snapshot;
   const isPart = snapshot.search ? leaves.length >= FOUND_MAX : leaves.length < totals.leafnodes;
   // A lost hub has the row of its remote, and an unlisted leaf may be back.
-  if (isPart || down_remotes.length > 0) return [];
+  if (isPart) return [];
+  const isHub = (row) =>
+    down_remotes.some(({ urls }) => urls.some((url) => url.endsWith(`:${row.port}`)));
   const identity = (row) => `${row.account} ${row.name}`;
   const known = new Set(leaves.map(identity));
   return found(snapshot, "closed", search)
     .filter((row) => row.type === "leafnode" && row.name && now - row.stop < SPAN_MS)
+    .filter((row) => !isHub(row))
     .filter((row) => !known.has(identity(row)) && known.add(identity(row)))
-    .map(({ cid, name, user, account, ip, port, stop }) => ({
+    .map(({ cid, name, user, account, ip, port, stop, reason }) => ({
       id: `#${cid}`,
       name,
       user,
       account,
-      remark: address(ip, port),
+      remark: `${address(ip, port)} · ${reason}`,
       state: "lost",
       age: now - stop,
     }));
@@ -367,7 +370,9 @@ function listed(rows, total, noun, search) {
 
 /** Returns the word for what is wrong with a stream, or nothing. */
 const trouble = (row) =>
-  (row.failure && "failed") || (row.has_lost && "damaged") || (row.origin_error && "no origin");
+  (row.failure && "failed") ||
+  (row.has_lost && "damaged") ||
+  (row.origin_error && (/maximum \w+ exceeded$/.test(row.origin_error) ? "full" : "no origin"));
 const isHurt = (row) => Boolean(trouble(row));
 
 const streams = ({ searchFor }) => ({

@@ -299,7 +299,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "account_limit",
         title: "streams are at a limit of their account",
-        remedy: "Raise the limit and reload, purge a stream, or shorten a duplicate window.",
+        remedy: "Raise the limit and reload or push the account, purge a stream, or shorten a \
+                 duplicate window.",
         section: "streams",
         alert: Some(("GnatsdAccountLimit", "0m")),
         find: account_limits,
@@ -324,7 +325,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "origin_failed",
         title: "a mirror or source has an error",
         remedy: "Make its origin available, or remove it from the stream. For another domain, \
-                 check the leaf connection.",
+                 check the leaf connection. If the stream itself is full, raise its limit.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdOriginFailed", "1m")),
@@ -418,8 +419,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "jwt_expiring",
         title: "a JWT has less than a week left",
-        remedy: "Push a new JWT of the account, replace the credentials file of the remote, \
-                 or restart with a new JWT of the operator.",
+        remedy: "Push a new JWT of the account, or restart with one of the operator. For a \
+                 remote, replace its credentials file, which its next connection uses.",
         log_after: A_WHILE,
         alert: Some(("GnatsdJwtExpiring", "5m")),
         find: expiring_jwts,

@@ -47,6 +47,15 @@ impl Search {
             (Some(account), user) => format!("{account}/{user}"),
             (None, user) => user.to_owned(),
         };
+        let keys = label.as_ref().and(conn.account.name()).map_or_else(
+            || {
+                account
+                    .and(conn.account.name())
+                    .unwrap_or_default()
+                    .to_owned()
+            },
+            |key| format!("{key}/{}", conn.user),
+        );
         let tls = conn.encryption.map_or("", |_| ", TLS");
         let texts = [
             if conn.name.is_empty() {
@@ -55,8 +64,7 @@ impl Search {
                 &conn.name
             },
             &user,
-            &conn.user,
-            account.and(conn.account.name()).unwrap_or_default(),
+            &keys,
             if conn.user.is_empty() { NO_USER } else { "" },
             &host_port(&conn.ip.to_string(), conn.port),
             &format!("{}{tls}", shown_type(conn)),

@@ -220,7 +220,9 @@ pub struct OriginReport {
 impl OriginReport {
     /// Returns the error after the name of the origin, such as `TILL in domain west: ...`.
     pub fn fault(&self) -> Option<String> {
-        let (name, error, api) = (&self.name, self.error.as_ref()?, &*self.api_prefix);
+        let error = self.error.as_ref()?;
+        let name = &self.name;
+        let api = &self.api_prefix;
         Some(
             match api
                 .strip_prefix("$JS.")

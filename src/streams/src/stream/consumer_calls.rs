@@ -621,11 +621,7 @@ impl ConsumerCalls<'_> {
                 next.is_some_and(|it| it.time < time)
                     || store.sequence_at(time.saturating_add(1)).await? < sequence
             }
-            // The job is done here, so the worker of another site asks for the next one.
-            None => {
-                context.stream().retention != Retention::Limits
-                    && matches!(Ack::parse(message.payload), Ack::Next(_))
-            }
+            None => false,
         })
     }
 
