@@ -41,6 +41,10 @@ impl LinkedServer {
     pub fn new(accounts: Vec<AccountSpec>, piece_bytes: u8) -> Self {
         let names = accounts.iter().map(|account| account.name.to_string());
         let options = Options {
+            site: gnatsd_streams::interface::Site {
+                has_leaves: true,
+                ..Default::default()
+            },
             system_account: SYSTEM_ACCOUNT.into(),
             accounts: names.map(|name| (name, AccountLimits::default())).collect(),
             max_memory: 1 << 30,
