@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command};
 
@@ -149,20 +150,25 @@ fn container_image_uses_existing_files_and_notices_a_stopped_server() {
         assert!(image.contains(part), "no {part}: {image}");
     }
 
-    let health_check = image.lines().find_map(|line| line.strip_prefix("  CMD "));
-    let words: Vec<String> = serde_json::from_str(health_check.expect("a health check")).unwrap();
-    let mut server = Server::with(Driver::Epoll).port(reserve_port()).start();
-    let port = format!("/{} ", server.port());
-    let words: Vec<_> = words
-        .iter()
-        .map(|word| word.replace("/4222 ", &port))
-        .collect();
-    assert!(words.concat().contains(&port), "{words:?}");
-    let is_healthy = || {
-        let check = Command::new(&words[0]).args(&words[1..]).output();
-        check.expect("run the health check").status.success()
+    // The command of the check needs the programs of the image, so that script runs it.
+    let variable = "GNATSD_HEALTH_SOCKET";
+    assert!(image.contains(&format!("\nENV {variable}=")));
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("health");
+    let start = || {
+        Server::with(Driver::Epoll)
+            .env(variable, path.to_str().unwrap())
+            .start()
     };
-    assert!(is_healthy());
+    let is_healthy = || {
+        UnixStream::connect(&path)
+            .and_then(std::io::read_to_string)
+            .is_ok_and(|it| it == "ok\n")
+    };
+    let mut server = start();
+    wait_until(LOG_TIMEOUT, "the health check passes", is_healthy);
+    start().wait_log("Cannot open the socket", LOG_TIMEOUT);
+    assert!(is_healthy(), "a second server has taken the socket");
     server.signal(Signal::TERM);
     assert_eq!(server.wait_exit(EXIT_TIMEOUT), Some(0));
     assert!(!is_healthy());
