@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use gnatsd_support::wait::wait_until;
-use gnatsd_support::{Driver, Server, reserve_port};
+use gnatsd_support::{Driver, Server};
 use rustix::process::Signal;
 
 use super::{EXIT_TIMEOUT, LOG_TIMEOUT};
