@@ -19,7 +19,7 @@ pub struct Terms {
     pub payload_bytes_max: Option<usize>,
     /// Whether the JWT has no permissions, so that the defaults of the account apply.
     pub uses_default_permissions: bool,
-    /// Who the user is. Outside of operator mode, this is only its name and its tags.
+    /// Identity of the user. Outside of operator mode, it has only the name and the tags.
     pub origin: Arc<Origin>,
     /// The user with which the client has reached an auth service. The connection ends with it.
     pub sentinel: Option<Arc<super::User>>,

@@ -169,8 +169,9 @@ impl Hashed for TextKey {
 enum PendingChange {
     Literal(u64),
     Text(u32),
-    /// The same entries for a new shard. They may be gone by now.
+    /// Hash of a literal subject to announce again for a new shard, if it still exists.
     RepeatedLiteral(u64),
+    /// Index of a pattern or queue group to announce again for a new shard, if it still exists.
     RepeatedText(u32),
 }
 

@@ -110,7 +110,7 @@ fn random_token() -> String {
 }
 
 impl<L: AsRef<PendingClient>> Callouts<L> {
-    /// Takes the key that signs the requests. Its public part is the server id.
+    /// Creates a callout that signs its requests with the key whose public part is the server id.
     pub fn new(key: Arc<KeyPair>) -> Self {
         Callouts {
             key,

@@ -32,7 +32,7 @@ pub(super) struct DiskQueue {
     ended_jobs: u64,
     /// The accounts whose last writes have failed, with the reasons.
     failures: BTreeMap<Key, String>,
-    /// The same for reads.
+    /// The accounts whose last reads have failed, with the reasons.
     unreadable: BTreeMap<Key, String>,
     retry_at: Option<Time>,
 }
@@ -115,7 +115,7 @@ impl DiskQueue {
         has_failed
     }
 
-    /// Gives up the failed write of an account, because its file has been replaced.
+    /// Stops repeating the failed write of an account, because its file has been replaced.
     pub(super) fn forget_failure(&mut self, account: &str) {
         self.failures.remove(account);
     }

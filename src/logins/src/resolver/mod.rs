@@ -156,7 +156,7 @@ impl<L> Resolver<L> {
         self.store.start_job(now.time)
     }
 
-    /// Takes one input. A [`step`](Self::step) must follow soon.
+    /// Handles one input of the resolver. A [`step`](Self::step) must follow soon.
     pub fn handle(&mut self, input: Input<L>, now: Moment) {
         match input {
             Input::Login(account, login) => {

@@ -67,7 +67,7 @@ pub(super) struct Store {
     /// Accounts whose JWTs have changed or become valid.
     changed: BTreeSet<Key>,
     unapplied: BTreeMap<Key, Unapplied>,
-    /// It stays empty without a directory.
+    /// Pending reads and writes of JWT files. Empty if the resolver has no directory.
     disk: DiskQueue,
 }
 

@@ -336,7 +336,7 @@ fn account_rows<'a>(
     rows
 }
 
-/// Gives the users of an operator the names in their JWTs, and returns these. Only a connection has
+/// Labels each row with the name in its JWT, and returns the labels by key. Only a connection has
 /// a JWT, so a user without one keeps its `known` name.
 fn label_users(
     request: &Request<'_>,

@@ -36,8 +36,9 @@ pub(crate) enum Purpose {
     Backup,
     /// The chunks of a restore.
     Restore,
-    /// The same as the short forms, with the domain and the account in the subject.
+    /// Acknowledgements whose subjects name the domain and the account.
     LongAcknowledgement,
+    /// Answers for flow control whose subjects name the domain and the account.
     LongFlowControl,
 }
 

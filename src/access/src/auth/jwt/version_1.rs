@@ -1,4 +1,4 @@
-//! Gives claims of version 1 the form of version 2. Source: nats-io/jwt 2.8.
+//! Converts the claims of a JWT from version 1 to version 2. Source: nats-io/jwt 2.8.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! Gives a hub brief interest in the [wrapped reply subjects](crate::leaf::WrappedReplies) of its
+//! Briefly subscribes a hub to the [wrapped reply subjects](crate::leaf::WrappedReplies) of its
 //! requests.
 
 use crate::engine::Edge;

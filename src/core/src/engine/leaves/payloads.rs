@@ -29,7 +29,7 @@ pub(crate) fn fits_with_room(message: &RoutedMessage<'_>, payload_bytes_max: usi
 
 impl Leaves {
     /// Handles the error with which a nats-server closes its connection after too large a message.
-    /// It never tells its limit, but that is below the largest message so far.
+    /// The error does not name the limit, which must be below the largest message sent so far.
     pub(super) fn learn_payload_limit(&mut self, parts: &mut Parts, key: ConnKey) {
         let Some(largest) = parts
             .connections

@@ -78,7 +78,7 @@ pub(super) struct Member {
     pub(super) sent: Vec<Message>,
     pub(super) open_logins: usize,
     pub(super) peers: usize,
-    /// Those of the start, for one reload.
+    /// The settings with which the member has started. A test can take them for a reload.
     pub(super) settings: Option<Settings>,
     job: Option<DiskJob>,
     table: Accounts,
