@@ -47,8 +47,6 @@ pub use tenants::Update;
 
 /// Longest sleep before a JWT expires. The system's clock may be set meanwhile.
 const CLOCK_PERIOD: Duration = Duration::from_secs(10);
-/// Time in which a new member must reach the others, which may know revoked administrators.
-const PEERS_WAIT: Duration = Duration::from_secs(30);
 /// Last token of the reply subject for a sync. That for a lookup is the account.
 const SYNC_TOKEN: &str = "SYNC";
 /// Number of waiting reads from which the JWT in memory is used without a look at its file.
@@ -84,8 +82,9 @@ pub struct Resolver<L> {
     /// Whether this server exchanges JWTs with others.
     shares: bool,
     synced_at: Time,
-    /// End of the wait for a peer that has the JWT of the system account.
-    stand_in_at: Option<Time>,
+    /// Whether the peers must first say that the system account has no JWT. They may know revoked
+    /// administrators, so their silence is not enough.
+    awaits_peers: bool,
 }
 
 impl<L> Resolver<L> {
@@ -107,7 +106,7 @@ impl<L> Resolver<L> {
             inbox: setup.inbox,
             shares: false,
             synced_at: now.time,
-            stand_in_at: None,
+            awaits_peers: false,
         };
         resolver.handle(Input::Disk(files), now);
         resolver.configure(settings, now);
@@ -118,7 +117,7 @@ impl<L> Resolver<L> {
                 .file(resolver.store.system_account())
                 .is_none()
         {
-            true => resolver.stand_in_at = Some(now.time + PEERS_WAIT),
+            true => resolver.awaits_peers = true,
             false => resolver.load_stand_in(),
         }
         resolver
@@ -126,7 +125,7 @@ impl<L> Resolver<L> {
 
     /// Opens a system account that has never had a JWT, so that its users can push the first ones.
     fn load_stand_in(&mut self) {
-        self.stand_in_at = None;
+        self.awaits_peers = false;
         let system = self.store.system_account();
         if !system.is_empty()
             && self.store.file(system).is_none()
@@ -237,7 +236,6 @@ impl<L> Resolver<L> {
         let times = [
             of_jwts,
             self.next_sync(),
-            self.stand_in_at,
             self.lookups.first().map(|it| it.0),
             self.waiting.front().map(|it| it.1),
             self.requests.next_deadline(&self.outbox),
@@ -404,9 +402,6 @@ impl<L> Resolver<L> {
     }
 
     fn end_lookup(&mut self, account: &Key, now: Moment) {
-        if self.stand_in_at.is_some() && account == self.store.system_account() {
-            self.load_stand_in();
-        }
         let result = self
             .load(account, now)
             .or_else(|denial| self.tenants.terms(account).map(drop).ok_or(denial));
@@ -442,6 +437,9 @@ impl<L> Resolver<L> {
             Some(account) => {
                 let is_taken = self.take_offer(account, message.text(), now);
                 if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
+                    if self.awaits_peers && *account == **self.store.system_account() {
+                        self.load_stand_in();
+                    }
                     self.end_lookup(&account.into(), now);
                 }
             }
@@ -490,9 +488,7 @@ impl<L> Resolver<L> {
 
     fn run_timers(&mut self, now: Moment) {
         self.store.run_timers(now);
-        if self.stand_in_at.is_some_and(|at| at <= now.time) {
-            self.load_stand_in();
-        }
+
         while let Some((_, account)) = self.lookups.first().filter(|it| it.0 <= now.time).cloned() {
             self.end_lookup(&account, now);
         }

@@ -217,6 +217,25 @@ impl Store {
         })
     }
 
+    /// Checks a JWT that is to be stored. An account has one file, so a JWT that is not valid yet
+    /// must not take the place of a valid one.
+    fn check_successor(
+        &mut self,
+        account: &Key,
+        text: &str,
+        now: Moment,
+    ) -> Result<AccountJwt, Denial> {
+        let is_in_force = self.entries.get(account).is_some_and(|it| {
+            it.file.state == State::Current && (it.starts..it.expires).contains(&now.second())
+        });
+        let is_early = is_in_force && Outline::of(text).starts > now.second();
+        self.check(
+            account,
+            text,
+            if is_early { now.wall } else { Timestamp::MAX },
+        )
+    }
+
     /// Stores a pushed JWT, even an older one: members that are nats-servers do so, too. Returns
     /// the text of the answer.
     pub(super) fn push(
@@ -225,7 +244,7 @@ impl Store {
         text: &str,
         now: Moment,
     ) -> Result<String, Denial> {
-        let jwt = self.check(account, text, Timestamp::MAX)?;
+        let jwt = self.check_successor(account, text, now)?;
         if !self.has_directory() && !self.options.preload.contains_key(&**account) {
             return Ok("jwt update skipped".into());
         }
@@ -270,7 +289,7 @@ impl Store {
         {
             return Ok(false);
         }
-        let jwt = self.check(account, text, Timestamp::MAX)?;
+        let jwt = self.check_successor(account, text, now)?;
         let is_live = |it: &AccountJwt| it.terms().expires > now.second();
         let is_system = self.system_account == *account;
         let is_better = match self.entries.get(account) {

@@ -29,7 +29,7 @@ impl<'a> Fields<'a> {
         let Some((_, value)) = found.next() else {
             return Ok(T::default());
         };
-        if found.next().is_some() {
+        if found.any(|(_, other)| other != value) {
             return Err(Denial::fault(format!("{name} is given twice")));
         }
         convert(value).ok_or_else(|| Denial::fault(format!("{name} has the wrong type")))

@@ -111,7 +111,7 @@ fn each_broken_common_field_refuses_in_each_token() {
         ["iss", "$OTHER", "iss is invalid"],
         ["sub", null, "sub is"],
         ["sub", "../../x", "sub is"],
-        ["Sub", "$USER", "sub is given twice"],
+        ["Sub", "x", "sub is given twice"],
         ["exp", "never", "exp has the wrong type"],
         ["type", "account", "the signature is not"],
         ["nats", null, "version is unknown"],

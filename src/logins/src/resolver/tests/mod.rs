@@ -78,15 +78,29 @@ fn refused_jwt_of_the_operator_is_reported_until_it_is_replaced() {
 }
 
 #[test]
-fn jwt_takes_effect_at_its_nbf() {
-    let mut member = loaded();
+fn first_jwt_takes_effect_at_its_nbf() {
+    let mut member = Member::start(0, [].into(), at(0));
     member.receive(push(&jwt(0, json!({"iat": 2, "nbf": START + 2}))), at(0));
-    for (millis, expected) in [(1999, (Some(1), 1)), (2000, (Some(2), 0))] {
+    for (millis, expected) in [(1999, None), (2000, Some(2))] {
         member.tick(at(millis));
-        assert_eq!(
-            (iat(&member), member.resolver.facts().unapplied.len()),
-            expected
-        );
+        member.log_in(0, at(millis));
+        member.tick(at(millis));
+        assert_eq!(iat(&member), expected);
+    }
+}
+
+#[test]
+fn jwt_replaces_no_valid_one_before_its_nbf() {
+    let early = jwt(0, json!({"iat": 2, "nbf": START + 2}));
+    for way in [push, offer] {
+        let mut member = loaded();
+        for (millis, issued_at, unapplied) in [(1999, 1, 1), (2000, 2, 0)] {
+            member.receive(way(&early), at(millis));
+            member.tick(at(millis));
+            assert_eq!(iat(&member), Some(issued_at));
+            assert_eq!(member.files[&account(0)].issued_at(), issued_at);
+            assert_eq!(member.resolver.facts().unapplied.len(), unapplied);
+        }
     }
 }
 
@@ -159,14 +173,19 @@ fn unreadable_file_gives_way_neither_to_a_preload_nor_to_the_stand_in() {
 #[test]
 fn new_member_asks_its_peers_before_it_uses_the_stand_in() {
     let start = || Member::start_with(0, [].into(), at(0), |it, _| it.dials_peers = true);
-    let [mut joined, mut alone] = [start(), start()];
-    joined.peers = 1;
-    joined.resolver.handle(Input::NewPeer, at(0));
-    joined.step(at(0));
-    assert!(joined.in_force(3).is_none() && alone.in_force(3).is_none());
-    joined.receive(Message::new(format!("0.{}", account(3)), ""), at(0));
-    alone.tick(at(30_000));
-    assert!(joined.in_force(3).is_some() && alone.in_force(3).is_some());
+    let [mut answered, mut ignored, alone] = [start(), start(), start()];
+    for member in [&mut answered, &mut ignored] {
+        member.peers = 1;
+        member.resolver.handle(Input::NewPeer, at(0));
+        member.step(at(0));
+        assert!(member.in_force(3).is_none());
+    }
+    answered.receive(Message::new(format!("0.{}", account(3)), ""), at(0));
+    assert!(answered.in_force(3).is_some());
+    for mut member in [ignored, alone] {
+        member.tick(at(3_600_000));
+        assert!(member.resolver.facts().lacks_system_account);
+    }
 }
 
 #[test]
