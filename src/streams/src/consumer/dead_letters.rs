@@ -10,7 +10,7 @@ use super::{Consumer, Context};
 use crate::api::dead_letter::{self, Circumstances};
 use crate::api::{ApiError, MILLISECOND, Retention, SECOND};
 use crate::format::Death;
-use crate::interface::{Mutant, Nanos, StreamFault};
+use crate::interface::{Mutant, Nanos, Narrowing, StreamFault};
 use crate::runtime::{NEVER, TaskId};
 use crate::services::{Letter, Letters, Obstacle, Receipts, Stall, StreamName, Tracking};
 use crate::store::{Fault, Store};
@@ -102,6 +102,25 @@ impl Consumer {
         match self.sender.lacks_storage {
             true => self.acks.deaths().by_sequence().len() as u64,
             false => self.acks.deaths().parked().len() as u64,
+        }
+    }
+
+    /// Warns if some user can no longer publish to the subject of the letters. The consumer belongs
+    /// to its account, so only the operator knows whether it should end.
+    pub(super) async fn review_dead_letters(&self, changes: &[Narrowing], context: &Context<'_>) {
+        let Some(subject) = self.config().dead_letter_subject() else {
+            return;
+        };
+        for change in changes {
+            if change.removes(subject.as_bytes()) {
+                return log::warn!(
+                    "{} still sends dead letters of its consumer {} to {}, which a user has lost",
+                    StreamName::new(context.account().name(), &context.stream().name),
+                    Printable(self.config().name.as_bytes()),
+                    Printable(subject.as_bytes())
+                );
+            }
+            context.runtime().pace(subject.len()).await;
         }
     }
 

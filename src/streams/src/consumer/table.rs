@@ -565,6 +565,7 @@ impl Consumers {
         for id in self.ids() {
             if let Some(consumer) = self.wake(id) {
                 consumer.end_denied_pulls(changes, context).await;
+                consumer.review_dead_letters(changes, context).await;
             }
         }
     }
