@@ -98,7 +98,7 @@ impl Link {
             LinkCommand::Open {
                 link: state.id,
                 account: self.account.clone(),
-                is_throttled: false,
+                pacing: Pacing::Never,
             },
             LinkCommand::Send(state.id, opening.into_bytes()),
         ]);

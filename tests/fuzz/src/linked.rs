@@ -135,9 +135,9 @@ impl LinkedServer {
             LinkCommand::Open {
                 link,
                 account,
-                is_throttled,
+                pacing,
             } => {
-                let conn = self.engines.open_link(&account, is_throttled);
+                let conn = self.engines.open_link(&account, pacing);
                 self.links.insert(link, conn);
                 None
             }

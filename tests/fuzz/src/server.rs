@@ -8,6 +8,7 @@ use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Audience, Edge, Engine, EngineConfig, NewConnection, Next, Setup};
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::leaf::HubGreeting;
+use gnatsd_core::link::Pacing;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::leaf::HubInfo;
 use gnatsd_core::time::Time;
@@ -134,10 +135,10 @@ impl Server {
     }
 
     /// Opens a link of the streams on shard 0.
-    pub fn open_link(&mut self, account: &str, is_throttled: bool) -> Conn {
+    pub fn open_link(&mut self, account: &str, pacing: Pacing) -> Conn {
         let (engine, sockets) = &mut self.shards[0];
         let conn = Conn(0, sockets.open());
-        assert!(engine.open_link(conn.1, account, is_throttled, Time::ZERO));
+        assert!(engine.open_link(conn.1, account, pacing, Time::ZERO));
         sockets.arm_read(conn.1);
         self.connections.push(conn);
         conn

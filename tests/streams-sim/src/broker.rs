@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use gnatsd_streams::interface::{
-    Input, LinkCommand, LinkEvent, LinkId, Nanos, Question, TAKEN_BYTES_UNREPORTED_MAX,
+    Input, LinkCommand, LinkEvent, LinkId, Nanos, Pacing, Question, TAKEN_BYTES_UNREPORTED_MAX,
 };
 use gnatsd_streams::simulated::Random;
 
@@ -16,7 +16,7 @@ const OVERFLOW_BYTES: usize = 1 << 20;
 #[derive(Default)]
 struct Link {
     account: String,
-    is_throttled: bool,
+    pacing: Pacing,
     is_paused: bool,
     is_closing: bool,
     /// Operations that wait, with their lengths.
@@ -139,11 +139,11 @@ impl Broker {
             LinkCommand::Open {
                 link,
                 account,
-                is_throttled,
+                pacing,
             } => {
                 let new = Link {
                     account,
-                    is_throttled,
+                    pacing,
                     ..Link::default()
                 };
                 assert!(self.links.insert(link, new).is_none(), "{link:?} is open");
@@ -170,7 +170,8 @@ impl Broker {
     /// Returns the links that [`serve`](Self::serve) has work for.
     pub(crate) fn ready_links(&self) -> impl Iterator<Item = LinkId> {
         let ready = self.links.iter().filter(|(_, link)| {
-            (link.is_closing || !link.input.is_empty()) && !(link.is_throttled && self.is_lagging)
+            (link.is_closing || !link.input.is_empty())
+                && !(link.pacing != Pacing::Never && self.is_lagging)
         });
         ready.map(|(id, _)| *id)
     }

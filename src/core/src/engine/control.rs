@@ -16,6 +16,7 @@ use crate::auth::{Login, User};
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::leaf::HubGreeting;
+use crate::link::Pacing;
 use crate::proto::ProtocolError;
 use crate::route::DialId;
 use crate::time::Time;
@@ -75,22 +76,10 @@ impl Engine {
         self.open_internal(key, account, Role::Service, now)
     }
 
-    /// Starts serving a link of the streams. If it `is_throttled`, it
-    /// pauses for lagging subscribers. Returns `false` if the account does not exist.
+    /// Starts serving a link of the streams. Returns `false` if the account does not exist.
     #[must_use]
-    pub fn open_link(
-        &mut self,
-        key: ConnKey,
-        account: &str,
-        is_throttled: bool,
-        now: Time,
-    ) -> bool {
-        let role = if is_throttled {
-            Role::ThrottledLink
-        } else {
-            Role::Link
-        };
-        self.open_internal(key, account, role, now)
+    pub fn open_link(&mut self, key: ConnKey, account: &str, pacing: Pacing, now: Time) -> bool {
+        self.open_internal(key, account, Role::Link(pacing), now)
     }
 
     fn open_internal(&mut self, key: ConnKey, account: &str, role: Role, now: Time) -> bool {

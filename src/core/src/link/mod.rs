@@ -22,6 +22,19 @@ pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LinkId(pub u64);
 
+/// When a link waits for the subscribers of its messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pacing {
+    /// The link never waits.
+    #[default]
+    Never,
+    /// The link waits for a subscriber that lags, but not for a server that is stuck. Its owner
+    /// has other receivers, and repeats the messages that are dropped.
+    WhileRead,
+    /// The link also waits for a server that is stuck.
+    Always,
+}
+
 /// Command for the shard that owns the links. A command for a closed link is ignored.
 #[derive(Debug)]
 pub enum LinkCommand {
@@ -31,8 +44,8 @@ pub enum LinkCommand {
         link: LinkId,
         /// Name of its account.
         account: String,
-        /// Whether the link is paused while a subscriber of its messages lags.
-        is_throttled: bool,
+        /// When the link waits for the subscribers of its messages.
+        pacing: Pacing,
     },
     /// Appends whole operations to the input of a link.
     Send(LinkId, Vec<u8>),

@@ -120,14 +120,14 @@ impl Links {
             LinkCommand::Open {
                 link,
                 account,
-                is_throttled,
+                pacing,
             } => {
                 let token = io.lend_token();
                 // A token is a `u32`.
                 let key = ConnKey(token.index() as u32);
                 let is_for_streams = self.owner() == LinkOwner::Streams;
                 let is_open = match is_for_streams {
-                    true => engine.open_link(key, &account, is_throttled, now),
+                    true => engine.open_link(key, &account, pacing, now),
                     false => engine.open_service_link(key, &account, now),
                 };
                 if !is_open {

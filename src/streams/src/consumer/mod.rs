@@ -138,7 +138,7 @@ impl Consumer {
             } else {
                 Mode::Pull(Box::default())
             },
-            outlet: Outlet::default(),
+            outlet: Outlet::new(config),
             sender: Sender::default(),
             may_skip: true,
             is_overtaken: true,

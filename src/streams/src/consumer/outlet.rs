@@ -1,9 +1,9 @@
 //! The link of a consumer, and the output that it has not passed to the gate yet.
 
 use super::Context;
-use crate::api::status;
+use crate::api::{AckPolicy, ConsumerConfig, status};
 use crate::format::Position;
-use crate::interface::LinkId;
+use crate::interface::{LinkId, Pacing};
 use crate::links::protocol::{Headers, Message};
 
 /// Most bytes that are reserved ahead. The allocator maps larger blocks anew each time.
@@ -13,6 +13,7 @@ const RESERVED_BYTES_MAX: usize = 120 << 10;
 #[derive(Default)]
 pub(super) struct Outlet {
     link: Option<LinkId>,
+    pacing: Pacing,
     buffer: Vec<u8>,
     /// Highest stream sequence in the output so far.
     revealed: u64,
@@ -21,6 +22,21 @@ pub(super) struct Outlet {
 }
 
 impl Outlet {
+    /// Creates the outlet of a consumer. A stuck server must not hold up the other workers of a shared
+    /// one, which repeats each message that gets no acknowledgement.
+    pub(super) fn new(config: &ConsumerConfig) -> Self {
+        let is_shared = !config.is_push() || !config.deliver_group.is_empty();
+        let repeats = config.ack_policy == AckPolicy::Explicit && config.max_deliver != 1;
+        Self {
+            pacing: if is_shared && repeats {
+                Pacing::WhileRead
+            } else {
+                Pacing::Always
+            },
+            ..Self::default()
+        }
+    }
+
     pub(super) fn link(&self) -> Option<LinkId> {
         self.link
     }
@@ -76,7 +92,7 @@ impl Outlet {
             self.link.take_if(|link| !context.links().is_open(*link));
             let link = *self
                 .link
-                .get_or_insert_with(|| context.links().open(context.account().name(), true));
+                .get_or_insert_with(|| context.links().open(context.account().name(), self.pacing));
             self.last_length = self.buffer.len().min(RESERVED_BYTES_MAX);
             context
                 .gate()

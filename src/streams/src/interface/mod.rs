@@ -8,7 +8,7 @@ pub use disk::{Disk, DiskJob, DiskResult};
 pub(crate) use disk::{JobOutput, JobValue};
 pub use gnatsd_core::accounts::Narrowing;
 pub use gnatsd_core::link::{
-    LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
+    LinkCommand, LinkEvent, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
 pub(crate) use gnatsd_core::stream_limits::OWN_TIER;
 pub use gnatsd_core::stream_limits::{

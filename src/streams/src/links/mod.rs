@@ -6,7 +6,9 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::interface::{LinkCommand, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX};
+use crate::interface::{
+    LinkCommand, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
+};
 use crate::runtime::{Guarded, IdMap, Runtime, TaskId};
 
 /// Bytes that may wait for the link of one consumer.
@@ -107,7 +109,7 @@ pub(crate) type PendingAnswer = Rc<Cell<Option<(bool, u64)>>>;
 
 #[derive(Default)]
 struct Link {
-    is_throttled: bool,
+    pacing: Pacing,
     is_pausable: bool,
     /// Bytes that are sent or held back, and that the server has not taken yet.
     charged: usize,
@@ -126,9 +128,9 @@ struct Charged {
 
 impl Charged {
     fn of(&mut self, link: &Link) -> &mut usize {
-        match link.is_throttled {
-            true => &mut self.deliveries,
-            false => &mut self.answers,
+        match link.pacing {
+            Pacing::Never => &mut self.answers,
+            _ => &mut self.deliveries,
         }
     }
 }
@@ -177,13 +179,13 @@ impl Links {
             .change(|state| commands.append(&mut state.commands));
     }
 
-    pub(crate) fn open(&self, account: &str, is_throttled: bool) -> LinkId {
+    pub(crate) fn open(&self, account: &str, pacing: Pacing) -> LinkId {
         let link = LinkId(self.runtime.next_id());
         self.state.change(|state| {
             state.links.insert(
                 link,
                 Link {
-                    is_throttled,
+                    pacing,
                     ..Link::default()
                 },
             );
@@ -191,14 +193,14 @@ impl Links {
         self.command(LinkCommand::Open {
             link,
             account: account.to_owned(),
-            is_throttled,
+            pacing,
         });
         link
     }
 
     /// Opens a link for the messages of streams in files.
     pub(crate) fn open_pausable(&self, account: &str) -> LinkId {
-        let link = self.open(account, false);
+        let link = self.open(account, Pacing::Never);
         self.state.change(|state| {
             state
                 .links

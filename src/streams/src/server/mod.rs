@@ -18,7 +18,7 @@ use self::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND, subjects};
 use crate::files::{self, RESERVE_BYTES};
 use crate::interface::{
-    Input, LinkCommand, LinkId, Nanos, Narrowing, Options, Output, Phase, Setup,
+    Input, LinkCommand, LinkId, Nanos, Narrowing, Options, Output, Pacing, Phase, Setup,
 };
 use crate::links::{Address, Purpose};
 use crate::runtime::{IdMap, Job, NEVER};
@@ -263,7 +263,7 @@ impl Streams {
         }
         let links = self.services.links();
         if !links.is_open(self.services.api_link()) {
-            let link = links.open(&self.services.options().system_account, false);
+            let link = links.open(&self.services.options().system_account, Pacing::Never);
             links.subscribe(
                 link,
                 subjects::ALL_OF_API,

@@ -8,7 +8,7 @@ use crate::api::{
     ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest, StreamState, Time,
     covers, subjects,
 };
-use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Usage};
+use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Pacing, Usage};
 
 use super::{Allowance, Demand, Receipts, Scopes, Services, Totals};
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
@@ -166,7 +166,7 @@ impl Account {
         if self.is_enabled() && self.links().is_none() {
             self.links.set(Some(AccountLinks {
                 files: links.open_pausable(&self.name),
-                control: links.open(&self.name, false),
+                control: links.open(&self.name, Pacing::Never),
             }));
         }
         self.links() != before

@@ -13,7 +13,7 @@ use crate::commit::Gate;
 use crate::contents::Contents;
 use crate::format::Progress;
 use crate::go_format::{ArchiveWriter, SavedConsumer};
-use crate::interface::{LinkId, Nanos, Receivers};
+use crate::interface::{LinkId, Nanos, Pacing, Receivers};
 use crate::links::protocol::{self, Message};
 use crate::links::{Address, PendingAnswer, Purpose};
 use crate::runtime::NEVER;
@@ -283,7 +283,7 @@ impl Backups {
         let subject = request.deliver_subject;
         let reply = subjects::backup_replies(&contents.config().name, &runtime.random_name(22));
         let links = self.account.services().links();
-        let link = links.open(self.account.name(), true);
+        let link = links.open(self.account.name(), Pacing::Always);
         let address = Address {
             purpose: Purpose::Backup,
             task: runtime.task(),

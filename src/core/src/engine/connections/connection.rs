@@ -19,6 +19,7 @@ use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::ReadyMark;
 use crate::engine::snapshot::{Encryption, Traffic};
 use crate::interest::{AccountId, ConnKey, ConnSubs, MatchHint};
+use crate::link::Pacing;
 use crate::permissions::PublishChecker;
 use crate::port::PortKind;
 use crate::quote::Quoted;
@@ -95,9 +96,7 @@ pub(crate) enum Role {
     /// Link of the system account or of the auth callout.
     Service,
     /// The streams.
-    Link,
-    /// The streams, on a link that pauses for lagging subscribers.
-    ThrottledLink,
+    Link(Pacing),
 }
 
 /// Address and id of a client or another server. Log lines show them as `IP:PORT - cid:N`, with

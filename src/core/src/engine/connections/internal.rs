@@ -62,7 +62,7 @@ impl Connection {
     /// Returns whether this is an internal client of the streams.
     #[inline]
     pub(crate) fn is_link(&self) -> bool {
-        matches!(self.peer.role, Role::Link | Role::ThrottledLink)
+        matches!(self.peer.role, Role::Link(_))
     }
 
     /// Returns whether the pending data exceeds its limit, which `max_pending` does not lower for a

@@ -13,6 +13,7 @@ use crate::engine::context::Context;
 use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::Class;
 use crate::interest::ConnKey;
+use crate::link::Pacing;
 use crate::time::Time;
 
 /// Longest pause of a publisher. Source: nats-server 2.15.
@@ -48,8 +49,7 @@ pub(crate) enum Lag {
     Client,
     /// Another server lags. The publisher waits for the next notice.
     Server,
-    /// Another server is stuck. Only a consumer waits for it, because its stream keeps the
-    /// messages.
+    /// Another server is stuck. Only a link with [`Pacing::Always`] waits for it.
     Stuck,
 }
 
@@ -77,7 +77,11 @@ impl Connection {
     /// Returns whether this publisher pauses for lagging subscribers. Another server does not,
     /// because its messages come from many publishers.
     fn may_be_throttled(&self) -> bool {
-        self.is_client() || self.peer.role == Role::ThrottledLink
+        self.is_client()
+            || matches!(
+                self.peer.role,
+                Role::Link(Pacing::WhileRead | Pacing::Always)
+            )
     }
 
     /// Returns the number of pending bytes of which a certain part makes this subscriber lag.
@@ -175,8 +179,8 @@ impl Connections {
         let Some(publisher) = self.find_open(conn).filter(|c| c.may_be_throttled()) else {
             return;
         };
-        let must_wait =
-            publisher.is_link() || lag == Lag::Server && cx.config.limits.slow_fast_publishers;
+        let must_wait = publisher.peer.role == Role::Link(Pacing::Always)
+            || lag == Lag::Server && (publisher.is_link() || cx.config.limits.slow_fast_publishers);
         match lag {
             Lag::Server | Lag::Stuck if must_wait => {
                 publisher.lagging_until = Time::NEVER;

@@ -61,6 +61,8 @@ pub(crate) struct Wire {
     pub(crate) lagging_bytes: BTreeMap<Origin, usize>,
     /// Time at which the log says that publishers wait. `None` if none do.
     pub(crate) hold_warning: Option<Time>,
+    /// Start and bytes of the input for which the server has got no receipt.
+    pub(crate) unconfirmed: Option<(Time, usize)>,
     /// Whether a message needs only its line of dialect two: no reply permit, and no wrapped
     /// subject.
     pub(crate) is_plain: bool,
@@ -103,6 +105,7 @@ impl Wire {
             holds_publishers: false,
             lagging_bytes: BTreeMap::new(),
             hold_warning: None,
+            unconfirmed: None,
             is_plain: true,
             largest_body: Cell::new(0),
             wrapped: WrappedReplies::default(),

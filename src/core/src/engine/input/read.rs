@@ -11,6 +11,7 @@ use crate::engine::connections::{
 };
 use crate::engine::deliver::Blocked;
 use crate::engine::imports;
+use crate::engine::output::confirm_input;
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::routes::{has_line_break, ignore_message, route_limits, trace};
@@ -57,6 +58,9 @@ impl Engine {
     ) -> usize {
         let start = self.parts.cx.quota.spent();
         let (received, has_more) = self.read(edge, key, bytes_max);
+        if self.parts.cx.is_cluster_shard && received > 0 {
+            confirm_input(&mut self.parts, key, received);
+        }
         let Parts {
             cx, connections, ..
         } = &mut self.parts;

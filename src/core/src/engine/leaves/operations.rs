@@ -7,6 +7,7 @@ use super::accept::SAME_CLUSTER;
 use super::session::Stage;
 use super::{Leaves, words_bytes_max};
 use crate::client::CloseReason;
+use crate::engine::output::note_receipt;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::routes::{Wanted, end, log, set_weight, shown};
@@ -55,6 +56,7 @@ impl Leaves {
                 ping.handle_pong(parts.cx.now);
             }
             (RouteOp::Error(text), _) => self.handle_error(parts, key, text),
+            (RouteOp::Okay, _) => note_receipt(parts, key),
             (RouteOp::Ignored, _) => {}
             (&RouteOp::AddInterest { subject, queue, .. }, Stage::Established) => {
                 let (queue, weight) = queue.unwrap_or((b"", 1));

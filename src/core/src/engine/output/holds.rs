@@ -11,6 +11,7 @@ use crate::engine::schedule::prices::FLUSH_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::meter::RECEIVER_WORK;
+use crate::proto::encode;
 
 /// Time between two writes to the full socket of a server that holds publishers. The kernel reports
 /// room only when a third of its buffer is free, which can take minutes on a slow line.
@@ -21,6 +22,32 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 const FREE_BYTES: usize = 64 * 1024;
 /// Time for which publishers wait before the log tells it, and between two such lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Shortest time between two receipts. Several fit into the time after which a server is stuck.
+const RECEIPT_INTERVAL: Duration = Duration::from_millis(500);
+/// Least input for a receipt, in bytes. Receipts and PINGs alone cause next to none.
+const RECEIPT_BYTES_MIN: usize = 1024;
+
+/// Counts `len` received bytes of another gnatsd, and sends `+OK` as a *receipt* if one is due.
+/// Behind a proxy, the sender's socket can stay full for many seconds although the line moves.
+#[inline(never)]
+pub(crate) fn confirm_input(parts: &mut Parts, key: ConnKey, len: usize) {
+    let wire = parts.connections.wires_mut().get_mut(key);
+    let Some(wire) = wire.filter(|it| it.has_via || it.has_imports) else {
+        return;
+    };
+    let (start, bytes) = wire.unconfirmed.get_or_insert((parts.cx.now, 0));
+    *bytes += len;
+    if *bytes >= RECEIPT_BYTES_MIN && *start + RECEIPT_INTERVAL <= parts.cx.now {
+        wire.unconfirmed = Some((parts.cx.now, 0));
+        parts.connections.send(&mut parts.cx, key, encode::OK);
+    }
+}
+
+/// Notes that another server still reads, because it has sent a [receipt](confirm_input).
+pub(crate) fn note_receipt(parts: &mut Parts, key: ConnKey) {
+    parts.connections[key].last_progress = parts.cx.now;
+}
 
 /// Tells a publisher on any shard that its subscriber `key` lags. It has just sent `len` bytes.
 pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len: usize) {

@@ -8,4 +8,4 @@ pub(crate) use deadline::check_write_deadline;
 pub(crate) use flush::{
     flush, flush_dirty, flush_large, flush_log, flush_urgent, resume_publishers,
 };
-pub(crate) use holds::{check_holds, slow_down};
+pub(crate) use holds::{check_holds, confirm_input, note_receipt, slow_down};

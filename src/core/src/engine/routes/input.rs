@@ -9,6 +9,7 @@ use crate::accounts::AccountId;
 use crate::auth::traced_body;
 use crate::client::CloseReason;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome};
+use crate::engine::output::note_receipt;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::{Edge, Level, Limits};
@@ -148,6 +149,7 @@ impl Routes {
             }
             RouteOp::Pong => connections[key].ping.handle_pong(cx.now),
             RouteOp::Error(text) => self.handle_error(parts, key, text),
+            RouteOp::Okay => note_receipt(parts, key),
             RouteOp::Ignored => {}
             _ if !is_registered => {
                 // No server sends its interest or messages before INFO.

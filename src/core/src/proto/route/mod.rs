@@ -115,7 +115,9 @@ pub enum RouteOp<'a> {
     RemoveLeafInterest([Option<&'a [u8]>; 4]),
     /// A message to deliver to local clients.
     Message(RoutedMessage<'a>),
-    /// Operation that has no effect, such as `+OK`.
+    /// `+OK`, which shows that the peer reads.
+    Okay,
+    /// Operation that has no effect, such as `A+`.
     Ignored,
 }
 
@@ -218,7 +220,8 @@ pub(super) fn parse<'a>(
     let op = match verb {
         Verb::Ping => RouteOp::Ping,
         Verb::Pong => RouteOp::Pong,
-        Verb::Okay | Verb::Account => RouteOp::Ignored,
+        Verb::Okay => RouteOp::Okay,
+        Verb::Account => RouteOp::Ignored,
         Verb::Connect => RouteOp::Connect(words.rest()),
         Verb::Info => RouteOp::Info(words.rest()),
         Verb::Error => RouteOp::Error(words.rest()),

@@ -3,6 +3,7 @@
 use super::*;
 use crate::accounts::ResponseType;
 use crate::engine::Audience;
+use crate::link::Pacing;
 use crate::permissions::{Entry, Rules};
 
 const ACK: &str = "$JS.ACK.S.c.1.1.1.1.0";
@@ -23,10 +24,10 @@ fn with_streams(specs: &[AccountSpec], limits: &Limits, test: impl Fn(&mut Serve
     }
 }
 
-fn open_link(s: &mut Server, account: &str, is_throttled: bool, text: &str) -> Conn {
+fn open_link(s: &mut Server, account: &str, pacing: Pacing, text: &str) -> Conn {
     let w = s.shards.test_shard(0);
     let key = w.sockets.open();
-    assert!(w.engine.open_link(key, account, is_throttled, w.now));
+    assert!(w.engine.open_link(key, account, pacing, w.now));
     crate::engine::Edge::arm_read(&mut w.sockets, key);
     s.send((0, key), &format!("{text}PING\r\n"));
     assert_eq!(s.received((0, key)), "PONG\r\n");
@@ -74,7 +75,7 @@ fn stored_messages_show_their_subject_without_limits_mappings_or_counters() {
             let link = open_link(
                 s,
                 "A",
-                true,
+                Pacing::Always,
                 "SUB gone 3\r\nSUB $JSC.R.* 2\r\nSUB in 1\r\nUNSUB 3\r\n",
             );
             s.send(link, &format!("PUB in {ACK}@a 2\r\nhi\r\nHPUB in {ACK}@b.c 2 3\r\nhhp\r\nPUB in {ACK}@d 0\r\n\r\n"));
@@ -106,7 +107,7 @@ fn stored_messages_show_their_subject_without_limits_mappings_or_counters() {
 #[test]
 fn every_request_names_its_true_account_and_pulls_stay_at_home() {
     with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
-        let link = open_link(s, "$SYS", false, "SUB $JS.API.> 1\r\n");
+        let link = open_link(s, "$SYS", Pacing::Never, "SUB $JS.API.> 1\r\n");
         let forged = "NATS/1.0\r\nNats-Request-Info: {\"acc\":\"X\"}\r\n\r\n";
         let opening = "CONNECT {\"pedantic\":false}\r\nSUB r 1\r\n";
         for account in ["A", "$SYS"] {
@@ -150,7 +151,7 @@ fn deliveries_pass_imports_and_answers_cannot_become_requests() {
             .importing(ImportSpec::stream("P", "out").prefixed("p")),
     ];
     with_streams(&specs, &Limits::default(), |s| {
-        let link = open_link(s, "P", false, "SUB $JS.API.> 1\r\n");
+        let link = open_link(s, "P", Pacing::Never, "SUB $JS.API.> 1\r\n");
         let client = s.connect(
             "A",
             "SUB r 1\r\nSUB p.out 2\r\nPUB hub.CONSUMER.MSG.NEXT.S.c r 0\r\n\r\n",
@@ -165,7 +166,7 @@ fn deliveries_pass_imports_and_answers_cannot_become_requests() {
         open_link(
             s,
             "A",
-            false,
+            Pacing::Never,
             "PUB hub.DELETE 0\r\n\r\nPUB hub.INFO $JSC.R.1 0\r\n\r\n",
         );
         assert!(s.received(link).starts_with("HMSG $JS.API.INFO "));
@@ -175,7 +176,7 @@ fn deliveries_pass_imports_and_answers_cannot_become_requests() {
 #[test]
 fn questions_tell_patterns_literals_and_groups_apart() {
     with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
-        let (link, client) = (open_link(s, "A", false, ""), s.connect("A", ""));
+        let (link, client) = (open_link(s, "A", Pacing::Never, ""), s.connect("A", ""));
         for (text, expected) in [
             ("SUB * 1\r\n", [true, false, false]),
             ("SUB a other 2\r\n", [true, false, false]),
@@ -204,8 +205,14 @@ fn unread_link_slows_its_publishers_and_counts_what_it_drops() {
         ..Limits::default()
     };
     with_streams(&[AccountSpec::named("A")], &limits, |s| {
-        let (link, client) = (open_link(s, "A", false, "SUB a 1\r\n"), s.connect("A", ""));
-        let (slowed, free) = (open_link(s, "A", true, ""), open_link(s, "A", false, ""));
+        let (link, client) = (
+            open_link(s, "A", Pacing::Never, "SUB a 1\r\n"),
+            s.connect("A", ""),
+        );
+        let (slowed, free) = (
+            open_link(s, "A", Pacing::Always, ""),
+            open_link(s, "A", Pacing::Never, ""),
+        );
         let message = format!("PUB a 1000\r\n{:1000}\r\n", "");
         s.shards.test_shard(0).set_room(link.1, 0);
         s.send(client, &message);
@@ -226,7 +233,7 @@ fn link_follows_the_imports_of_its_account_and_ends_with_it() {
         AccountSpec::named("A"),
     );
     on_each_server(&[exporter.clone(), own.clone()], |s| {
-        let link = open_link(s, "A", false, "SUB a 1\r\n");
+        let link = open_link(s, "A", Pacing::Never, "SUB a 1\r\n");
         s.reload(&[
             exporter.clone(),
             own.clone().importing(ImportSpec::stream("P", "a")),
@@ -242,7 +249,7 @@ fn link_follows_the_imports_of_its_account_and_ends_with_it() {
 #[test]
 fn imported_request_has_receivers_only_while_its_inbox_has_a_subscription() {
     with_streams(&with_imported_service(), &Limits::default(), |s| {
-        let link = open_link(s, "P", false, "SUB s 1\r\n");
+        let link = open_link(s, "P", Pacing::Never, "SUB s 1\r\n");
         let client = s.connect("A", "SUB r.* 1\r\nPUB s r.1 0\r\n\r\n");
         let reply = s.received(link).split(' ').nth(3).unwrap().to_owned();
         assert!(has_receivers(s, link, &reply, None));
@@ -263,8 +270,8 @@ fn link_ignores_max_pending_and_refuses_with_429_beyond_its_own_limit() {
         ..Limits::default()
     };
     with_streams(&with_imported_service(), &limits, |s| {
-        let link = open_link(s, "P", false, "SUB s 1\r\nSUB $JS.ACK.> 2\r\n");
-        let filler = open_link(s, "P", false, "");
+        let link = open_link(s, "P", Pacing::Never, "SUB s 1\r\nSUB $JS.ACK.> 2\r\n");
+        let filler = open_link(s, "P", Pacing::Never, "");
         s.shards.test_shard(0).set_room(link.1, 0);
         let message = format!("PUB s 1000\r\n{:1000}\r\n", "");
         s.send(filler, &message.repeat(90));
@@ -290,7 +297,7 @@ fn denial_applies_to_stored_subjects_once_a_subscription_overlaps_it() {
             queue: None,
         });
         let client = s.connect_as("A", Some(Permissions::new(rules)), "SUB in 1\r\n");
-        let link = open_link(s, "A", true, "");
+        let link = open_link(s, "A", Pacing::Always, "");
         let deliveries = format!("PUB in {ACK}@s.secret 0\r\n\r\nPUB in {ACK}@s.open 0\r\n\r\n");
         for (text, expected) in [
             ("SUB other.* 2\r\n", [1, 1]),
