@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 use gnatsd_core::link::protocol::{self, Message, Operation, Unread};
-use gnatsd_core::link::{LinkCommand, LinkEvent, LinkId, TAKEN_BYTES_UNREPORTED_MAX};
+use gnatsd_core::link::{LinkCommand, LinkEvent, LinkId, Pacing, TAKEN_BYTES_UNREPORTED_MAX};
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
 use gnatsd_shards::Handle;

@@ -340,6 +340,19 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         ..Kind::NEW
     },
     Kind {
+        name: "copy_absent",
+        title: "a stream keeps messages for an absent mirror or source",
+        remedy: "Connect the server of the copy. If the copy is gone, delete the named consumer.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdCopyAbsent", "15m")),
+        find: |facts, found| {
+            let faults = &facts.report.absent_copies;
+            add_streams(facts, faults, "keeps messages for an absent copy", found);
+        },
+        ..Kind::NEW
+    },
+    Kind {
         name: "dead_letters_waiting",
         title: "dead letters wait for a stream",
         remedy: "Add a stream for their subject, make room in it, or raise its size limits.",

@@ -73,6 +73,7 @@ const CASES: [(&str, Case); 33] = [
     ("account_limit", |cause| limit(cause, "", "max_file: LIMIT")),
     ("messages_refused", messages_refused),
     ("origin_failed", origin_failed),
+    ("copy_absent", copy_absent),
     ("dead_letters_waiting", dead_letters_waiting),
     ("callout_failing", callout_failing),
     ("resolver_failing", resolver_failing),
@@ -485,6 +486,27 @@ fn origin_failed(cause: &str) {
     );
     watched.expect(cause, Effect::None);
     fill(&mut client, &["one"]);
+    watched.expect_end(cause);
+}
+
+fn copy_absent(cause: &str) {
+    let store = TempDir::new().unwrap();
+    let watched = Watched::start(with_conf(&streams_in(&store, "")));
+    let mut client = login(&watched.server, "");
+    request(
+        &mut client,
+        "$JS.API.STREAM.CREATE.S",
+        r#"{"name":"S","retention":"interest"}"#,
+    );
+    let config = json!({
+        "name": "JS_SRC_1", "deliver_subject": "gone", "direct": true, "sourcing": true,
+        "ack_policy": "none", "flow_control": true, "idle_heartbeat": 1_000_000_000,
+    });
+    let consumer = json!({"stream_name": "S", "config": config}).to_string();
+    request(&mut client, "$JS.API.CONSUMER.CREATE.S", &consumer);
+    request(&mut client, "S", "kept");
+    watched.expect(cause, Effect::None);
+    request(&mut client, "$JS.API.CONSUMER.DELETE.S.JS_SRC_1", "");
     watched.expect_end(cause);
 }
 

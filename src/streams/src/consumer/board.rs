@@ -5,10 +5,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Consumer;
-use crate::api::{ConsumerInfo, SequenceInfo, Time};
+use crate::api::{ConsumerInfo, SECOND, SequenceInfo, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::Position;
 use crate::interface::Nanos;
+
+/// Start of the names that mirrors and sources give their durable consumers, also in nats-server.
+const FEED_PREFIX: &str = "JS_";
+
+/// Time without a subscriber after which a copy is absent, and not between two attempts.
+const ABSENT_AFTER: Nanos = 3 * SECOND;
 
 /// The figures of a consumer at one moment. Taking them allocates nothing.
 pub(super) struct Figures {
@@ -17,6 +23,7 @@ pub(super) struct Figures {
     consumer_floor: u64,
     delivered_at: Nanos,
     acknowledged_at: Nanos,
+    active_at: Nanos,
     open: u64,
     redelivered: u64,
     pending: u64,
@@ -34,6 +41,7 @@ impl Figures {
             consumer_floor: consumer.acks.consumer_floor(),
             delivered_at: consumer.delivered_at,
             acknowledged_at: consumer.acknowledged_at,
+            active_at: consumer.active_at,
             open: consumer.acks.open_count(),
             redelivered: consumer.acks.redelivered_count(),
             pending: consumer.cursor.remaining(),
@@ -110,6 +118,24 @@ impl Board {
 
     pub(super) fn remove(&self, name: &str) {
         self.0.borrow_mut().remove(name);
+    }
+
+    /// Returns the name of a consumer that keeps messages for a mirror or source that does not
+    /// read.
+    pub(crate) fn absent_copy(&self, now: Nanos) -> Option<String> {
+        let is_absent = |it: &Figures| {
+            it.definition.config.feeds_external_copy()
+                && !it.is_in_use
+                && it.pending + it.open > 0
+                && it.active_at + ABSENT_AFTER <= now
+        };
+        let rows = self.0.borrow();
+        let mut feeds = rows
+            .range(FEED_PREFIX.to_owned()..)
+            .take_while(|it| it.0.starts_with(FEED_PREFIX));
+        feeds
+            .find(|(_, row)| is_absent(&row.0.borrow()))
+            .map(|it| it.0.clone())
     }
 
     /// Returns the state of up to `most` consumers whose names are not before `first`.

@@ -22,8 +22,8 @@ pub(super) struct Outlet {
 }
 
 impl Outlet {
-    /// Creates the outlet of a consumer. A stuck server must not hold up the other workers of a shared
-    /// one, which repeats each message that gets no acknowledgement.
+    /// Creates the outlet of a consumer. A stuck server must not hold up the other workers of a
+    /// shared one, which repeats each message that gets no acknowledgement.
     pub(super) fn new(config: &ConsumerConfig) -> Self {
         let is_shared = !config.is_push() || !config.deliver_group.is_empty();
         let repeats = config.ack_policy == AckPolicy::Explicit && config.max_deliver != 1;

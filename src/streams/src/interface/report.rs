@@ -68,6 +68,8 @@ pub struct Report {
     pub waiting_dead_letters: u64,
     /// The streams whose consumers have such dead letters.
     pub dead_letter_errors: StreamFaults,
+    /// The streams that keep messages for a mirror or source that does not read.
+    pub absent_copies: StreamFaults,
     /// Name and number of streams of each account that has streams, but no JetStream.
     pub unserved_accounts: Vec<(String, usize)>,
     /// Whether the subscriptions of all served streams are in effect.

@@ -5,7 +5,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use serde_json::{Value, json};
 
-use super::Streams;
+use super::{Streams, Tasks};
 use crate::api::{ConsumerInfo, SequenceInfo, SourceInfo, Storage};
 use crate::interface::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
@@ -46,7 +46,7 @@ impl Streams {
             } else {
                 account.add_resources(&mut report.usage);
             }
-            add_faults(&account, &mut report);
+            add_faults(&account, &self.tasks, &mut report);
         }
         self.add_dead_letters(&mut report);
         report
@@ -211,7 +211,7 @@ impl Streams {
 }
 
 /// Adds what is wrong with the streams of an account to `report`.
-fn add_faults(account: &Account, report: &mut Report) {
+fn add_faults(account: &Account, tasks: &Tasks, report: &mut Report) {
     let streams = account.streams();
     if !account.is_enabled() && !streams.is_empty() {
         report
@@ -233,7 +233,17 @@ fn add_faults(account: &Account, report: &mut Report) {
         report.failed_streams += u64::from(summary.failure.is_some());
         if !account.is_enabled() {
             continue;
-        } else if let Some(failure) = &summary.failure {
+        }
+        if let Some(consumer) = tasks
+            .board(listed.task)
+            .and_then(|it| it.absent_copy(report.now))
+        {
+            add(
+                &mut report.absent_copies,
+                &format!("its consumer is {consumer}"),
+            );
+        }
+        if let Some(failure) = &summary.failure {
             add(&mut report.failures, failure);
         } else if let [first, others @ ..] =
             &Vec::from_iter(summary.origins.iter().filter(|it| it.error.is_some()))[..]

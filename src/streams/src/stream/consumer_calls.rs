@@ -615,6 +615,8 @@ impl ConsumerCalls<'_> {
         Ok(match store.entry(sequence).await? {
             Some(entry) => entry.time != time,
             None if sequence > store.last() => true,
+            // Nothing proves that the worker belongs to this site, so it must not get a job.
+            None if matches!(Ack::parse(message.payload), Ack::Next(_)) => true,
             // It counts for earlier messages, so its time must lie between those of the neighbours.
             None if consumer.config().ack_policy == AckPolicy::All => {
                 let next = store.scan(sequence..=store.last(), 1, |_, _| true).await?;

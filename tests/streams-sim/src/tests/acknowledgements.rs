@@ -238,3 +238,16 @@ fn acknowledgements_at_a_limit_wait_for_no_sync_and_survive_a_kill() {
     assert_eq!(server.consumer()["ack_floor"]["stream_seq"], 80);
     assert_eq!(server.payloads("S"), ["38", "39"]);
 }
+
+#[test]
+fn next_of_another_site_fetches_no_job() {
+    let mut server = with_consumer(2, json!({"ack_policy": "explicit"}));
+    server.reload(|options| options.site.has_leaves = true);
+    assert_eq!(server.pulled(json!(1)), ["1"]);
+    server.api("STREAM.MSG.DELETE.S", json!({"seq": 1}));
+    let mut next = Message::new("$JS.ACK.S.C.1.1.1.99.0", "+NXT");
+    next.reply = "worker".into();
+    let worker = server.subscribe("worker");
+    server.send(&next);
+    assert_eq!(server.texts(worker), NOTHING);
+}

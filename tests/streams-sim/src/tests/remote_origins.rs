@@ -171,3 +171,31 @@ fn mirror_that_becomes_a_source_keeps_its_consumer() {
     assert!(site.asks_within(0));
     assert_eq!(site.config()["name"], name);
 }
+
+#[test]
+fn older_origin_that_is_created_anew_is_copied_from_its_start() {
+    let [old, new] = [1, Server::default().now() + 1000 * SECOND].map(time_text);
+    // The second origin is restored, and the last one does not answer.
+    for (times, start) in [
+        (Some([&old, &old]), Some(8)),
+        (Some([&new, &old]), Some(8)),
+        (Some([&new, &new]), None),
+        (None, Some(8)),
+    ] {
+        let mut site = Site::new();
+        let inquiries = site.server.subscribe("far.STREAM.INFO.S");
+        site.answer(&json!({"config": {}}));
+        assert!(site.asks_within(0));
+        site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
+        site.server.crash();
+        assert!(site.asks_within(0));
+        site.answer(&json!({"config": {}}));
+        site.request = site.server.received(inquiries).remove(0);
+        if let Some([created, first]) = times {
+            let state = json!({"messages": 9, "first_seq": 1, "first_ts": first});
+            site.answer(&json!({"config": {}, "created": created, "state": state}));
+        }
+        assert!(site.asks_within(2));
+        assert_eq!(site.config()["opt_start_seq"].as_u64(), start);
+    }
+}

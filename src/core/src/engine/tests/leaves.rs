@@ -4,6 +4,7 @@ mod accepting;
 mod clusters;
 mod dialling;
 mod imports;
+mod slow_lines;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

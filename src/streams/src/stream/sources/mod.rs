@@ -15,9 +15,9 @@ use serde_json::Value;
 use self::reader::SourceReader;
 use super::failure::Failure;
 use super::publish::{Buffers, Intake};
-use crate::api::{ApiError, ConsumerConfig, SourceInfo, StreamConfig};
+use crate::api::{ApiError, ConsumerConfig, SourceInfo, StreamConfig, Time};
 use crate::commit::{Committer, Gate};
-use crate::contents::{Contents, Origin, source_key};
+use crate::contents::{Contents, Origin, SourcePosition, source_key};
 use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::Nanos;
 use crate::links::protocol::{Message, nats_field};
@@ -57,6 +57,23 @@ fn place(account: &Account, contents: &Contents) -> Option<String> {
         account.name(),
         contents.config().name
     ))
+}
+
+/// Returns whether the `info` of an origin shows a new stream that uses copied sequences again.
+fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
+    let Origin::SeenAt(seen_at) = position.origin else {
+        return false;
+    };
+    let time = |value| Time::deserialize(value).unwrap_or_default().0;
+    let state = &info["state"];
+    let number = |name: &str| state[name].as_u64().unwrap_or(0);
+    let created = time(&info["created"]);
+    // A restored stream can have a new creation time, but its messages keep theirs.
+    created > seen_at
+        && match number("messages") {
+            0 => number("last_seq") < position.sequence,
+            _ => number("first_seq") <= position.sequence && time(&state["first_ts"]) >= created,
+        }
 }
 
 /// The readers of a stream, in the order of its configuration and of its positions.
@@ -167,7 +184,12 @@ impl Sources {
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = contents.positions().get(index);
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
-        if let Some(config) = answer.get("config") {
+        reader.note_answered(self.account.runtime().now());
+        if reader.has_inquired() {
+            if !is_created_anew(&answer, position) {
+                return reader.stop(&self.account);
+            }
+        } else if let Some(config) = answer.get("config") {
             reader.note_created(&answer, &self.account);
             let passed = answer["delivered"]["stream_seq"].as_u64().unwrap_or(0);
             let passed = passed.min(SEQUENCE_MAX / 2);
@@ -191,15 +213,11 @@ impl Sources {
             }
             return;
         }
-        let error = answer
-            .get("error")
-            .and_then(|it| ApiError::deserialize(it).ok())
-            .map(
-                |it| match it.err_code == ApiError::identity_mismatch("").err_code {
-                    true => ApiError::ORIGIN_CREATED_ANEW,
-                    false => it,
-                },
-            );
+        let mut error = ApiError::deserialize(&answer["error"]).ok();
+        let mismatch = ApiError::identity_mismatch("").err_code;
+        if reader.has_inquired() || error.as_ref().is_some_and(|it| it.err_code == mismatch) {
+            error = Some(ApiError::ORIGIN_CREATED_ANEW);
+        }
         if error == Some(ApiError::ORIGIN_CREATED_ANEW) && !reader.is_mirror() {
             reader.forget_consumer(&self.account);
             position.sequence = 0;

@@ -61,6 +61,7 @@ pub(super) struct Owner {
 }
 
 /// One request for a consumer, and what that consumer has delivered.
+#[derive(Default)]
 struct Attempt {
     /// Id of the subscriptions.
     id: u64,
@@ -96,6 +97,10 @@ pub(super) struct SourceReader {
     is_hurried: bool,
     /// Whether a copy on another server has the usual name of the consumer.
     has_rival: bool,
+    /// Whether the last attempt was an [inquiry](Self::inquire).
+    has_inquired: bool,
+    /// Time that the origin has taken for its last answer.
+    round_trip: Nanos,
     /// Time of the last message, heartbeat or answer of the origin.
     heard_at: Option<Nanos>,
     /// Number of messages that the origin still has to deliver.
@@ -222,6 +227,7 @@ impl SourceReader {
         self.stop(account);
         self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
         self.due = account.runtime().now() + self.retry_delay;
+        self.has_inquired = false;
         self.is_hurried = false;
         self.error = error;
     }
@@ -272,11 +278,9 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) {
-        if self.attempt.is_some() {
-            self.error = Some(ApiError::ORIGIN_SILENT);
-            self.note_outage();
+        if self.inquire(position, account, gate) {
+            return;
         }
-        self.stop(account);
         let runtime = account.runtime();
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
@@ -326,6 +330,47 @@ impl SourceReader {
             }
         }
         self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
+    }
+
+    /// Ends the last attempt. An older nats-server does not tell its identity with a consumer, so
+    /// an *inquiry* for its state comes before the next one. Returns whether one has started.
+    fn inquire(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) -> bool {
+        // Permissions may leave an inquiry without an answer.
+        let has_inquired = std::mem::take(&mut self.has_inquired);
+        if self.attempt.is_some() && !has_inquired {
+            self.error = Some(ApiError::ORIGIN_SILENT);
+            self.note_outage();
+        }
+        self.stop(account);
+        if has_inquired
+            || self.confirmation != Confirmation::Acknowledgements
+            || !matches!(position.origin, Origin::SeenAt(_))
+        {
+            return false;
+        }
+        let runtime = account.runtime();
+        let api = self.source.external.as_ref().map_or("", |it| &it.api);
+        let reply = subjects::server_reply(&runtime.random_name(12));
+        let attempt = self.attempt.insert(Attempt {
+            id: runtime.next_id(),
+            active_at: runtime.now(),
+            ..Attempt::default()
+        });
+        attempt.subscribe(Purpose::SourceAnswer, &reply, account);
+        Message {
+            subject: subjects::stream_info(api, &self.source.name).as_bytes(),
+            reply: reply.as_bytes(),
+            ..Message::default()
+        }
+        .publish(gate.events());
+        self.due = runtime.now() + SECOND + 2 * self.round_trip;
+        self.has_inquired = true;
+        true
+    }
+
+    /// Returns whether the next answer is that to an [inquiry](Self::inquire).
+    pub(super) fn has_inquired(&self) -> bool {
+        self.has_inquired
     }
 
     /// Forgets what an external origin can do, because it may return with another version.
@@ -427,6 +472,11 @@ impl SourceReader {
         if let Some(attempt) = &mut self.attempt {
             attempt.active_at = now;
         }
+    }
+
+    /// Notes that the origin has answered the request of the attempt.
+    pub(super) fn note_answered(&mut self, now: Nanos) {
+        self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
     }
 
     /// Handles the `info` of the consumer that the origin has created.
