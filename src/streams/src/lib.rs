@@ -6,8 +6,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   server > stream > contents > consumer, go_format > commit, store > services > files > api >
-//!   links, subjects > format, runtime, simulated > interface
+//!   server > restore > stream > contents > consumer, go_format > commit, store > services >
+//!   files > api > links, subjects > format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
 
@@ -20,6 +20,7 @@ mod format;
 mod go_format;
 pub mod interface;
 mod links;
+mod restore;
 mod runtime;
 mod server;
 mod services;

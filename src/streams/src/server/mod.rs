@@ -6,6 +6,7 @@ mod report;
 mod requests;
 mod start;
 mod tasks;
+mod worker;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -236,7 +237,8 @@ impl Streams {
     }
 
     fn run_tasks(&mut self) {
-        for (stream, mailbox) in self.tasks.run(self.services.runtime()) {
+        for (worker, mailbox) in self.tasks.run(self.services.runtime()) {
+            let stream = worker.stream();
             self.services.links().forget_subscriber(stream.task());
             // A request behind the deletion of a stream may create it again.
             for item in mailbox.take().drain() {

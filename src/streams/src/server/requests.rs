@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::Streams;
 use super::deferred::Unparsed;
+use super::worker::{Driver, Worker};
 use crate::api::PublishHeaders;
 use crate::api::{
     self, AccountInfo, ApiError, LIST_PAGE, ListRequest, NAMES_PAGE, Page, Request, Storage,
@@ -16,6 +17,7 @@ use crate::api::{
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{OWN_TIER, Phase, Quota, Usage};
 use crate::links::protocol::{Message, nats_field};
+use crate::restore::Restore;
 use crate::runtime::TaskId;
 use crate::services::{Account, Caller, Listed};
 use crate::stream::{Command, Stream};
@@ -144,7 +146,7 @@ impl Streams {
             Ok(Handler::NewStream(config)) => return self.create(account, caller, *config),
             Ok(Handler::Restore(config, bytes)) => {
                 return self.spawn_empty(account, *config, |stream| {
-                    stream.start_restore(caller, bytes)
+                    Restore::start(stream, caller, bytes).map(|it| Driver::Restore(it.into()))
                 });
             }
             Ok(Handler::AllStreams(purged)) => {
@@ -260,7 +262,7 @@ impl Streams {
         &mut self,
         account: &Rc<Account>,
         config: StreamConfig,
-        prepare: impl FnOnce(&mut Stream),
+        prepare: impl FnOnce(&mut Stream) -> Option<Driver>,
     ) {
         let task = self.services.runtime().next_id();
         let definition = StreamDefinition {
@@ -271,11 +273,8 @@ impl Streams {
         };
         self.tasks.spawn(task, |mailbox| {
             let mut stream = Stream::new(mailbox, account.clone(), definition, None);
-            prepare(&mut stream);
-            Box::pin(async move {
-                stream.turn().await;
-                Some(stream)
-            })
+            let driver = prepare(&mut stream);
+            Worker::new(stream, driver).turn()
         });
     }
 
@@ -294,8 +293,7 @@ impl Streams {
             let mut stream = Stream::new(mailbox, account.clone(), definition, directory);
             Box::pin(async move {
                 stream.create(caller).await;
-                stream.turn().await;
-                Some(stream)
+                Worker::new(stream, None).turn().await
             })
         });
     }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
+use super::worker::Worker;
 use crate::api::{SECOND, StreamConfig};
 use crate::files::{self, Directory, RESERVE_BYTES, StreamDefinition, Trust};
 use crate::go_format::{self, GoStream};
@@ -152,7 +153,10 @@ impl Streams {
                 name: go_stream.name.clone(),
                 ..StreamConfig::default()
             };
-            self.spawn_empty(&account, config, |stream| stream.reserve(go_stream, reason));
+            self.spawn_empty(&account, config, |stream| {
+                stream.reserve(go_stream, reason);
+                None
+            });
         }
     }
 
@@ -194,8 +198,7 @@ impl Streams {
             }
             let mut stream = Stream::new(mailbox, account, definition, Some(directory.clone()));
             stream.load(directory, found).await;
-            stream.turn().await;
-            Some(stream)
+            Worker::new(stream, None).turn().await
         };
         running.set(running.get() + 1);
         self.tasks.spawn(task, |mailbox| {

@@ -1,10 +1,10 @@
 //! The tasks of all streams: which one runs next, and how much input waits for each.
 
 use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use super::worker::{Turn, Worker};
 use crate::consumer::Board;
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
@@ -21,13 +21,10 @@ const ALL_BACKLOGS_BYTES: usize = 64 << 20;
 /// Backlog that a stream may have even if all together are beyond their limit.
 const SMALL_BACKLOG_BYTES: usize = 64 << 10;
 
-/// Future of one turn. It owns its stream, and returns it at the end.
-pub(super) type Turn = Pin<Box<dyn Future<Output = Option<Box<Stream>>>>>;
-
 struct Task {
     mailbox: Rc<Mailbox>,
     /// The stream between its turns.
-    stream: Option<Box<Stream>>,
+    worker: Option<Worker>,
     turn: Option<Turn>,
     /// The consumers of the stream at the start of its last turn.
     board: Option<Board>,
@@ -63,7 +60,7 @@ impl Tasks {
             id,
             Task {
                 mailbox,
-                stream: None,
+                worker: None,
                 board: None,
                 turn,
                 place: Place::default(),
@@ -81,7 +78,7 @@ impl Tasks {
 
     /// Returns a stream unless it is in the middle of a turn.
     pub(super) fn stream(&self, id: TaskId) -> Option<&Stream> {
-        self.tasks.get(&id)?.stream.as_deref()
+        self.tasks.get(&id)?.worker.as_ref().map(Worker::stream)
     }
 
     /// Returns the consumers of a stream, also in the middle of a turn.
@@ -99,9 +96,9 @@ impl Tasks {
         self.tasks.values().all(|task| {
             task.mailbox.is_empty()
                 && task
-                    .stream
+                    .worker
                     .as_ref()
-                    .is_some_and(|stream| !stream.has_waiting_answers())
+                    .is_some_and(|it| !it.stream().has_waiting_answers())
         })
     }
 
@@ -202,11 +199,11 @@ impl Tasks {
     pub(super) fn streams(&self) -> impl Iterator<Item = &Stream> {
         self.tasks
             .values()
-            .filter_map(|task| task.stream.as_deref())
+            .filter_map(|task| task.worker.as_ref().map(Worker::stream))
     }
 
     /// Polls each task that has work once. Returns the streams that have ended, with their input.
-    pub(super) fn run(&mut self, runtime: &Runtime) -> Vec<(Box<Stream>, Rc<Mailbox>)> {
+    pub(super) fn run(&mut self, runtime: &Runtime) -> Vec<(Worker, Rc<Mailbox>)> {
         while let Some(id) = self.schedule.pop_due(runtime.now()) {
             if let Some(task) = self.tasks.get_mut(&id) {
                 self.schedule.fire(id, &mut task.place);
@@ -224,28 +221,22 @@ impl Tasks {
         ended
     }
 
-    fn poll(&mut self, id: TaskId, runtime: &Runtime) -> Option<(Box<Stream>, Rc<Mailbox>)> {
+    fn poll(&mut self, id: TaskId, runtime: &Runtime) -> Option<(Worker, Rc<Mailbox>)> {
         let task = self.tasks.get_mut(&id)?;
         task.place.leave_queue();
         runtime.enter(id);
         // A turn that has waited may have missed a reason to wake, so another one follows it.
         let was_waiting = task.turn.is_some();
-        if let Some(mut stream) = task.stream.take() {
-            task.board = Some(stream.consumer_table().board().clone());
-
-            // With the allocation first, the kilobytes of the future are not copied into it.
-            let turn = Box::write(Box::new_uninit(), async move {
-                stream.turn().await;
-                Some(stream)
-            });
-            task.turn = Some(Box::into_pin(turn));
+        if let Some(worker) = task.worker.take() {
+            task.board = Some(worker.stream().consumer_table().board().clone());
+            task.turn = Some(worker.turn());
         }
         let polled = task
             .turn
             .as_mut()?
             .as_mut()
             .poll(&mut Context::from_waker(Waker::noop()));
-        let is_over = matches!(&polled, Poll::Ready(stream) if stream.as_ref().is_none_or(|stream| stream.has_ended()));
+        let is_over = matches!(&polled, Poll::Ready(it) if it.as_ref().is_none_or(|it| it.stream().has_ended()));
         self.backlog -= std::mem::replace(
             &mut task.backlog,
             if is_over { 0 } else { task.mailbox.backlog() },
@@ -254,15 +245,15 @@ impl Tasks {
         set(&mut self.loaded, id, task.backlog > SMALL_BACKLOG_BYTES);
         let goes_on = match polled {
             Poll::Pending => runtime.is_budget_spent(),
-            Poll::Ready(Some(stream)) if !is_over => {
+            Poll::Ready(Some(worker)) if !is_over => {
                 set(
                     &mut self.watching,
                     id,
-                    stream.consumer_table().receiver_count() > 0,
+                    worker.stream().consumer_table().receiver_count() > 0,
                 );
                 self.schedule
-                    .wake_at(id, &mut task.place, stream.next_timer());
-                task.stream = Some(stream);
+                    .wake_at(id, &mut task.place, worker.next_timer());
+                task.worker = Some(worker);
                 task.turn = None;
                 // A stream that was not watching yet has missed the checks during its turn.
                 if task.checks != self.checks && self.watching.contains(&id) {
@@ -270,9 +261,9 @@ impl Tasks {
                 }
                 was_waiting
             }
-            Poll::Ready(stream) => {
+            Poll::Ready(worker) => {
                 self.schedule.remove(id, &task.place);
-                return stream.zip(self.tasks.remove(&id).map(|task| task.mailbox));
+                return worker.zip(self.tasks.remove(&id).map(|task| task.mailbox));
             }
         };
         if goes_on {

@@ -28,14 +28,14 @@ const BACKUPS_MAX: usize = 4;
 const ROUNDS_MAX: u32 = 16;
 
 /// Time in which the client of a backup or restore must make its next move.
-pub(super) const PATIENCE: Nanos = 10 * SECOND;
+pub(crate) const PATIENCE: Nanos = 10 * SECOND;
 
 /// Time after which a subscription with wildcards starts a backup, too. The wildcard subscription
 /// for the responses of the `nats` command also matches the chunks, but drops them.
 const WILDCARD_DELAY: Nanos = 2 * SECOND;
 
 /// Time between two checks of a condition whose change wakes no task.
-pub(super) const POLL_PERIOD: Nanos = 10 * MILLISECOND;
+pub(crate) const POLL_PERIOD: Nanos = 10 * MILLISECOND;
 
 /// Bytes of messages after which the other input of the stream gets its turn.
 const TURN_BYTES: usize = 1 << 20;

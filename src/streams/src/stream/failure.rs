@@ -4,7 +4,7 @@ use crate::api::ApiError;
 use crate::store::Fault;
 
 /// Reason for which an operation has not succeeded.
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The client gets this error, and nothing has changed.
     Refused(ApiError),
     /// The client gets an error, and the turn must deal with the fault.
@@ -25,7 +25,7 @@ impl From<Fault> for Failure {
 
 impl Failure {
     /// Returns the error for the client, and the result for the turn.
-    pub(super) fn split(self) -> (ApiError, Result<(), Fault>) {
+    pub(crate) fn split(self) -> (ApiError, Result<(), Fault>) {
         match self {
             Self::Refused(error) => (error, Ok(())),
             Self::Fault(fault) => (ApiError::read_failed(), Err(fault)),
@@ -35,6 +35,6 @@ impl Failure {
 
 /// Refuses an operation if a condition holds.
 #[inline]
-pub(super) fn refuse_if(condition: bool, error: ApiError) -> Result<(), ApiError> {
+pub(crate) fn refuse_if(condition: bool, error: ApiError) -> Result<(), ApiError> {
     if condition { Err(error) } else { Ok(()) }
 }

@@ -129,6 +129,13 @@ impl Mailbox {
         waiting.items.push(Stored::Command(Box::new(command)));
     }
 
+    /// Puts commands that were taken before all waiting input.
+    pub(crate) fn put_back(&self, commands: Vec<Command>) {
+        let count = commands.len();
+        commands.into_iter().for_each(|it| self.push(it));
+        self.waiting.borrow_mut().items.rotate_right(count);
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.borrow().is_empty()
     }
@@ -146,7 +153,7 @@ impl Mailbox {
         self.is_silent.set(is_silent);
     }
 
-    pub(super) fn set_taken(&self, bytes: usize) {
+    pub(crate) fn set_taken(&self, bytes: usize) {
         self.taken.set(bytes);
     }
 

@@ -12,7 +12,7 @@
 //! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
 //! | `dead_letters.rs` | dead letters of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
-//! | `backup.rs`, `restore.rs`, `reservation.rs` | backups |
+//! | `backup.rs` | backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
 
 mod backup;
@@ -28,8 +28,6 @@ mod mailbox;
 mod open_batches;
 mod publish;
 mod reading;
-mod reservation;
-mod restore;
 mod sources;
 mod stage;
 mod subscriptions;
@@ -42,21 +40,20 @@ use std::rc::Rc;
 use serde_json::json;
 
 use self::backup::Backups;
+pub(crate) use self::backup::{PATIENCE, POLL_PERIOD};
 use self::calls::Reply;
 use self::consumer_calls::ConsumerCalls;
-use self::failure::{Failure, refuse_if};
+pub(crate) use self::failure::{Failure, refuse_if};
 use self::get::DirectGet;
 pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
 use self::reading::Outage;
-use self::reservation::Reservation;
-use self::restore::{Restore, Step};
 use self::sources::Sources;
 use self::stage::{Stage, Timers};
 use self::subscriptions::Subscriptions;
 use self::writing::Writer;
 use crate::api::{ApiError, Request, StreamCall, StreamConfig, StreamEvent, StreamInfo};
-use crate::commit::Committer;
+use crate::commit::{Committer, Gate, Health};
 use crate::consumer::{ConsumerId, Consumers};
 use crate::contents::{Contents, Reading};
 use crate::files::{Directory, Found, StreamDefinition, Trust};
@@ -83,7 +80,8 @@ pub(crate) struct Stream {
     sources: Sources,
     subscriptions: Subscriptions,
     backups: Backups,
-    reservation: Reservation,
+    /// The stream of nats-server that could not be imported, and whose name this one keeps.
+    unimported: Option<GoStream>,
     outage: Option<Box<Outage>>,
     timers: Timers,
     buffers: Buffers,
@@ -93,8 +91,8 @@ pub(crate) struct Stream {
 impl Stream {
     /// Lists an empty stream in its account.
     ///
-    /// [`create`](Self::create), [`load`](Self::load), [`start_restore`](Self::start_restore) or
-    /// [`reserve`](Self::reserve) must follow.
+    /// [`create`](Self::create), [`load`](Self::load) or [`reserve`](Self::reserve) must follow,
+    /// unless a restore or a replica fills it.
     pub(crate) fn new(
         mailbox: Rc<Mailbox>,
         account: Rc<Account>,
@@ -111,7 +109,7 @@ impl Stream {
             sources: Sources::new(account.clone()),
             subscriptions: Subscriptions::default(),
             backups: Backups::new(account.clone()),
-            reservation: Reservation::None,
+            unimported: None,
             outage: None,
             timers: Timers::default(),
             buffers: Buffers::default(),
@@ -167,27 +165,10 @@ impl Stream {
         }
     }
 
-    /// Answers the request for a restore that announces `bytes` of messages.
-    pub(crate) fn start_restore(&mut self, caller: Caller, bytes: u64) {
-        let restore = Restore::new(
-            self.account.clone(),
-            self.contents.config(),
-            self.task(),
-            &caller,
-        );
-        let answer = restore.invite(bytes, self.committer.gate());
-        match answer {
-            Ok(_) => self.reservation = Reservation::Restore(Box::new(restore)),
-            Err(_) => self.end(),
-        }
-        let answer = answer.and_then(|body| caller.success(&body));
-        self.committer.gate().answer(caller, answer);
-    }
-
     /// Keeps the name of a stream that could not be imported, until a client deletes it.
     pub(crate) fn reserve(&mut self, stream: GoStream, reason: String) {
         self.go_offline(reason);
-        self.reservation = Reservation::Go(stream);
+        self.unimported = Some(stream);
     }
 
     pub(crate) fn account(&self) -> &Rc<Account> {
@@ -196,6 +177,22 @@ impl Stream {
 
     pub(crate) fn task(&self) -> TaskId {
         self.mailbox.task()
+    }
+
+    pub(crate) fn mailbox(&self) -> &Mailbox {
+        &self.mailbox
+    }
+
+    pub(crate) fn contents(&mut self) -> &mut Contents {
+        &mut self.contents
+    }
+
+    pub(crate) fn gate(&mut self) -> &mut Gate {
+        self.committer.gate()
+    }
+
+    pub(crate) fn health(&self) -> &Health {
+        self.committer.health()
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -222,9 +219,7 @@ impl Stream {
                 .min(self.sources.next_timer());
             timer = timer.min(service.max(self.timers.resume_at()));
         }
-        if let Reservation::Restore(restore) = &self.reservation {
-            timer = timer.min(restore.timer());
-        }
+
         timer
             .min(self.backups.next_timer())
             .min(self.intake.next_timer())
@@ -342,9 +337,6 @@ impl Stream {
 
     /// Does the work that follows from the input, and starts a commit if one is due.
     async fn finish(&mut self) {
-        if matches!(self.reservation, Reservation::Restore(_)) {
-            Box::pin(self.serve_restore()).await;
-        }
         if !self.backups.is_empty()
             && let Err(fault) = Box::pin(
                 self.backups
@@ -365,7 +357,7 @@ impl Stream {
     }
 
     /// Sends the output that waits for no commit.
-    fn flush(&mut self) {
+    pub(crate) fn flush(&mut self) {
         self.consumers().advise_of_removals();
         self.committer
             .flush(self.contents.store().unwritten_bytes());
@@ -478,14 +470,7 @@ impl Stream {
             Purpose::Backup => self
                 .backups
                 .confirm_chunk(id, message, contents, committer.gate()),
-            Purpose::Restore => {
-                if let Reservation::Restore(restore) = &mut self.reservation
-                    && let Err(error) = Box::pin(restore.receive(message, committer.gate())).await
-                {
-                    Box::pin(self.end_restore(Err(error))).await;
-                }
-            }
-            Purpose::Api => {}
+            Purpose::Restore | Purpose::Api => {}
         }
         Ok(())
     }
@@ -529,10 +514,8 @@ impl Stream {
                 dead_letters::take(parcel, intake, &mut self.contents, &mut self.committer).await?;
             }
             Command::Attach => {
-                self.abort_transfers().await;
-                if !self.has_ended() {
-                    self.attach();
-                }
+                self.backups.abort(&self.contents, self.committer.gate());
+                self.attach();
             }
             Command::FollowClock => {
                 self.contents.follow_clock();
@@ -544,13 +527,13 @@ impl Stream {
             Command::EndPulls(changes) => self.consumers().end_denied_pulls(&changes).await,
             Command::Drain => {
                 self.stage = Stage::Draining;
-                self.abort_transfers().await;
+                self.backups.abort(&self.contents, self.committer.gate());
                 self.consumers().disconnect();
             }
             Command::Stop => {
                 // The stage comes first, so that the server also stops after a panic.
                 self.stage = Stage::Ended;
-                self.abort_transfers().await;
+                self.backups.abort(&self.contents, self.committer.gate());
                 self.await_disk_or_recover().await;
                 if self.committer.demand_everything(&self.contents.unwritten()) {
                     self.commit_or_recover().await;
@@ -562,7 +545,7 @@ impl Stream {
     }
 
     /// Starts to serve on the current links of the account, or stops if it has none.
-    fn attach(&mut self) {
+    pub(crate) fn attach(&mut self) {
         self.stage = if self.account.is_enabled() {
             Stage::Serving
         } else {
@@ -638,7 +621,6 @@ impl Stream {
     }
 
     async fn answer(&mut self, caller: &Caller, request: Request) -> Result<Reply, Failure> {
-        self.reservation.check(&request)?;
         if self.is_offline() && !matches!(request, Request::StreamDelete(_)) {
             self.committer.health().check_changeable()?;
         }
@@ -682,7 +664,7 @@ impl Stream {
         Ok(Reply::new(caller, &body))
     }
 
-    async fn info(&mut self) -> Result<StreamInfo, Fault> {
+    pub(crate) async fn info(&mut self) -> Result<StreamInfo, Fault> {
         calls::info(&self.account, &mut self.contents, &self.sources).await
     }
 
@@ -718,7 +700,9 @@ impl Stream {
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
-        self.reservation.release(self.contents.runtime()).await?;
+        if let Some(stream) = self.unimported.clone() {
+            reading::release(&self.contents, stream).await?;
+        }
         // The earlier clients get their answers, and no job may write into a removed directory.
         self.commit_or_recover().await;
         self.await_disk_or_recover().await;
@@ -737,7 +721,7 @@ impl Stream {
     }
 
     /// Ends the consumers and subscriptions, and frees the name.
-    fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         self.close_clients();
         self.subscriptions
             .update(None, &self.account, self.committer.gate());
@@ -755,69 +739,6 @@ impl Stream {
             self.consumers().close(outage.end().0);
         }
         self.sources.stop();
-    }
-
-    // Restores
-
-    /// Unpacks a complete archive, or gives up a silent client.
-    async fn serve_restore(&mut self) {
-        let Reservation::Restore(restore) = &mut self.reservation else {
-            return;
-        };
-        let result = match restore.next_step() {
-            Step::Wait => return,
-            Step::Fail(error) => Err(error),
-            Step::Unpack(_only_one) => self.unpack().await.map_err(|failure| failure.split().0),
-        };
-        self.end_restore(result).await;
-    }
-
-    async fn unpack(&mut self) -> Result<StreamInfo, Failure> {
-        let restore = self
-            .reservation
-            .take_restore()
-            .expect("a restore is in progress");
-        let result = async {
-            let (unpacked, files) = restore.unpack(self.contents.definition()).await?;
-            if let Some((directory, found)) = files {
-                self.recover(directory, found, Trust::AsTheyAre).await;
-                self.committer.health().check_changeable()?;
-            }
-            restore.take_over(unpacked, &mut self.contents).await?;
-            Ok(self.info().await?)
-        };
-        let result = result.await;
-        self.reservation = Reservation::Restore(restore);
-        result
-    }
-
-    async fn end_restore(&mut self, result: Result<StreamInfo, ApiError>) {
-        let Some(restore) = self.reservation.take_restore() else {
-            return;
-        };
-        let name = self.contents.name();
-        match &result {
-            Ok(info) => {
-                log::info!("{name} is restored with {} message(s)", info.state.messages);
-                self.attach();
-                self.committer.gate().advise(StreamEvent::Created);
-            }
-            Err(error) => {
-                log::warn!("{name} is not restored: {error}");
-                match restore.discard(self.contents.directory()).await {
-                    Ok(()) => self.end(),
-                    Err(error) => self.go_offline(error.to_string()),
-                }
-            }
-        }
-        restore.finish(result, self.committer.gate());
-    }
-
-    /// Ends all backups and the restore, because their links are about to close.
-    async fn abort_transfers(&mut self) {
-        self.backups.abort(&self.contents, self.committer.gate());
-        self.end_restore(Err(ApiError::TEMPORARILY_UNAVAILABLE))
-            .await;
     }
 
     // Commits
@@ -926,7 +847,12 @@ impl Stream {
     }
 
     /// Replaces the contents by those of the files. The stream goes offline if they cannot be read.
-    async fn recover(&mut self, directory: Directory, found: io::Result<Found>, trust: Trust) {
+    pub(crate) async fn recover(
+        &mut self,
+        directory: Directory,
+        found: io::Result<Found>,
+        trust: Trust,
+    ) {
         self.backups.abort(&self.contents, self.committer.gate());
         self.sources.stop();
         // The consumers that have clients must not see the removals that recovery repeats.
@@ -967,7 +893,7 @@ impl Stream {
     }
 
     /// Refuses everything but the deletion, and ends an [`Outage`]. The files stay as they are.
-    fn go_offline(&mut self, reason: String) {
+    pub(crate) fn go_offline(&mut self, reason: String) {
         self.committer.go_offline(reason);
         self.close_clients();
         self.contents.forget_messages();
@@ -978,7 +904,7 @@ impl Stream {
     /// # Panics
     /// If the panic may have left state that other streams use in disorder.
     #[cold]
-    fn contain(&mut self, panic: Panic) -> ApiError {
+    pub(crate) fn contain(&mut self, panic: Panic) -> ApiError {
         if !self.account.is_intact() {
             panic.resume();
         }
@@ -989,9 +915,7 @@ impl Stream {
         self.writer.abandon();
         self.go_offline(panic.to_string());
         self.committer.give_up(&error);
-        if let Some(restore) = self.reservation.take_restore() {
-            restore.finish(Err(error.clone()), self.committer.gate());
-        }
+
         error
     }
 }

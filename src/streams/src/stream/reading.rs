@@ -8,6 +8,7 @@ use crate::commit::Health;
 use crate::consumer::Consumers;
 use crate::contents::Contents;
 use crate::files::{self, Builder, Directory, Found, Trust};
+use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::services::Account;
 
@@ -95,4 +96,14 @@ pub(super) async fn open_again(
         Ok(found)
     });
     (found, trust)
+}
+
+/// Records that a client has deleted a stream of nats-server, so that no start imports it.
+pub(super) async fn release(contents: &Contents, stream: GoStream) -> Result<(), ApiError> {
+    let job = contents
+        .runtime()
+        .spawn(move |disk| stream.write_receipt(disk));
+    job.wait()
+        .await
+        .map_err(|error| ApiError::stream_delete(error.kind()))
 }

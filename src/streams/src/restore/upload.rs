@@ -1,6 +1,4 @@
 //! Receiving a backup, and unpacking it into a new stream.
-//!
-//! During a restore the stream is empty and detached. It only reserves its name and subjects.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -8,8 +6,6 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
-use super::backup::{PATIENCE, POLL_PERIOD};
-use super::failure::{Failure, refuse_if};
 use crate::api::{
     self, ApiError, PublishHeaders, Storage, StreamConfig, StreamEvent, StreamInfo, subjects,
 };
@@ -23,6 +19,7 @@ use crate::links::protocol::{self, Message};
 use crate::links::{Address, Purpose};
 use crate::runtime::{Share, TaskId};
 use crate::services::{Account, Caller, Demand, Scopes};
+use crate::stream::{Failure, PATIENCE, POLL_PERIOD, refuse_if};
 
 /// The directory that an archive has been unpacked into, and what recovery finds there.
 type NewFiles = (Directory, io::Result<Found>);
@@ -36,7 +33,7 @@ pub(super) enum Step {
 }
 
 /// A restore in progress.
-pub(super) struct Restore {
+pub(crate) struct Restore {
     account: Rc<Account>,
     config: Rc<StreamConfig>,
     address: Address,
@@ -76,7 +73,7 @@ impl Restore {
         }
     }
 
-    pub(super) fn timer(&self) -> Nanos {
+    pub(crate) fn timer(&self) -> Nanos {
         self.timer
     }
 

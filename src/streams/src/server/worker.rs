@@ -1,0 +1,69 @@
+//! What a task owns between its turns.
+
+use std::pin::Pin;
+
+use crate::interface::Nanos;
+use crate::restore::Restore;
+use crate::stream::Stream;
+
+/// Future of one turn. It owns its worker, and returns it at the end.
+pub(super) type Turn = Pin<Box<dyn Future<Output = Option<Worker>>>>;
+
+/// The part that decides when a stream has its turn.
+pub(super) enum Driver {
+    Restore(Box<Restore>),
+}
+
+/// A stream, and its driver if it has one.
+pub(super) struct Worker {
+    stream: Box<Stream>,
+    driver: Option<Driver>,
+}
+
+impl Worker {
+    pub(super) fn new(stream: Box<Stream>, driver: Option<Driver>) -> Self {
+        Self { stream, driver }
+    }
+
+    #[inline]
+    pub(super) fn stream(&self) -> &Stream {
+        &self.stream
+    }
+
+    /// Returns when the worker needs a turn without new input.
+    #[inline]
+    pub(super) fn next_timer(&self) -> Nanos {
+        match &self.driver {
+            None => self.stream.next_timer(),
+            Some(Driver::Restore(restore)) => restore.timer(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn turn(self) -> Turn {
+        let mut stream = self.stream;
+        match self.driver {
+            // With the allocation first, the kilobytes of the future are not copied into it.
+            None => {
+                let turn = Box::write(Box::new_uninit(), async move {
+                    stream.turn().await;
+                    Some(Self::new(stream, None))
+                });
+                Box::into_pin(turn)
+            }
+            Some(driver) => driver.turn(stream),
+        }
+    }
+}
+
+impl Driver {
+    #[inline(never)]
+    fn turn(self, mut stream: Box<Stream>) -> Turn {
+        match self {
+            Self::Restore(restore) => Box::pin(async move {
+                let rest = restore.turn(&mut stream).await;
+                Some(Worker::new(stream, rest.map(|it| Self::Restore(it.into()))))
+            }),
+        }
+    }
+}
