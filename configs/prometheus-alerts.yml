@@ -189,6 +189,14 @@ groups:
           summary: "{{ $labels.server_id }}: A mirror or source has an error{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Make its origin available, or remove it from the stream. For another domain, check the leaf connection. If the stream itself is full, raise its limit."
 
+      - alert: GnatsdCopyAbsent
+        expr: gnatsd_health_cause{cause="copy_absent"} == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: A stream keeps messages for an absent mirror or source{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Connect the server of the copy. If the copy is gone, delete the named consumer."
+
       - alert: GnatsdDeadLettersWaiting
         expr: gnatsd_health_cause{cause="dead_letters_waiting"} == 1
         for: 1m
