@@ -70,7 +70,7 @@ impl Connection {
     }
 
     /// Returns whether this publisher waits until another server has room.
-    pub(super) fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         self.lagging_until == Time::NEVER
     }
 

@@ -338,8 +338,8 @@ impl TestShard {
                         let waits_for = |reasons: [Wait; 2]| {
                             reasons.into_iter().any(|r| connection.waits_for(r))
                         };
-                        // The lane or the edge ends these waits, and a timer the others.
-                        let is_told = waits_for([Wait::Room, Wait::Login]);
+                        // The lane, the edge or a notice ends these waits, and a timer the others.
+                        let is_told = waits_for([Wait::Room, Wait::Login]) || connection.is_held();
                         let is_timed = waits_for([Wait::Subscriber, Wait::Hold]) && is_looked_at;
                         assert!(is_told || is_timed, "nothing ends the wait of {key:?}");
                     } else {
