@@ -1,4 +1,4 @@
-//! JetStream for one server, without I/O, clocks or threads.
+//! JetStream without I/O, clocks or threads.
 //!
 //! [`Streams::step`] takes the time and [`Input`](interface::Input), and produces
 //! [`Output`](interface::Output). The README of this crate explains the design.
@@ -6,8 +6,9 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   server > restore > stream > contents > consumer, go_format > commit, store > services >
-//!   files > api > links, subjects > format, runtime, simulated > interface
+//!   server > replica, restore > stream > replicator > contents > consumer, go_format >
+//!   commit, group, store > services > files > api > links, subjects >
+//!   format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
 
@@ -18,8 +19,11 @@ mod contents;
 mod files;
 mod format;
 mod go_format;
+mod group;
 pub mod interface;
 mod links;
+mod replica;
+mod replicator;
 mod restore;
 mod runtime;
 mod server;
@@ -31,4 +35,5 @@ mod subjects;
 
 pub use files::{Check, check, rename_account};
 pub use go_format::fuzzing;
+pub use group::pledge_in;
 pub use server::Streams;

@@ -1,4 +1,4 @@
-//! Simulator of the streams of one server. The README of this crate says what it checks.
+//! Simulator of streams and their replicas. The README of this crate says what it checks.
 //!
 //! A [`Server`] runs [`Streams`](gnatsd_streams::Streams) on a simulated disk and clock. [`run`]
 //! sends it a random history with faults, and compares it with a model.
@@ -6,12 +6,13 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   tests > history, sample > model > client > server > broker > router > message
+//!   tests > history, sample > cluster, model > client > server > broker > router > message
 //! ```
 #![forbid(unsafe_code)]
 
 mod broker;
 mod client;
+mod cluster;
 mod history;
 mod message;
 mod model;
@@ -22,7 +23,7 @@ mod server;
 mod tests;
 
 pub use client::time_text;
-pub use history::{MUTANTS, Summary, Tally, run, run_many};
+pub use history::{GROUP_MUTANTS, MUTANTS, Shape, Summary, Tally, run, run_many, unreached_rules};
 pub use message::{Delivery, Message, text_of};
 pub use router::Inbox;
 pub use server::{MILLISECOND, SECOND, Server, Settings};

@@ -4,13 +4,16 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use gnatsd_streams::interface::Mutant;
-use gnatsd_streams_sim::{MUTANTS, Summary, run_many, sample};
+use gnatsd_streams_sim::{
+    GROUP_MUTANTS, MUTANTS, Shape, Summary, run_many, sample, unreached_rules,
+};
 
 const USAGE: &str = "\
-usage: gnatsd-streams-sim [--seeds N] [--from N] [--failures N] [--mutant NAME]
-       gnatsd-streams-sim --seed N [--mutant NAME] [--trace]
+usage: gnatsd-streams-sim [--group] [--seeds N] [--from N] [--failures N] [--mutant NAME]
+       gnatsd-streams-sim [--group] --seed N [--mutant NAME] [--trace]
        gnatsd-streams-sim --write-store DIRECTORY
 
+  --group        simulate the replicas of a stream, and not a single server
   --seeds N      number of histories (1000)
   --from N       the first seed (1)
   --failures N   stop after this many failed histories (1)
@@ -19,7 +22,11 @@ usage: gnatsd-streams-sim [--seeds N] [--from N] [--failures N] [--mutant NAME]
   --trace        print all messages, file operations and log lines
   --write-store  write a sample of the stored format to a new directory";
 
+/// Number of histories of a group that must reach each rule.
+const COVERING_SEEDS: u64 = 1000;
+
 struct Args {
+    shape: Shape,
     seeds: u64,
     from: u64,
     failures_max: u64,
@@ -45,6 +52,7 @@ impl log::Log for TraceLog {
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = Args {
+        shape: Shape::Single,
         seeds: 1000,
         from: 1,
         failures_max: 1,
@@ -60,12 +68,14 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--from" => args.from = number(value()?)?,
             "--failures" => args.failures_max = number(value()?)?,
             "--seed" => (args.from, args.seeds) = (number(value()?)?, 1),
+            "--group" => args.shape = Shape::Group,
             "--trace" => args.is_traced = true,
             "--write-store" => args.store = Some(value()?),
             "--mutant" => {
                 let name = value()?;
-                let mutant = MUTANTS.into_iter().find(|it| format!("{it:?}") == name);
-                args.mutant = Some(mutant.ok_or(format!("{name} is none of {MUTANTS:?}"))?);
+                let all = [&MUTANTS[..], &GROUP_MUTANTS].concat();
+                let mutant = all.iter().copied().find(|it| format!("{it:?}") == name);
+                args.mutant = Some(mutant.ok_or(format!("{name} is none of {all:?}"))?);
             }
             _ => return Err(format!("{word} is unknown\n{USAGE}")),
         }
@@ -86,7 +96,13 @@ fn simulate(args: &Args) -> ExitCode {
         seeds,
         tally,
         failures,
-    } = run_many(seeds, args.mutant, args.is_traced, args.failures_max.max(1));
+    } = run_many(
+        args.shape,
+        seeds,
+        args.mutant,
+        args.is_traced,
+        args.failures_max.max(1),
+    );
     for (seed, text) in &failures {
         println!("seed {seed}: {text}");
     }
@@ -101,6 +117,11 @@ fn simulate(args: &Args) -> ExitCode {
         start.elapsed(),
         counts.join(", ")
     );
+    let unreached = unreached_rules(&tally);
+    if args.shape == Shape::Group && seeds >= COVERING_SEEDS && !unreached.is_empty() {
+        println!("no history has reached {unreached:?}");
+        return ExitCode::FAILURE;
+    }
     ExitCode::from(u8::from(failures > 0))
 }
 

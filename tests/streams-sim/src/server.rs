@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{
-    AccountLimits, Disk, DiskJob, DiskResult, Durability, Input, LinkCommand, Mutant, Nanos,
+    AccountLimits, Disk, DiskJob, DiskResult, Durability, Frame, Input, LinkCommand, Mutant, Nanos,
     Options, Output, Phase, Report, ReportRequest, ServerLimits, Setup,
 };
 use gnatsd_streams::simulated::{Fault, Random, SimulatedDisk};
@@ -34,6 +34,8 @@ const TURNS_MAX: usize = 300_000;
 pub struct Settings {
     /// Decides the order of all events.
     pub seed: u64,
+    /// See [`Setup::server_name`].
+    pub name: String,
     /// The time at the start.
     pub start: Nanos,
     /// See [`Setup::size_divisor`].
@@ -54,6 +56,7 @@ impl Default for Settings {
         let accounts = ["A", "B"].map(|name| (name.to_owned(), AccountLimits::default()));
         Self {
             seed: 0,
+            name: "simulated".to_owned(),
             start: START,
             size_divisor: 1,
             mutant: None,
@@ -107,7 +110,7 @@ impl Process {
 
 /// Work of one of the server's threads.
 #[derive(Clone, Copy)]
-enum Turn {
+pub(crate) enum Turn {
     Step,
     Commands,
     ServeLink,
@@ -129,6 +132,8 @@ pub struct Server {
     /// Relative frequency of each [`Turn`].
     weights: [u64; 6],
     is_disk_hanging: bool,
+    /// Frames that the process has sent.
+    frames: Vec<Frame>,
     /// Account of the client.
     account: String,
 }
@@ -160,6 +165,7 @@ impl Server {
             clock_lead: 0,
             weights: [1; 6],
             is_disk_hanging: false,
+            frames: Vec::new(),
             account: "A".to_owned(),
             settings,
         };
@@ -189,6 +195,31 @@ impl Server {
         &self.disk
     }
 
+    /// Gives a stopped server another disk.
+    pub(crate) fn replace_disk(&mut self, disk: SimulatedDisk) {
+        disk.put_directory("streams-gnatsd");
+        self.disk = Arc::new(disk);
+    }
+
+    /// Returns the streams, if the process runs.
+    pub(crate) fn streams(&self) -> Option<&Streams> {
+        self.process.as_ref().map(|it| &it.streams)
+    }
+
+    pub(crate) fn take_frames(&mut self) -> Vec<Frame> {
+        std::mem::take(&mut self.frames)
+    }
+
+    /// Returns whether the last step has started a disk job that has not run yet.
+    pub(crate) fn has_new_job(&self) -> bool {
+        self.process.as_ref().is_some_and(|it| it.is_last_job_new)
+    }
+
+    /// Returns the time until the next timer of the streams.
+    pub(crate) fn sleep_time(&self) -> Option<Nanos> {
+        Some(self.process.as_ref()?.wake_at? - self.now)
+    }
+
     /// Returns the simulated time.
     pub fn now(&self) -> Nanos {
         self.now
@@ -201,11 +232,16 @@ impl Server {
 
     /// Sets the system's clock forward or back by a duration, and lets the streams notice it.
     pub fn step_clock(&mut self, step: Nanos) {
+        self.set_clock(step);
+        self.settle();
+    }
+
+    /// Works like [`step_clock`](Self::step_clock), but lets no thread work.
+    pub(crate) fn set_clock(&mut self, step: Nanos) {
         let time_of_day = self.time_of_day() + step;
         self.now = self.now.max(time_of_day);
         self.clock_lead = self.now - time_of_day;
         self.push(Input::ClockStep(self.clock_lead));
-        self.settle();
     }
 
     /// Returns whether the process runs. A [`Fault::Kill`] of the disk ends it, too.
@@ -216,7 +252,11 @@ impl Server {
     /// Prints a line of the trace.
     pub fn note(&self, text: std::fmt::Arguments) {
         if self.settings.is_traced {
-            println!("== {:.6} {text}", (self.now - START) as f64 / 1e9);
+            println!(
+                "== {:.6} {}: {text}",
+                (self.now - START) as f64 / 1e9,
+                self.settings.name
+            );
         }
     }
 
@@ -228,7 +268,7 @@ impl Server {
         let setup = Setup {
             disk: self.disk.clone(),
             seed: [(); 4].map(|()| self.random.number()),
-            server_name: "simulated".to_owned(),
+            server_name: self.settings.name.clone(),
             size_divisor: self.settings.size_divisor,
             mutant: self.settings.mutant,
         };
@@ -256,7 +296,7 @@ impl Server {
         assert!(is_reached, "the streams do not reach the phase {phase:?}");
     }
 
-    fn push(&mut self, input: Input) {
+    pub(crate) fn push(&mut self, input: Input) {
         if let Some(process) = &mut self.process {
             process.input.push(input);
         }
@@ -405,9 +445,13 @@ impl Server {
 
     /// Lets one thread work. Returns `false` if all are idle.
     pub(crate) fn turn(&mut self) -> bool {
-        let (Some(turn), Some(process)) = (self.choose_turn(), &mut self.process) else {
-            return false;
-        };
+        self.take_turn().is_some()
+    }
+
+    /// Lets one thread work, and returns which.
+    pub(crate) fn take_turn(&mut self) -> Option<Turn> {
+        let turn = self.choose_turn()?;
+        let process = self.process.as_mut()?;
         let random = &mut self.random;
         match turn {
             Turn::Step => {
@@ -424,6 +468,7 @@ impl Server {
                 process.commands.extend(output.links);
                 process.is_last_job_new = !output.jobs.is_empty();
                 process.jobs.extend(output.jobs);
+                self.frames.extend(output.frames);
                 process.wake_at = output.wake_at;
             }
             Turn::Commands => process
@@ -456,7 +501,7 @@ impl Server {
                 process.input.push(Input::Disk(result));
             }
         }
-        true
+        Some(turn)
     }
 
     /// Works until `is_done` holds, and returns `true`. Returns `false` if the server is idle after

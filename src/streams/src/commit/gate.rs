@@ -32,6 +32,10 @@ impl Held {
         self.acknowledgements.len() + self.events.len() + self.answer_bytes
     }
 
+    fn is_empty(&self) -> bool {
+        self.bytes() == 0 && self.deliveries.is_empty() && self.parcels.is_empty()
+    }
+
     fn append(&mut self, later: Self) {
         self.acknowledgements.extend(later.acknowledgements);
         self.events.extend(later.events);
@@ -49,11 +53,12 @@ pub(crate) struct Gate {
     stream: String,
     /// The text of an acknowledgement before its sequence.
     acknowledgement_start: Vec<u8>,
-    /// Highest sequence that clients may see. In a stream without files, they may see all.
-    visible: u64,
+    /// Sequence below which clients may see messages without a wait. In a stream without files,
+    /// they may see all. In a group it is 0, so that all output waits for a round.
+    visible_end: u64,
     /// Messages for the control link that wait for nothing.
     ready: Vec<u8>,
-    /// The last sequence of the running commit, and the output that waits for it.
+    /// The `visible_end` after the running commit, and the output that waits for it.
     in_flight: Option<(u64, Held)>,
     /// The output that waits for the next commit.
     next: Held,
@@ -88,7 +93,7 @@ impl Gate {
             .into(),
             account,
             stream: stream.to_owned(),
-            visible: u64::MAX,
+            visible_end: u64::MAX,
             ready: Vec::new(),
             in_flight: None,
             next: Held::default(),
@@ -102,21 +107,30 @@ impl Gate {
 
     /// Sets the last sequence that clients may see, because recovery has found it in the files.
     pub(super) fn set_visible(&mut self, sequence: u64) {
-        self.visible = sequence;
+        self.visible_end = sequence + 1;
+    }
+
+    /// Lets all further output wait for a round that begins after it.
+    pub(super) fn demand_rounds(&mut self) {
+        self.visible_end = 0;
+    }
+
+    /// Returns whether output waits for the next round.
+    #[inline]
+    pub(super) fn needs_round(&self) -> bool {
+        self.visible_end == 0 && !self.next.is_empty()
     }
 
     /// Returns whether clients may see the message with this sequence.
     #[inline]
     pub(crate) fn is_visible(&self, sequence: u64) -> bool {
-        sequence <= self.visible || self.account.runtime().mutant() == Some(Mutant::ConsumerAhead)
+        sequence < self.visible_end
+            || self.account.runtime().mutant() == Some(Mutant::ConsumerAhead)
     }
 
     /// Returns whether no output waits for a commit.
     pub(super) fn is_empty(&self) -> bool {
-        self.held_bytes() == 0
-            && self.next.deliveries.is_empty()
-            && self.next.parcels.is_empty()
-            && self.in_flight.is_none()
+        self.ready.is_empty() && self.next.is_empty() && self.in_flight.is_none()
     }
 
     /// Returns whether output waits for a running commit.
@@ -178,7 +192,7 @@ impl Gate {
 
     /// Returns the buffer for a message that reveals only the stored message with this sequence.
     pub(crate) fn revealing(&mut self, sequence: u64) -> &mut Vec<u8> {
-        if sequence <= self.visible {
+        if sequence < self.visible_end {
             &mut self.ready
         } else {
             self.events()
@@ -225,7 +239,7 @@ impl Gate {
             return self.pass_delivery(link, bytes);
         }
         match &mut self.in_flight {
-            Some((last, held)) if revealed <= *last => held.deliveries.push((link, bytes)),
+            Some((end, held)) if revealed < *end => held.deliveries.push((link, bytes)),
             _ => self.next.deliveries.push((link, bytes)),
         }
     }
@@ -271,7 +285,8 @@ impl Gate {
 
     /// Lets all output so far wait for a commit that ends with the sequence `last`.
     pub(super) fn begin_commit(&mut self, last: u64) {
-        self.in_flight = Some((last, std::mem::take(&mut self.next)));
+        let end = if self.visible_end == 0 { 0 } else { last + 1 };
+        self.in_flight = Some((end, std::mem::take(&mut self.next)));
     }
 
     /// Returns what the end of the running commit would send, if that has no other effect, and at
@@ -310,17 +325,22 @@ impl Gate {
 
     /// Releases the output that has waited for the running commit, because that has succeeded.
     pub(super) fn end_commit(&mut self) {
-        if let Some((last, held)) = self.in_flight.take() {
-            self.visible = last;
+        if let Some((end, held)) = self.in_flight.take() {
+            self.visible_end = end;
             self.release(held);
         }
     }
 
     /// Turns all waiting answers into errors, and drops the other waiting output. The changes
-    /// behind it are given up.
+    /// behind it are given up. In a group, the next leader may still commit them, so no error
+    /// leaves.
     pub(super) fn fail(&mut self, error: &ApiError) {
         let mut held = self.in_flight.take().unwrap_or_default().1;
         held.append(std::mem::take(&mut self.next));
+        if self.visible_end == 0 && !self.account.runtime().has_mutant(Mutant::ErrorWhenDeposed) {
+            held.acknowledgements.clear();
+            held.answers.clear();
+        }
         // Each acknowledgement has two lines, and its subject is the second word.
         for line in std::mem::take(&mut held.acknowledgements)
             .split(|byte| *byte == b'\n')

@@ -14,6 +14,8 @@ const RETRY_DELAY: Nanos = 500 * MILLISECOND;
 pub(crate) enum Health {
     #[default]
     Writable,
+    /// Too many disks of its group lack room for further messages.
+    Full,
     /// A write has failed and was undone.
     Retrying {
         /// Time at which the stream is writable again.
@@ -37,7 +39,7 @@ impl Health {
     /// Returns whether the stream may change its files.
     #[inline]
     pub(crate) fn is_writing(&self) -> bool {
-        matches!(self, Self::Writable | Self::Retrying { .. })
+        matches!(self, Self::Writable | Self::Full | Self::Retrying { .. })
     }
 
     #[inline]
@@ -48,7 +50,7 @@ impl Health {
     /// Returns why the stream is read-only or offline.
     pub(crate) fn failure(&self) -> Option<&str> {
         match self {
-            Self::Writable | Self::Retrying { .. } => None,
+            Self::Writable | Self::Full | Self::Retrying { .. } => None,
             Self::ReadOnly { reason, .. } | Self::Offline { reason } => Some(reason),
         }
     }
@@ -73,7 +75,7 @@ impl Health {
     #[inline]
     pub(crate) fn check_changeable(&self) -> Result<(), ApiError> {
         match self {
-            Self::Writable | Self::Retrying { .. } => Ok(()),
+            Self::Writable | Self::Full | Self::Retrying { .. } => Ok(()),
             Self::ReadOnly { reason, .. } => {
                 Err(ApiError::store_failed(format!("the stream is {reason}")))
             }
@@ -90,6 +92,7 @@ impl Health {
                 at,
                 refuses_messages: true,
             } if now < *at => Err(ApiError::write_failed()),
+            Self::Full => Err(ApiError::store_failed("no space left on device")),
             _ => self.check_changeable(),
         }
     }

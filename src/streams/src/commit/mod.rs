@@ -11,6 +11,7 @@
 
 mod gate;
 mod health;
+mod rounds;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 pub(crate) use self::gate::Gate;
 use self::health::FailedJob;
 pub(crate) use self::health::Health;
-use self::tail::Tail;
+pub(crate) use self::tail::Tail;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, Storage, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite};
 use crate::format::{Batch, Journal, PAGE_BYTES, Version};
@@ -39,7 +40,7 @@ const CONSUMER_DELAY: Nanos = 100 * MILLISECOND;
 const MARK_DELAY: Nanos = SECOND;
 
 /// Length below which a journal is never replaced by a snapshot.
-const JOURNAL_BYTES_MIN: usize = 1 << 20;
+pub(crate) const JOURNAL_BYTES_MIN: usize = 1 << 20;
 
 /// Number of batches after which a journal gets version 3. Older servers can still open a stream
 /// that hardly changes.
@@ -340,7 +341,7 @@ impl Committer {
     /// Returns whether promises wait for the next commit, given the bytes of new records.
     #[inline]
     fn has_promises(&self, record_bytes: usize) -> bool {
-        record_bytes > 0 || self.journal.is_demanded
+        record_bytes > 0 || self.journal.is_demanded || self.gate.needs_round()
     }
 
     /// Sends the output that waits for no commit, given the bytes of new records.
@@ -554,11 +555,7 @@ impl Committer {
             self.journal.tail = Tail::new(1, length);
         }
         let Err(failure) = result else {
-            if let Some(state) = promised {
-                self.written = state.last_seq;
-                self.summary.borrow_mut().state = state;
-                self.gate.end_commit();
-            }
+            self.keep_promises(promised);
             return Ok(());
         };
         let batch = commit.journal.as_ref().map(|write| write.number);
@@ -568,6 +565,16 @@ impl Committer {
         // Without a promise or a postponed sync, the stream keeps its state and writes it later.
         let keeps_state = promised.is_none() && commit.unsynced.is_none() && self.is_writing();
         if keeps_state { Ok(()) } else { Err(error) }
+    }
+
+    /// Shows the state after a commit or round, and sends the output that has waited for it.
+    #[inline]
+    fn keep_promises(&mut self, promised: Option<StreamState>) {
+        if let Some(state) = promised {
+            self.written = state.last_seq;
+            self.summary.borrow_mut().state = state;
+            self.gate.end_commit();
+        }
     }
 
     /// Updates the health after a background job of the store has failed. After an error, the

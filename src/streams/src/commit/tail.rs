@@ -10,7 +10,7 @@ use crate::format::{Batch, PAGE_BYTES, Salt, Version};
 
 /// The end of a journal.
 #[derive(Default)]
-pub(super) struct Tail {
+pub(crate) struct Tail {
     /// Number of the last batch.
     number: u64,
     length: u64,
@@ -20,7 +20,7 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Starts behind the batch with this number, in a file of `length` bytes.
-    pub(super) fn new(number: u64, length: u64) -> Self {
+    pub(crate) fn new(number: u64, length: u64) -> Self {
         Self {
             number,
             length,
@@ -28,12 +28,12 @@ impl Tail {
         }
     }
 
-    pub(super) fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.length
     }
 
     /// Returns the write for the next batch, and moves behind it.
-    pub(super) fn append(&mut self, batch: &Batch, version: Version, salt: Salt) -> JournalWrite {
+    pub(crate) fn append(&mut self, batch: &Batch, version: Version, salt: Salt) -> JournalWrite {
         const PAGE: u64 = PAGE_BYTES as u64;
         self.number += 1;
         let mut write = JournalWrite {

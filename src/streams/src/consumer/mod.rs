@@ -109,8 +109,16 @@ impl Consumer {
         now: Nanos,
     ) -> Result<Self, Fault> {
         let config = &definition.config;
+        // In a group, only ordered consumers and watchers end with the leader. Clients create them
+        // again.
+        let is_watcher = config.ack_policy == AckPolicy::None
+            && !config.is_durable()
+            && stream.retention == Retention::Limits
+            && stored.is_none();
+        let is_stored = Self::would_be_stored(config, store)
+            || (store.is_replica() && !config.direct && !is_watcher);
         let acks = match stored {
-            Some(progress) => AckState::resumed(progress, Self::would_be_stored(config, store)),
+            Some(progress) => AckState::resumed(progress, is_stored),
             None => {
                 let position =
                     cursor::start(config, store, stream.max_msgs_per_subject != 1).await?;
@@ -130,7 +138,7 @@ impl Consumer {
         };
         let mut consumer = Self {
             definition_bytes: Self::definition_bytes(config),
-            is_stored: Self::would_be_stored(config, store),
+            is_stored,
             cursor: Cursor::default(),
             acks,
             mode: if config.is_push() {

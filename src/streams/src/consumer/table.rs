@@ -509,6 +509,17 @@ impl Consumers {
         }
     }
 
+    /// Ends all consumers here, because another replica may serve them. Their clients get only the
+    /// status that lets them ask again.
+    pub(crate) fn resign(&mut self, context: &mut Context) {
+        self.link = None;
+        for (id, mut slot) in self.take().slots {
+            slot.consumer.outlet.buffer().clear();
+            slot.consumer.disconnect(status::ASK_AGAIN, context);
+            slot.consumer.close(id, context);
+        }
+    }
+
     /// Joins the consumers that recovery has found with the `old` ones, which have the clients.
     ///
     /// A stored consumer gets the state of the journal. A consumer in memory is counted again.

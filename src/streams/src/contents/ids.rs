@@ -164,6 +164,13 @@ impl Ids {
         }
     }
 
+    /// Returns the sequence of the oldest id that a batch can have.
+    pub(super) fn oldest_sequence(&self) -> Option<u64> {
+        self.known
+            .get(self.known.len().saturating_sub(WRITTEN_IDS_MAX))
+            .map(|it| it.sequence)
+    }
+
     pub(super) fn oldest_time(&self) -> Option<Nanos> {
         let (last, limit) = self.known_before;
         let oldest = self.known.front()?;

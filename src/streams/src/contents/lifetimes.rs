@@ -159,7 +159,7 @@ impl Lifetimes {
         self.set_next_run(sequence, NEVER);
     }
 
-    fn set_next_run(&mut self, sequence: u64, time: Nanos) {
+    pub(super) fn set_next_run(&mut self, sequence: u64, time: Nanos) {
         if let Some(timed) = self.timed.get_mut(&sequence)
             && timed.fires_at != NEVER
         {

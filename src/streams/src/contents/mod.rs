@@ -11,12 +11,14 @@
 //! | `ids.rs`, `positions.rs` | ids of recent messages, and how far each source has been copied |
 //! | `footprint.rs` | what the stream occupies beside its messages |
 //! | `write.rs`, `recover.rs` | the way to the files, and back |
+//! | `replica.rs` | the way to an entry of a group, and back |
 
 mod footprint;
 mod ids;
 mod lifetimes;
 mod positions;
 mod recover;
+mod replica;
 mod retention;
 mod schedules;
 #[cfg(test)]
@@ -31,9 +33,10 @@ use self::lifetimes::Lifetimes;
 pub(crate) use self::lifetimes::Successor;
 pub(crate) use self::positions::{Origin, Positions, SourcePosition, source_key};
 pub(crate) use self::recover::Reading;
+pub(crate) use self::replica::Applied;
 use self::write::{FailedErasures, Unjournaled};
 use crate::api::{
-    Compression, ConsumerConfig, Lost, PublishHeaders, Retention, SECOND, StreamConfig,
+    Compression, ConsumerConfig, Lost, PublishHeaders, Retention, SECOND, Storage, StreamConfig,
     StreamState, Time,
 };
 use crate::commit::Gate;
@@ -150,6 +153,9 @@ impl Contents {
             config.compression != Compression::None,
             config.max_msgs_per_subject > 1,
         );
+        if config.storage == Storage::Memory {
+            self.store.count_as_memory();
+        }
         self.store.require(files::stream_version(&config));
         self.positions.configure(&config);
         self.lifetimes.check_ages_again();

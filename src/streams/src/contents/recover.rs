@@ -9,8 +9,8 @@ use super::write::Unjournaled;
 use super::{Cause, Contents, Ids, Lifetimes, Positions};
 use crate::api::{PublishHeaders, Retention, dead_letter};
 use crate::files::{
-    self, ConsumerDefinition, Described, Directory, Found, FoundSegment, SegmentName, Survey,
-    Trust, Verdicts,
+    self, ConsumerDefinition, Described, Directory, Found, FoundSegment, SegmentName,
+    StreamDefinition, Survey, Trust, Verdicts,
 };
 use crate::format::{Entry, Flags, Journal, Losses, Packing, Record, Runs, SegmentSummary};
 use crate::interface::Mutant;
@@ -55,32 +55,24 @@ impl Contents {
         } = found.map_err(Fault::Disk)?;
         self.log_flaws(&journal);
         // The rules that are repeated for the messages after the mark need the configuration.
-        self.store.require(journal.version);
-        self.created = definition.created;
-        self.is_restored = definition.is_restored;
-        self.positions = Positions::default();
-        self.set_config(definition.config);
-        self.receipts
-            .resume(&mut journal.sources, self.runtime.now());
-        self.positions.resume(&journal.sources);
-        self.lifetimes.schedules = Schedules::resumed(std::mem::take(&mut journal.notes.next_runs));
-        self.lost.clone_from(&journal.lost);
-        self.unjournaled.mark = journal.mark;
-        let verdicts = self
-            .load_messages(directory.clone(), &journal, &segments, reading)
+        self.define(definition, &journal);
+        self.resume_notes(&mut journal);
+        let (verdicts, damaged) = self
+            .load_messages(&directory, &journal, &segments, reading)
             .await?;
+        self.decide(
+            directory.clone(),
+            &journal,
+            &verdicts,
+            damaged,
+            reading.trust,
+        )
+        .await?;
         if reading.trust == Trust::AfterSync && consumers.iter().any(|it| it.config.sourcing) {
             self.keep_uncopied(directory, &segments, &verdicts.returned)
                 .await?;
         }
-        let now = self.runtime.time_of_day();
-        let removed_ids = std::mem::take(&mut journal.notes.removed_ids);
-        self.ids.add_removed(
-            removed_ids,
-            now.saturating_sub(self.config.duplicate_window),
-        );
-        self.follow_clock();
-        let has_new_deadlines = journal.follow_clock(now);
+        let has_new_deadlines = self.resume_clocks(&mut journal);
         // A power failure can keep the position of a consumer without the messages. The journal
         // must forget it before their sequences are used again.
         let mut states = journal.consumers.values().zip(&consumers);
@@ -105,6 +97,39 @@ impl Contents {
                 || verdicts.fetched_again > 0
                 || changes.iter().any(|runs| !runs.is_empty()),
         })
+    }
+
+    /// Takes over what the messages of a journal need before they are loaded.
+    pub(super) fn define(&mut self, definition: StreamDefinition, journal: &Journal) {
+        self.store.require(journal.version);
+        self.created = definition.created;
+        self.is_restored = definition.is_restored;
+        self.set_config(definition.config);
+        self.lifetimes.schedules = Schedules::resumed(journal.notes.next_runs.clone());
+    }
+
+    /// Takes over the receipts, the positions of sources and the lost messages of a journal.
+    pub(super) fn resume_notes(&mut self, journal: &mut Journal) {
+        self.positions = Positions::default();
+        self.positions.configure(&self.config);
+        self.receipts
+            .resume(&mut journal.sources, self.runtime.now());
+        self.positions.resume(&journal.sources);
+        self.lost.clone_from(&journal.lost);
+        self.unjournaled.mark = journal.mark;
+    }
+
+    /// Takes over the ids of a journal, and adapts all times to the clock. Returns whether that has
+    /// changed a deadline in the journal.
+    pub(super) fn resume_clocks(&mut self, journal: &mut Journal) -> bool {
+        let now = self.runtime.time_of_day();
+        let removed_ids = std::mem::take(&mut journal.notes.removed_ids);
+        self.ids.add_removed(
+            removed_ids,
+            now.saturating_sub(self.config.duplicate_window),
+        );
+        self.follow_clock();
+        journal.follow_clock(now)
     }
 
     fn log_flaws(&self, journal: &Journal) {
@@ -147,7 +172,7 @@ impl Contents {
     }
 
     /// Creates the consumers from their states, which it removes from `journal`.
-    async fn load_consumers(
+    pub(super) async fn load_consumers(
         &mut self,
         journal: &mut Journal,
         consumers: Vec<ConsumerDefinition>,
@@ -199,7 +224,7 @@ impl Contents {
         Ok(())
     }
 
-    fn report_loss(&mut self, lost: &Runs) {
+    pub(super) fn report_loss(&mut self, lost: &Runs) {
         let Some(first) = lost.iter().next() else {
             return;
         };
@@ -217,18 +242,18 @@ impl Contents {
         self.unjournaled.has_unrepeatable_removals = true;
     }
 
-    /// Fills the store from the segments.
-    async fn load_messages(
+    /// Fills the store from the segments. Also returns the messages whose index entry is intact,
+    /// but not their record.
+    pub(super) async fn load_messages(
         &mut self,
-        directory: Directory,
+        directory: &Directory,
         journal: &Journal,
         names: &[SegmentName],
         reading: Reading,
-    ) -> Result<Verdicts, Fault> {
+    ) -> Result<(Verdicts, Vec<u64>), Fault> {
         let trust = reading.trust;
         let runtime = self.runtime.clone();
         let mut survey = Survey::new(journal, &self.config, names);
-        // Messages whose index entry is intact, but not their record.
         let mut damaged = Vec::new();
         // A further recovery follows a fault, which only the lists may explain. A history needs the
         // entries anyway, to find the oldest value of a key.
@@ -273,20 +298,31 @@ impl Contents {
             self.load_segment(name, segment, &mut survey, journal.mark, &mut damaged)
                 .await?;
         }
-        let verdicts = survey.finish();
+        Ok((survey.finish(), damaged))
+    }
+
+    /// Acts on what the segments have lacked, or have had in addition. A replica never does this.
+    async fn decide(
+        &mut self,
+        directory: Directory,
+        journal: &Journal,
+        verdicts: &Verdicts,
+        damaged: Vec<u64>,
+        trust: Trust,
+    ) -> Result<(), Fault> {
         if trust == Trust::AfterSync {
-            self.secure_files(directory, &verdicts).await?;
+            self.secure_files(directory, verdicts).await?;
         }
         self.store.raise_last(journal.mark, journal.last_time);
         self.store.skip_to(verdicts.last, 0);
-        self.report_verdicts(&verdicts);
+        self.report_verdicts(verdicts);
         for sequence in damaged {
             self.lose(sequence).await?;
         }
         if !verdicts.returned.is_empty() || journal.missing_batches > 0 {
             self.repeat_removals(&journal.notes.losses).await?;
         }
-        Ok(verdicts)
+        Ok(())
     }
 
     /// Hides the records of a segment that cannot be trusted, and logs damage to a compressed one.

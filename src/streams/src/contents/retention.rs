@@ -328,6 +328,12 @@ impl Contents {
         self.unjournaled.has_requested_removals = true;
         if is_erased {
             self.store.erase(entry);
+            if self.store.is_replica() {
+                self.unjournaled.erased = self
+                    .unjournaled
+                    .erased
+                    .union(&(entry.sequence..entry.sequence + 1).into());
+            }
             if self.config.mirror.is_some() && self.store.is_last_record(entry) {
                 // Recovery would take the zeros before the next copy for a torn write.
                 self.store.seal();

@@ -4,7 +4,7 @@ use super::Contents;
 use crate::api::Retention;
 use crate::commit::Unwritten;
 use crate::files::{Commit, CommitError, RESERVE_BYTES, SegmentName, StreamDefinition};
-use crate::format::{Batch, Version};
+use crate::format::{Batch, Runs, Version};
 use crate::interface::Mutant;
 use crate::services::Account;
 
@@ -23,6 +23,8 @@ pub(super) struct Unjournaled {
     pub(super) has_displacements: bool,
     /// Whether a client has purged or deleted messages.
     pub(super) has_requested_removals: bool,
+    /// The messages that the other replicas must erase.
+    pub(super) erased: Runs,
 }
 
 /// Erasures that have failed after the journal had their removals. They outlast a recovery.
@@ -139,7 +141,7 @@ impl Contents {
     fn prepare_batch(&self, batch: &mut Batch) {
         batch.require(self.store.version());
         batch.set_clock_lead(self.runtime.clock_lead());
-        if self.consumers.count() > 0 {
+        if self.consumers.count() > 0 || self.store.is_replica() {
             batch.written_at(self.runtime.time_of_day());
         }
         batch.is_dense = self.runtime.mutant() == Some(Mutant::CopiesTogether);

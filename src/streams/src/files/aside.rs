@@ -9,7 +9,7 @@ use super::read::{Trust, open};
 use crate::interface::Disk;
 
 /// Ending of a file or directory that is set aside.
-const ASIDE: &str = ".aside";
+pub(super) const ASIDE: &str = ".aside";
 
 /// Copies a segment durably. Returns the path of the copy, or `None` if an earlier start made it.
 pub(crate) fn set_segment_aside(

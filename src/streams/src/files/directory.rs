@@ -11,6 +11,9 @@ pub(crate) const ROOT: &str = "streams-gnatsd";
 /// Ending of a file or directory that is being written or deleted. Recovery removes it.
 pub(super) const TEMPORARY: &str = ".tmp";
 
+/// Ending of the directory of a replica. No server takes such a name for a stream of its own.
+const REPLICA: &str = ".replica";
+
 /// Length after which an escaped name is cut, so that two of them fit into a file name.
 const NAME_BYTES_MAX: usize = 108;
 
@@ -80,6 +83,19 @@ impl Directory {
             salt: Salt(id as u32),
             is_contested: false,
         }
+    }
+
+    /// Returns the directory of a replica. All replicas of a group have one salt.
+    pub(crate) fn of_replica(account: &str, stream: &str, group: u64) -> Self {
+        let single = Self::new(account, stream, group);
+        Self {
+            path: format!("{}{REPLICA}", single.path).into(),
+            ..single
+        }
+    }
+
+    pub(crate) fn is_replica(&self) -> bool {
+        self.path.ends_with(REPLICA)
     }
 
     /// Parses a name in [`ROOT`].
@@ -157,6 +173,13 @@ mod tests {
     #[test]
     fn longest_names_fit_into_a_file_name() {
         let name = format!("ab{}", "é".repeat(200));
-        assert!(Directory::new(&name, &name, 1).temporary().path().len() - ROOT.len() <= 255);
+        assert!(
+            Directory::of_replica(&name, &name, 1)
+                .temporary()
+                .path()
+                .len()
+                - ROOT.len()
+                <= 255
+        );
     }
 }

@@ -10,10 +10,13 @@ mod delete;
 mod dictionaries;
 mod directory;
 mod judge;
+pub(crate) mod log;
 mod read;
 mod rename;
+pub(crate) mod replica;
 mod reserve;
 mod rewrite;
+pub(crate) mod staging;
 mod summaries;
 mod survey;
 

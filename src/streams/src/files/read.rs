@@ -209,6 +209,23 @@ fn pages_behind(unreadable: &[u64], offset: u64) -> usize {
     unreadable.iter().filter(is_behind).count()
 }
 
+/// Returns those of the sorted `segments` that can have records of these messages.
+pub(super) fn covering(segments: &[SegmentName], sequences: &Runs) -> Vec<SegmentName> {
+    let covers = |(place, name): &(usize, &SegmentName)| {
+        // A following segment with a lower number can be one that this segment has replaced.
+        let next = segments[place + 1..]
+            .iter()
+            .find(|next| next.number > name.number);
+        sequences.overlaps(name.first..next.map_or(u64::MAX, |next| next.first))
+    };
+    segments
+        .iter()
+        .enumerate()
+        .filter(covers)
+        .map(|it| *it.1)
+        .collect()
+}
+
 /// Removes the index files of the segments that can have lost messages, so that they are scanned.
 ///
 /// Only a scan tells whether such a message is back. An index can list a record that is damaged,
@@ -222,13 +239,8 @@ fn remove_doubtful_indexes(
     if lost.is_empty() {
         return Ok(());
     }
-    for (place, name) in found.segments.iter().enumerate() {
-        // A following segment with a lower number can be one that this segment has replaced.
-        let mut later = found.segments[place + 1..].iter();
-        let next = later.find(|next| next.number > name.number);
-        if lost.overlaps(name.first..next.map_or(u64::MAX, |next| next.first)) {
-            let _ = disk.remove(&directory.index(*name));
-        }
+    for name in covering(&found.segments, lost) {
+        let _ = disk.remove(&directory.index(name));
     }
     // Records may now be appended to the last segment. A power failure must not bring its index
     // back, which would hide them.

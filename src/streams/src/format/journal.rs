@@ -7,10 +7,11 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::notes::{self, ConsumerNote, Losses, Notes};
-use super::numbers::{Reader, Runs, put, put_bytes};
+use super::numbers::{Reader, Runs, put, put_all, put_bytes};
 use super::record::{
     FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Record, Records, SEQUENCE_MAX, Salt, Version, unknown,
 };
+use super::replica::{Checkpoint, Effects};
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
 
 /// Tags of the changes in a [`Batch`].
@@ -23,10 +24,14 @@ mod tag {
     pub(super) const SOURCE: u64 = 6;
     pub(super) const LOST: u64 = 7;
     pub(super) const DEATHS: u64 = 8;
+    pub(super) const EFFECTS: u64 = 9;
 }
 
 /// Subject of the first batch in version 3. It tells the layout even if the head is damaged.
 const INTERLEAVED: &[u8] = b"3";
+
+/// Start of the keys of receipts among the sources. No name of a stream has this character.
+pub(crate) const RECEIPT_START: char = '>';
 
 /// How far a consumer has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,7 +83,7 @@ pub(crate) struct Progress {
 }
 
 /// A *batch*: the changes that reach the journal together or not at all.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Batch {
     body: Vec<u8>,
     notes: Vec<u8>,
@@ -95,9 +100,7 @@ pub(crate) struct Batch {
 
 impl Batch {
     fn numbers(&mut self, numbers: &[u64]) {
-        numbers
-            .iter()
-            .for_each(|number| put(&mut self.body, *number));
+        put_all(&mut self.body, numbers);
     }
 
     fn start(&mut self, tag: u64, bytes: &[u8]) {
@@ -243,6 +246,21 @@ impl Batch {
         self.numbers(sequences);
     }
 
+    /// Adds an entry of a group without its records.
+    pub(super) fn effects(&mut self, effects: &Effects) {
+        self.start(tag::EFFECTS, &effects.head());
+    }
+
+    /// Adds the place of a replica in its log.
+    pub(super) fn checkpoint(&mut self, checkpoint: &Checkpoint) {
+        notes::put_checkpoint(&mut self.notes, checkpoint);
+    }
+
+    /// Returns the notes and the entries, for [`Effects::batch`].
+    pub(crate) fn parts(&self) -> [&[u8]; 2] {
+        [&self.notes, &self.body]
+    }
+
     /// Returns one copy of the batch's record.
     pub(crate) fn record(&self, number: u64, salt: Salt) -> Vec<u8> {
         let is_marked = number == 1 && self.version >= Version::Three;
@@ -280,7 +298,7 @@ impl Batch {
 }
 
 /// A consumer as the journal has it.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct StoredConsumer {
     pub(crate) definition: Vec<u8>,
     pub(crate) position: Position,
@@ -298,7 +316,7 @@ pub(crate) struct StoredConsumer {
 }
 
 /// The result of all batches of a journal.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     /// Version of the stream. If the head is damaged, recovery derives it from the features.
     pub(crate) version: Version,
@@ -364,10 +382,7 @@ impl Journal {
             && records
                 .last()
                 .is_some_and(|it| it.1.sequence > journal.number);
-        journal.expected = Runs::from_unordered(removed).gaps(1..journal.mark + 1);
-        let next_runs = &mut journal.notes.next_runs;
-        let mut is_expected = journal.expected.tester();
-        next_runs.retain(move |it, _| is_expected(*it));
+        journal.expect_all_but(&Runs::from_unordered(removed));
         // A server that ignores the notes may have removed lost messages since the last one.
         let lost = &mut journal.notes.losses.sequences;
         if !lost.is_empty() {
@@ -401,25 +416,63 @@ impl Journal {
                 }
             }
             self.number = batch.sequence;
-            let before = self.time();
-            self.notes
-                .apply(batch.headers)
-                .ok_or_else(|| unknown("note of the journal"))?;
-            self.move_deadlines(before, self.time());
-            let mut reader = Reader(batch.payload);
-            while !reader.0.is_empty() {
-                self.apply(&mut reader, removed)
-                    .ok_or_else(|| unknown("entry of the journal"))?;
-            }
-            for (name, note) in self.notes.of_consumers.drain(..) {
-                match (self.consumers.get_mut(&name), note) {
-                    (Some(it), ConsumerNote::Unseen(runs)) => it.unseen = Some(runs),
-                    (Some(it), ConsumerNote::HeldFloor(floor)) => it.held_floor = Some(floor),
-                    (None, _) => {}
-                }
+            self.apply_batch([batch.headers, batch.payload], true, removed)?;
+        }
+        Ok(())
+    }
+
+    /// Applies the notes and entries of one batch. Only a batch of the file `may_nest` others.
+    fn apply_batch(
+        &mut self,
+        [notes, body]: [&[u8]; 2],
+        may_nest: bool,
+        removed: &mut Vec<Range<u64>>,
+    ) -> io::Result<()> {
+        let before = self.time();
+        self.notes
+            .apply(notes)
+            .ok_or_else(|| unknown("note of the journal"))?;
+        self.move_deadlines(before, self.time());
+        let mut reader = Reader(body);
+        while !reader.0.is_empty() {
+            self.apply(&mut reader, may_nest, removed)
+                .ok_or_else(|| unknown("entry of the journal"))?;
+        }
+        for (name, note) in self.notes.of_consumers.drain(..) {
+            match (self.consumers.get_mut(&name), note) {
+                (Some(it), ConsumerNote::Unseen(runs)) => it.unseen = Some(runs),
+                (Some(it), ConsumerNote::HeldFloor(floor)) => it.held_floor = Some(floor),
+                (None, _) => {}
             }
         }
         Ok(())
+    }
+
+    /// Applies an entry of a group, and forgets what its leader has forgotten.
+    pub(super) fn apply_effects(
+        &mut self,
+        effects: &Effects,
+        removed: &mut Vec<Range<u64>>,
+    ) -> Option<()> {
+        // Each batch has the positions of all sources.
+        self.sources
+            .retain(|key, last| key.starts_with(RECEIPT_START) && *last > 0);
+        self.apply_batch(effects.batch, false, removed).ok()?;
+        self.notes
+            .removed_ids
+            .extract_if(..effects.ids_from, |_, _| true)
+            .for_each(drop);
+        self.notes
+            .lineage
+            .advance(effects.reign, !effects.erased.is_empty());
+        Some(())
+    }
+
+    /// Sets the expected messages, given all that are removed.
+    pub(super) fn expect_all_but(&mut self, removed: &Runs) {
+        self.expected = removed.gaps(1..self.mark + 1);
+        let mut is_expected = self.expected.tester();
+        self.notes.next_runs.retain(move |it, _| is_expected(*it));
     }
 
     /// Returns the time of the last batch. Older servers and imports tell only that of a message.
@@ -463,8 +516,14 @@ impl Journal {
     }
 
     /// Returns one batch with the whole state. Of the ids, it has the newest `id_bytes_max` bytes.
-    pub(crate) fn snapshot(&self, id_bytes_max: usize) -> Batch {
+    pub(crate) fn snapshot(&self, mut id_bytes_max: usize) -> Batch {
         let mut batch = Batch::default();
+        if self.notes.checkpoint.index > 0 {
+            batch.checkpoint(&self.notes.checkpoint);
+            notes::put_lineage(&mut batch.notes, &self.notes.lineage);
+            // Replicas must stay equal.
+            id_bytes_max = usize::MAX;
+        }
         batch.require(self.version);
         batch.define_stream(&self.definition);
         batch.lost(&self.lost);
@@ -497,7 +556,12 @@ impl Journal {
         batch
     }
 
-    fn apply(&mut self, reader: &mut Reader, removed: &mut Vec<Range<u64>>) -> Option<()> {
+    fn apply(
+        &mut self,
+        reader: &mut Reader,
+        may_nest: bool,
+        removed: &mut Vec<Range<u64>>,
+    ) -> Option<()> {
         match reader.number()? {
             tag::STREAM => self.definition = reader.bytes()?.to_vec(),
             tag::PROGRESS => {
@@ -529,6 +593,9 @@ impl Journal {
                 self.sources
                     .insert(reader.text()?.to_owned(), sequence(reader)?),
             ),
+            tag::EFFECTS if may_nest => {
+                self.apply_effects(&Effects::decode(reader.bytes()?)?, removed)?
+            }
             tag::LOST => {
                 self.lost = (0..reader.number()?)
                     .map(|_| reader.number())

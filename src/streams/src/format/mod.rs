@@ -5,10 +5,12 @@ mod deflate;
 mod dictionary;
 mod index;
 mod journal;
+mod ledger;
 mod notes;
 mod numbers;
 mod packed;
 mod record;
+mod replica;
 mod short_deflate;
 mod summary;
 #[cfg(test)]
@@ -16,12 +18,16 @@ mod tests;
 
 pub(crate) use dictionary::Dictionary;
 pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
-pub(crate) use journal::{Batch, Death, Journal, Position, Progress, Unacknowledged};
+pub(crate) use journal::{
+    Batch, Death, Journal, Position, Progress, RECEIPT_START, Unacknowledged,
+};
+pub(crate) use ledger::Ledger;
 pub(crate) use notes::{ConsumerNote, Losses, RemovedId};
-pub(crate) use numbers::{Runs, put};
+pub(crate) use numbers::{Reader, Runs, put, put_all, put_bytes};
 pub(crate) use packed::{GAIN_BYTES_MIN, Packer, Unpacked, Unpacker};
 pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, PAGE_BYTES, Record, Records, SEGMENT_BYTES,
-    SEQUENCE_MAX, Salt, Version, stored_length,
+    SEQUENCE_MAX, Salt, Version, decode_messages, stored_length, unknown,
 };
+pub(crate) use replica::{Checkpoint, Effects, Lineage, Membership, Revision};
 pub(crate) use summary::{IndexHead, SegmentSummary};

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::numbers::{Reader, Runs, put, put_bytes};
+use super::replica::{Checkpoint, Lineage};
 use crate::interface::Nanos;
 
 /// Tag of the note that replaces the [`Losses`].
@@ -29,8 +30,14 @@ const UNSEEN: u64 = 6;
 /// Tag of a [`ConsumerNote::HeldFloor`].
 const HELD_FLOOR: u64 = 7;
 
+/// Tag of the note that replaces [`Notes::checkpoint`].
+const CHECKPOINT: u64 = 8;
+
+/// Tag of the note that replaces [`Notes::lineage`].
+const LINEAGE: u64 = 9;
+
 /// A field of the [`Progress`](super::Progress) of a consumer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum ConsumerNote {
     Unseen(Runs),
     HeldFloor(u64),
@@ -58,9 +65,13 @@ pub(crate) struct RemovedId {
 }
 
 /// The result of the notes of all batches.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Notes {
     pub(crate) losses: Losses,
+    /// The place of a replica in its log.
+    pub(crate) checkpoint: Checkpoint,
+    /// The earlier states of a replica.
+    pub(crate) lineage: Lineage,
     /// The next times of the schedules that have run or are cancelled, by their sequences.
     pub(crate) next_runs: BTreeMap<u64, Nanos>,
     /// The ids by the sequences of their messages.
@@ -121,6 +132,18 @@ pub(super) fn put_consumer_note(out: &mut Vec<u8>, name: &str, note: &ConsumerNo
     put_note(out, tag, &content);
 }
 
+pub(super) fn put_checkpoint(out: &mut Vec<u8>, checkpoint: &Checkpoint) {
+    let mut content = Vec::new();
+    checkpoint.encode(&mut content);
+    put_note(out, CHECKPOINT, &content);
+}
+
+pub(super) fn put_lineage(out: &mut Vec<u8>, lineage: &Lineage) {
+    let mut content = Vec::new();
+    lineage.encode(&mut content);
+    put_note(out, LINEAGE, &content);
+}
+
 pub(super) fn put_written_at(out: &mut Vec<u8>, time: Nanos) {
     put_note(out, WRITTEN_AT, &time.to_le_bytes());
 }
@@ -142,6 +165,8 @@ impl Notes {
                     }
                 }
                 ABANDONED => self.losses.abandoned = Runs::decode(&mut content)?,
+                CHECKPOINT => self.checkpoint = Checkpoint::decode(&mut content)?,
+                LINEAGE => self.lineage = Lineage::decode(&mut content)?,
                 NEXT_RUN => {
                     let sequence = content.number()?;
                     self.next_runs

@@ -11,18 +11,23 @@ pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
+/// Appends several numbers.
+pub(crate) fn put_all(out: &mut Vec<u8>, numbers: &[u64]) {
+    numbers.iter().for_each(|number| put(out, *number));
+}
+
 /// Appends bytes with their length.
-pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 /// Reader for the output of [`put`] and [`put_bytes`]. It returns `None` for malformed input.
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     #[inline]
-    pub(super) fn number(&mut self) -> Option<u64> {
+    pub(crate) fn number(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
             let byte = *self.0.split_off_first()?;
@@ -36,16 +41,25 @@ impl<'a> Reader<'a> {
 
     /// Reads a number that must fit into 32 bits.
     #[inline]
-    pub(super) fn small(&mut self) -> Option<u32> {
+    pub(crate) fn small(&mut self) -> Option<u32> {
         u32::try_from(self.number()?).ok()
     }
 
-    pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
+    /// Reads an index, a term or a count. The room above it keeps sums from overflowing.
+    pub(crate) fn count(&mut self) -> Option<u64> {
+        self.number().filter(|number| *number < 1 << 62)
+    }
+
+    pub(crate) fn flag(&mut self) -> Option<bool> {
+        self.number().map(|number| number != 0)
+    }
+
+    pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(self.number()?).ok()?;
         self.0.split_off(..length)
     }
 
-    pub(super) fn text(&mut self) -> Option<&'a str> {
+    pub(crate) fn text(&mut self) -> Option<&'a str> {
         str::from_utf8(self.bytes()?).ok()
     }
 }
@@ -142,7 +156,7 @@ impl Runs {
     }
 
     /// Appends the length of each run and its distance from the previous one, and then a 0.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let mut end = 0;
         for run in self.iter() {
             put(out, run.end - run.start);
@@ -153,7 +167,7 @@ impl Runs {
     }
 
     /// Reads the output of [`encode`](Self::encode).
-    pub(super) fn decode(reader: &mut Reader) -> Option<Self> {
+    pub(crate) fn decode(reader: &mut Reader) -> Option<Self> {
         let mut runs = Self::default();
         let mut end = 0u64;
         while let length @ 1.. = reader.number()? {

@@ -58,6 +58,7 @@ pub(crate) enum FileKind {
     Segment,
     Index,
     Journal,
+    Log,
 }
 
 impl FileKind {
@@ -67,6 +68,7 @@ impl FileKind {
             Self::Segment => b"GNATSSEG",
             Self::Index => b"GNATSIDX",
             Self::Journal => b"GNATSJNL",
+            Self::Log => b"GNATSLOG",
         };
         let mut head = [magic.as_slice(), &(version as u32).to_le_bytes()].concat();
         head.extend(crc32fast::hash(&head).to_le_bytes());
@@ -91,7 +93,7 @@ impl FileKind {
 }
 
 /// Returns the error for intact data that this version does not understand.
-pub(super) fn unknown(what: &str) -> io::Error {
+pub(crate) fn unknown(what: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("unknown {what}, probably written by a newer server"),
@@ -131,6 +133,11 @@ impl Flags {
     /// Returns those flags of a record that its entry in an index has, too.
     pub(crate) fn indexed(self) -> Self {
         Self(self.0 & !(Self::NEEDS_NEXT.0 | Self::NEEDS_PREVIOUS.0))
+    }
+
+    /// Returns the flags of a record whose payload has been decompressed.
+    pub(crate) fn plain(self) -> Self {
+        Self(self.0 & !Self::COMPRESSED.0)
     }
 
     /// Returns these flags if `condition` holds, and none otherwise.
@@ -323,6 +330,28 @@ impl<'a> Record<'a> {
         let is_intact = salt.checksum(&bytes[4..]).to_le_bytes() == bytes[..4];
         is_intact.then(|| Self::decode_unverified(bytes))?
     }
+}
+
+/// Decodes plain messages that follow each other, with rising sequences above `last`. Returns
+/// `None` if `bytes` has anything else.
+pub(crate) fn decode_messages(
+    mut bytes: &[u8],
+    salt: Salt,
+    mut last: u64,
+) -> Option<Vec<Record<'_>>> {
+    let mut records = Vec::new();
+    while !bytes.is_empty() {
+        let record = Record::decode(bytes, salt).filter(|it| {
+            it.sequence > last
+                && it.fits()
+                && it.flags == it.flags.plain()
+                && Form::of(bytes) == Some(Form::Plain)
+        })?;
+        last = record.sequence;
+        bytes = &bytes[record.length()..];
+        records.push(record);
+    }
+    Some(records)
 }
 
 /// Iterator over the valid records of a file and their places. It skips everything else.

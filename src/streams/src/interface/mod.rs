@@ -1,8 +1,10 @@
 //! Types that the streams exchange with their caller, which is the server or a simulator.
 
 mod disk;
+mod group;
 mod options;
 mod report;
+mod rules;
 
 pub use disk::{Disk, DiskJob, DiskResult};
 pub(crate) use disk::{JobOutput, JobValue};
@@ -14,11 +16,13 @@ pub(crate) use gnatsd_core::stream_limits::OWN_TIER;
 pub use gnatsd_core::stream_limits::{
     AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,
 };
+pub use group::{Assignment, Frame, GroupInput, Member, Pledge, ReplicaStatus, Seat};
 pub use options::{Mutant, Options, Setup, Site};
 pub use report::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,
 };
+pub use rules::Rule;
 
 /// Smallest change of the system's clock that counts as a step. Smaller ones are evened out.
 pub const CLOCK_STEP_MIN: Nanos = 2_000_000_000;
@@ -36,6 +40,8 @@ pub enum Input {
     },
     /// A [`DiskJob`] has ended.
     Disk(DiskResult),
+    /// Input for the replicas of streams. A new assignment needs [`Phase::Running`].
+    Group(Box<GroupInput>),
     /// A reload has changed the options. It never deletes stored data.
     Options(Box<Options>),
     /// A resolver gives JetStream to the account with this name, or takes it away. That outlasts
@@ -63,6 +69,8 @@ pub struct Output {
     pub links: Vec<LinkCommand>,
     /// Jobs for the disk threads. They may run in any order and at the same time.
     pub jobs: Vec<DiskJob>,
+    /// Frames for other members.
+    pub frames: Vec<Frame>,
     /// Time of the next step if no input arrives. It is not after the present if work is left.
     pub wake_at: Option<Nanos>,
 }

@@ -67,6 +67,50 @@ pub enum Mutant {
     LossEndsDeliveries,
     /// The quota of an account limits nothing but its messages.
     UnlimitedState,
+    /// A round ends when the leader's own log has its entry.
+    ReleaseAfterLocalSync,
+    /// Output that changes nothing leaves without a round.
+    ReadWithoutRound,
+    /// Output that changes nothing leaves with the running round.
+    ReadJoinsRound,
+    /// A deposed leader sends errors to the clients that wait.
+    ErrorWhenDeposed,
+    /// A disk thread sends the output of a round.
+    DiskSendsOutput,
+    /// A vote leaves before its sync.
+    UnsyncedVote,
+    /// An answer that needs no write of its own does not wait for earlier ones.
+    AnswerOvertakesWrite,
+    /// Effects are proposed in a later term than the one that has computed them.
+    ForwardedProposal,
+    /// A new leader serves before it has applied its whole log.
+    LeaderServesEarly,
+    /// A replica with a new log has its old id.
+    ReusedId,
+    /// The new id of a member votes before its old one is removed.
+    OldIdRemovedLast,
+    /// Effects are proposed while a change of the membership is in flight.
+    EntryBesideChange,
+    /// A leader is not told that a follower has installed a snapshot.
+    UnreportedSnapshot,
+    /// An entry lacks the removals of its commit.
+    EntryWithoutRemovals,
+    /// A leader writes a checkpoint before its entry is committed.
+    UncommittedCheckpoint,
+    /// The log is shortened when a checkpoint starts.
+    LogBeforeJournal,
+    /// A replica keeps its id with a checkpoint from before the start of its log.
+    OlderCheckpointBelieved,
+    /// Recovery drops damaged writes of the log that a seal confirms.
+    DamageTakenAsTorn,
+    /// A leader reports a loss without asking the other replicas.
+    LocalLossReplicated,
+    /// A catch-up installs a snapshot without its last records.
+    SnapshotBeforeRecords,
+    /// A catch-up keeps records that were erased meanwhile.
+    CatchUpMissesErasure,
+    /// A catch-up keeps the records of another history.
+    CatchUpKeepsDifferingRecords,
 }
 
 /// Settings that a reload may change.

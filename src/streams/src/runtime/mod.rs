@@ -22,7 +22,9 @@ use self::long_jobs::LongJobs;
 pub(crate) use self::panics::{Guarded, Panic, catch_panic};
 pub(crate) use self::schedule::{Place, Schedule};
 pub(crate) use self::share::Share;
-use crate::interface::{Disk, DiskJob, DiskResult, JobOutput, JobValue, Mutant, Nanos, Setup};
+use crate::interface::{
+    Disk, DiskJob, DiskResult, JobOutput, JobValue, Mutant, Nanos, Rule, Setup,
+};
 
 /// Time of an event that is not planned.
 pub(crate) const NEVER: Nanos = Nanos::MAX;
@@ -79,6 +81,7 @@ pub(crate) struct Runtime {
     work: Cell<usize>,
     counter: Cell<u64>,
     jobs: Guarded<Jobs>,
+    reached: [Cell<u64>; Rule::ALL.len()],
 }
 
 /// Disk job that has been started. Its end wakes the task that has started it.
@@ -128,6 +131,7 @@ impl Runtime {
             work: Cell::new(0),
             counter: Cell::new(0),
             jobs: Guarded::default(),
+            reached: std::array::from_fn(|_| Cell::new(0)),
         }
     }
 
@@ -227,6 +231,21 @@ impl Runtime {
     /// Returns the rule that a simulation leaves out.
     pub(crate) fn mutant(&self) -> Option<Mutant> {
         self.setup.mutant.filter(|_| cfg!(debug_assertions))
+    }
+
+    /// Returns whether a simulation has planted this fault.
+    pub(crate) fn has_mutant(&self, mutant: Mutant) -> bool {
+        self.mutant() == Some(mutant)
+    }
+
+    /// Counts an event in a group.
+    pub(crate) fn reach(&self, rule: Rule) {
+        log::debug!("A replica on {} has the event {rule:?}", self.server_name());
+        self.reached[rule as usize].update(|count| count + 1);
+    }
+
+    pub(crate) fn reached(&self, rule: Rule) -> u64 {
+        self.reached[rule as usize].get()
     }
 
     /// Works like [`Disk::read_if_cached`].

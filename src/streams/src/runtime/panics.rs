@@ -14,6 +14,11 @@ use gnatsd_core::quote::Printable;
 pub(crate) struct Panic(Box<dyn Any + Send>);
 
 impl Panic {
+    /// Runs `work`, and returns its panic as an error.
+    pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Self> {
+        catch_unwind(AssertUnwindSafe(work)).map_err(Self)
+    }
+
     /// Lets the panic go on, which ends the process.
     pub(crate) fn resume(self) -> ! {
         resume_unwind(self.0)

@@ -1,7 +1,9 @@
 //! All streams of a server: their start, their input and their stop.
 
 mod deferred;
+mod groups;
 mod input;
+mod replicas;
 mod report;
 mod requests;
 mod start;
@@ -13,11 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use self::deferred::Deferred;
+use self::groups::Groups;
 use self::input::Refusals;
 use self::start::Start;
 use self::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND, subjects};
 use crate::files::{self, RESERVE_BYTES};
+use crate::group::Group;
 use crate::interface::{
     Input, LinkCommand, LinkId, Nanos, Narrowing, Options, Output, Pacing, Phase, Setup,
 };
@@ -66,6 +70,7 @@ pub struct Streams {
     start: Start,
     accounts: Accounts,
     tasks: Tasks,
+    groups: Groups,
     /// The incomplete operation at the end of the bytes of each link.
     partial: IdMap<LinkId, Vec<u8>>,
     paused: BTreeSet<LinkId>,
@@ -90,6 +95,7 @@ impl Streams {
             phase: Phase::Loading,
             accounts: Accounts::default(),
             tasks: Tasks::default(),
+            groups: Groups::default(),
             partial: IdMap::default(),
             paused: BTreeSet::new(),
             refusals: Refusals::default(),
@@ -116,7 +122,9 @@ impl Streams {
         if self.reopen_at <= now {
             self.open_links();
         }
+        self.run_groups(output);
         self.run_tasks();
+        let next_tick = self.run_groups(output);
         match self.phase {
             Phase::Loading => self.continue_start(),
             Phase::Draining if self.tasks.are_quiet() => self.phase = Phase::Drained,
@@ -140,6 +148,7 @@ impl Streams {
         output.wake_at = Some(
             timer
                 .min(self.reopen_at)
+                .min(next_tick)
                 .min(self.tasks.next_timer())
                 .min(if self.deferred.has_requests() {
                     now
@@ -164,12 +173,13 @@ impl Streams {
                 events,
                 interest_version,
             } => self.handle_events(events, interest_version),
-            Input::Disk(result) => self
-                .services
-                .runtime()
-                .finish_job(result)
-                .into_iter()
-                .for_each(|task| self.tasks.wake(task)),
+            Input::Disk(result) => {
+                if let Some(task) = self.services.runtime().finish_job(result) {
+                    self.tasks.wake(task);
+                    self.groups.touch(task);
+                }
+            }
+            Input::Group(input) => self.handle_group_input(*input),
             Input::Options(options) => {
                 if self.services.replace_options(*options).system_account
                     != self.services.options().system_account
@@ -195,11 +205,14 @@ impl Streams {
             Input::Connected => self.retry_external_origins(),
             Input::Drain => {
                 self.phase = Phase::Draining;
+                self.groups
+                    .change_all(|it| it.condition().is_draining = true);
                 self.tasks.send_to_all(|| Command::Drain);
             }
             Input::Stop => {
                 self.phase = Phase::Stopping;
                 self.services.links().end();
+                self.groups.change_all(Group::close);
                 self.tasks.send_to_all(|| Command::Stop);
             }
         }
@@ -233,6 +246,17 @@ impl Streams {
                     self.tasks.wake(listed.task);
                 }
             }
+        }
+    }
+
+    /// Lets the groups work, and returns the time of their next tick.
+    #[inline]
+    fn run_groups(&mut self, output: &mut Output) -> Nanos {
+        if self.groups.is_empty() {
+            NEVER
+        } else {
+            self.groups
+                .run(&self.services, &mut self.tasks, &mut output.frames)
         }
     }
 

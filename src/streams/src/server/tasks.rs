@@ -25,6 +25,10 @@ struct Task {
     mailbox: Rc<Mailbox>,
     /// The stream between its turns.
     worker: Option<Worker>,
+    is_replica: bool,
+    /// Whether a round of the replica takes so long that the link of its account must not wait for
+    /// it.
+    is_stalled: bool,
     turn: Option<Turn>,
     /// The consumers of the stream at the start of its last turn.
     board: Option<Board>,
@@ -47,6 +51,8 @@ pub(super) struct Tasks {
     loaded: BTreeSet<TaskId>,
     /// Tasks whose consumers depend on subscriptions.
     watching: BTreeSet<TaskId>,
+    /// Replicas whose groups may have output from their last poll.
+    polled_replicas: Vec<TaskId>,
     /// Number of checks of the interest so far.
     checks: u64,
 }
@@ -61,6 +67,8 @@ impl Tasks {
             Task {
                 mailbox,
                 worker: None,
+                is_replica: false,
+                is_stalled: false,
                 board: None,
                 turn,
                 place: Place::default(),
@@ -70,6 +78,22 @@ impl Tasks {
             },
         );
         self.wake(id);
+    }
+
+    pub(super) fn mark_replica(&mut self, id: TaskId) {
+        self.tasks.entry(id).and_modify(|it| it.is_replica = true);
+    }
+
+    /// Returns the replicas that were polled since the last call.
+    pub(super) fn take_polled_replicas(&mut self) -> impl Iterator<Item = TaskId> {
+        self.polled_replicas.drain(..)
+    }
+
+    /// Sets whether a replica is stalled. Returns whether that begins now.
+    pub(super) fn set_stalled(&mut self, id: TaskId, is_stalled: bool) -> bool {
+        self.tasks
+            .get_mut(&id)
+            .is_some_and(|it| !std::mem::replace(&mut it.is_stalled, is_stalled) && is_stalled)
     }
 
     pub(super) fn count(&self) -> usize {
@@ -132,6 +156,11 @@ impl Tasks {
         };
         let task = self.woken(id)?;
         task.link = pausable.or(task.link);
+        let limit = if task.is_stalled {
+            limit.min(SMALL_BACKLOG_BYTES)
+        } else {
+            limit
+        };
         Some((&task.mailbox, task.mailbox.backlog() <= limit))
     }
 
@@ -186,7 +215,7 @@ impl Tasks {
     pub(super) fn links_to_pause(&self) -> BTreeSet<LinkId> {
         let tasks = self.loaded.iter().filter_map(|id| self.tasks.get(id));
         tasks
-            .filter(|task| task.backlog > self.backlog_max())
+            .filter(|task| task.backlog > self.backlog_max() && !task.is_stalled)
             .filter_map(|task| task.link)
             .collect()
     }
@@ -225,6 +254,9 @@ impl Tasks {
         let task = self.tasks.get_mut(&id)?;
         task.place.leave_queue();
         runtime.enter(id);
+        if task.is_replica {
+            self.polled_replicas.push(id);
+        }
         // A turn that has waited may have missed a reason to wake, so another one follows it.
         let was_waiting = task.turn.is_some();
         if let Some(worker) = task.worker.take() {

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 
 use crate::interface::Nanos;
+use crate::replica::Replica;
 use crate::restore::Restore;
 use crate::stream::Stream;
 
@@ -12,6 +13,7 @@ pub(super) type Turn = Pin<Box<dyn Future<Output = Option<Worker>>>>;
 /// The part that decides when a stream has its turn.
 pub(super) enum Driver {
     Restore(Box<Restore>),
+    Replica(Box<Replica>),
 }
 
 /// A stream, and its driver if it has one.
@@ -36,6 +38,7 @@ impl Worker {
         match &self.driver {
             None => self.stream.next_timer(),
             Some(Driver::Restore(restore)) => restore.timer(),
+            Some(Driver::Replica(replica)) => replica.next_timer(),
         }
     }
 
@@ -60,6 +63,10 @@ impl Driver {
     #[inline(never)]
     fn turn(self, mut stream: Box<Stream>) -> Turn {
         match self {
+            Self::Replica(mut replica) => Box::pin(async move {
+                replica.turn(&mut stream).await;
+                Some(Worker::new(stream, Some(Self::Replica(replica))))
+            }),
             Self::Restore(restore) => Box::pin(async move {
                 let rest = restore.turn(&mut stream).await;
                 Some(Worker::new(stream, rest.map(|it| Self::Restore(it.into()))))

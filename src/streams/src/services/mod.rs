@@ -61,6 +61,7 @@ pub(crate) struct Services {
     copied_bytes: Rc<Cell<u64>>,
     window_bytes: Rc<Cell<u64>>,
     unpacking: Rc<Cell<u64>>,
+    large_fetches: Rc<Cell<u64>>,
     open_batches: Rc<Cell<u64>>,
     batch_bytes: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
@@ -83,6 +84,7 @@ impl Services {
             copied_bytes: Rc::default(),
             window_bytes: Rc::default(),
             unpacking: Rc::default(),
+            large_fetches: Rc::default(),
             open_batches: Rc::default(),
             batch_bytes: Rc::default(),
             is_disk_full: Cell::new(false),
@@ -172,6 +174,11 @@ impl Services {
     /// Returns a part of the number of archives that are being unpacked.
     pub(crate) fn unpacking_share(&self) -> Share {
         Share::new(&self.unpacking)
+    }
+
+    /// Returns a part of the number of large answers that replicas wait for.
+    pub(crate) fn fetch_share(&self) -> Share {
+        Share::new(&self.large_fetches)
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

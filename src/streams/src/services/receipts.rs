@@ -10,11 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use sha2::{Digest, Sha256};
 
 use crate::api::SECOND;
-use crate::format::Batch;
+use crate::format::{Batch, RECEIPT_START};
 use crate::interface::Nanos;
-
-/// Start of each key. No source has such a key, because no name of a stream has this character.
-const KEY_START: char = '>';
 
 /// Number of receipts that a stream keeps whatever their age is.
 const KEPT: usize = 1024;
@@ -57,12 +54,12 @@ impl Receipts {
         let start = digest[..12]
             .iter()
             .fold(0, |sum, byte| sum << 8 | u128::from(*byte));
-        format!("{KEY_START}{start:024x}")
+        format!("{RECEIPT_START}{start:024x}")
     }
 
     /// Returns whether a key among the positions of sources is that of a receipt.
     pub(crate) fn is_key(key: &str) -> bool {
-        key.starts_with(KEY_START)
+        key.starts_with(RECEIPT_START)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -56,7 +56,7 @@ impl Store {
                 "a subject counts too few"
             );
         }
-        if self.directory.is_some() {
+        if self.directory.is_some() && !self.is_replica() {
             let has_unwritten = self.segments.iter().any(|it| !it.unwritten.is_empty());
             assert_eq!(
                 has_unwritten,

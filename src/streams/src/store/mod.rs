@@ -92,6 +92,8 @@ pub(crate) struct Store {
     runtime: Rc<Runtime>,
     /// The files, or `None` for a stream in memory.
     directory: Option<Directory>,
+    /// Whether sizes are those of a stream in memory. The replica of such a stream has files.
+    counts_as_memory: bool,
     /// Lowest version of the format that has all features that the stream has used.
     version: Version,
     segments: VecDeque<Segment>,
@@ -143,6 +145,7 @@ impl Store {
                 MEMORY_SEGMENT_BYTES
             }),
             runtime,
+            counts_as_memory: directory.is_none(),
             directory,
             version: Version::One,
             segments: VecDeque::new(),
@@ -180,6 +183,24 @@ impl Store {
 
     pub(crate) fn directory(&self) -> Option<&Directory> {
         self.directory.as_ref()
+    }
+
+    /// Lets the messages have the sizes that they would have in memory.
+    pub(crate) fn count_as_memory(&mut self) {
+        self.counts_as_memory = true;
+    }
+
+    pub(crate) fn is_replica(&self) -> bool {
+        self.directory.as_ref().is_some_and(Directory::is_replica)
+    }
+
+    /// Returns the segments that have messages, each with its last sequence.
+    pub(crate) fn layout(&self) -> Vec<(SegmentName, u64)> {
+        self.segments
+            .iter()
+            .filter(|it| it.live_bytes > 0)
+            .map(|it| (it.name, it.last))
+            .collect()
     }
 
     /// See [`Runtime::mutant`].
@@ -252,10 +273,10 @@ impl Store {
 
     /// Returns the size of a message as nats-server counts it, from the length of its record.
     pub(crate) fn size(&self, length: usize, has_headers: bool) -> u64 {
-        let not_counted = if self.directory.is_some() {
-            0
-        } else {
+        let not_counted = if self.counts_as_memory {
             14 + 4 * usize::from(has_headers)
+        } else {
+            0
         };
         (length - not_counted) as u64
     }

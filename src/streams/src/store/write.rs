@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Store;
 use crate::files::SegmentWrite;
-use crate::format::{Batch, Runs};
+use crate::format::{Batch, FILE_HEAD_BYTES, Runs};
 use crate::interface::Mutant;
 
 /// Most zeros by which a segment is extended ahead of small synced writes.
@@ -22,6 +22,30 @@ impl Store {
     /// Returns whether the journal lacks removals.
     pub(crate) fn has_new_removals(&self) -> bool {
         !self.removed.is_empty() || self.has_new_losses
+    }
+
+    /// Appends the records since the last call to an entry. They stay in memory until a checkpoint.
+    pub(crate) fn take_new_records(&mut self, entry: &mut Vec<u8>) {
+        let mut rest = std::mem::take(&mut self.unwritten_bytes);
+        entry.reserve_exact(rest);
+        let parts = Vec::from_iter(self.segments.iter().rev().map_while(|segment| {
+            let bytes = &segment.unwritten;
+            let count = rest
+                .min(bytes.len())
+                .min(segment.end.saturating_sub(FILE_HEAD_BYTES));
+            rest -= count;
+            (count > 0).then(|| &bytes[bytes.len() - count..])
+        }));
+        parts
+            .iter()
+            .rev()
+            .for_each(|part| entry.extend_from_slice(part));
+    }
+
+    /// Forgets which records and removals are new, because they come from an entry.
+    pub(crate) fn forget_changes(&mut self) {
+        self.unwritten_bytes = 0;
+        self.removed.clear();
     }
 
     /// Takes the new records for a commit. They stay readable.
@@ -98,6 +122,7 @@ impl Store {
         // The journal must go on expecting a lost message, or its file would be deleted as unused.
         let removed = match self.runtime.mutant() {
             Some(Mutant::LossIsRemoval) => absent.union(&self.losses.sequences),
+            Some(Mutant::EntryWithoutRemovals) => Runs::from(1..self.floor),
             _ => absent.without(&self.losses.sequences),
         };
         batch.progress(self.last, self.last_time, &removed);

@@ -704,6 +704,12 @@ impl ConsumerCalls<'_> {
         consumers.reconnect(&mut context);
     }
 
+    /// See [`Consumers::resign`].
+    pub(super) fn resign(&mut self) {
+        let (consumers, _, mut context) = self.parts();
+        consumers.resign(&mut context);
+    }
+
     /// See [`Consumers::close`].
     pub(super) fn close(&mut self, old: Consumers) {
         old.close(&mut self.parts().2);

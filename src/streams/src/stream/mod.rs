@@ -49,7 +49,8 @@ pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
 use self::reading::Outage;
 use self::sources::Sources;
-use self::stage::{Stage, Timers};
+use self::stage::Stage;
+pub(crate) use self::stage::Timers;
 use self::subscriptions::Subscriptions;
 use self::writing::Writer;
 use crate::api::{ApiError, Request, StreamCall, StreamConfig, StreamEvent, StreamInfo};
@@ -61,6 +62,7 @@ use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::links::{Address, Purpose};
+use crate::replicator::Replicator;
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
 use crate::services::{Account, Caller};
 use crate::store::Fault;
@@ -225,12 +227,15 @@ impl Stream {
             .min(self.intake.next_timer())
             .min(self.next_attempt())
             .min(self.contents.next_id_timer())
-            .min(self.committer.next_commit(&self.contents.unwritten()))
+            .min(self.writer.next_commit(&self.contents, &self.committer))
     }
 
     /// Panics unless the invariants of the contents and of the committer hold.
     pub(crate) fn check_invariants(&self) {
         self.contents.check_invariants();
+        if let Some(replicator) = self.writer.replicator().filter(|_| !self.is_ahead()) {
+            replicator.check_invariants(&self.contents);
+        }
         let last = self.contents.store().last();
         self.committer
             .check_invariants(last, &self.contents.unwritten());
@@ -700,6 +705,10 @@ impl Stream {
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
+        refuse_if(
+            self.is_replica(),
+            ApiError::stream_delete("it has replicas"),
+        )?;
         if let Some(stream) = self.unimported.clone() {
             reading::release(&self.contents, stream).await?;
         }
@@ -799,6 +808,65 @@ impl Stream {
         until(|| links.has_room_or_wakes().then_some(())).await;
     }
 
+    // Replicas
+
+    /// Makes a new stream a follower, which has no turns until it [leads](Self::lead).
+    pub(crate) fn replicate(&mut self, replicator: Replicator) {
+        self.writer.replicate(replicator);
+        self.resign(None);
+    }
+
+    fn is_replica(&self) -> bool {
+        self.writer.replicator().is_some()
+    }
+
+    /// Returns the parts of a replica that its driver works with.
+    pub(crate) fn replica_parts(&mut self) -> (&mut Contents, &mut Replicator) {
+        (&mut self.contents, self.writer.replicator_mut())
+    }
+
+    pub(crate) fn replicator(&self) -> &Replicator {
+        self.writer.replicator().expect("the stream is a replica")
+    }
+
+    /// Returns whether a replica has changes that are not committed.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.writer.is_ahead(&self.contents, &self.committer)
+    }
+
+    /// Starts to serve, because a reign has begun.
+    pub(crate) fn lead(&mut self) {
+        self.committer.lead(self.contents.store().last());
+        self.apply_config();
+        self.attach();
+    }
+
+    /// Commits all changes of a leader, unless its reign ends first.
+    pub(crate) async fn commit_everything(&mut self) {
+        while self.is_ahead() {
+            if self.committer.has_changes(&self.contents.unwritten()) {
+                self.committer.demand_journal();
+            }
+            self.commit_or_recover().await;
+        }
+    }
+
+    /// Stops serving, and drops all that lasts only for a reign.
+    pub(crate) fn resign(&mut self, fault: Option<Fault>) {
+        self.writer.replicator_mut().end_reign(fault);
+        self.backups.abort(&self.contents, self.committer.gate());
+        self.committer.resign();
+        self.consumers().resign();
+        self.committer.send_farewells();
+        std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
+        self.intake = Intake::new(self.account.clone(), self.contents.config());
+        self.subscriptions
+            .update(None, &self.account, self.committer.gate());
+        if !self.has_ended() {
+            self.stage = Stage::Detached;
+        }
+    }
+
     // Faults
 
     /// Makes the contents agree with the files again after a fault.
@@ -806,6 +874,7 @@ impl Stream {
     fn handle_fault(&mut self, fault: Fault) -> impl Future<Output = ()> {
         Box::pin(async move {
             match self.lose(fault).await {
+                Err(fault) if self.is_replica() => self.resign(Some(fault)),
                 Ok(()) | Err(Fault::Damaged(_)) => {}
                 Err(Fault::Commit(error)) => self.recover_again(&error).await,
                 Err(Fault::Disk(error)) => {
@@ -818,10 +887,11 @@ impl Stream {
         })
     }
 
-    /// Turns a damaged message into a lost one. Any other fault is returned.
+    /// Turns a damaged message into a lost one, unless another replica may have it. Any other fault
+    /// is returned.
     async fn lose(&mut self, fault: Fault) -> Result<(), Fault> {
         match fault {
-            Fault::Damaged(sequence) => self.contents.lose(sequence).await,
+            Fault::Damaged(sequence) if !self.is_replica() => self.contents.lose(sequence).await,
             other => Err(other),
         }
     }

@@ -24,7 +24,7 @@ pub(super) enum Stage {
 
 /// The times that belong to the turn itself.
 #[derive(Default)]
-pub(super) struct Timers {
+pub(crate) struct Timers {
     resume_at: Nanos,
     rest_at: Nanos,
 }
@@ -41,12 +41,12 @@ impl Timers {
     }
 
     /// Returns the time at which the stream frees its buffers.
-    pub(super) fn rest_at(&self) -> Nanos {
+    pub(crate) fn rest_at(&self) -> Nanos {
         self.rest_at
     }
 
     /// Postpones the freeing of the buffers.
-    pub(super) fn note_input(&mut self, now: Nanos) {
+    pub(crate) fn note_input(&mut self, now: Nanos) {
         self.rest_at = now + REST_AFTER;
     }
 
@@ -56,7 +56,7 @@ impl Timers {
     }
 
     /// Returns `true` once, when it is time to free the buffers.
-    pub(super) fn take_rest(&mut self, now: Nanos) -> bool {
+    pub(crate) fn take_rest(&mut self, now: Nanos) -> bool {
         let is_due = self.rest_at <= now;
         if is_due {
             self.rest_at = NEVER;

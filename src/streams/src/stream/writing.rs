@@ -4,24 +4,65 @@ use std::any::Any;
 use std::rc::Rc;
 
 use crate::api::{ApiError, SourceInfo, StreamState};
-use crate::commit::{Committer, JournalPart};
+use crate::commit::{Committer, JournalPart, Unwritten};
 use crate::contents::Contents;
 use crate::files::{self, Commit, CommitError, RESERVE_BYTES};
 use crate::format::Version;
-use crate::interface::{Disk, JobOutput, Mutant};
+use crate::interface::{Disk, JobOutput, Mutant, Nanos};
+use crate::replicator::Replicator;
 use crate::runtime::{Job, until};
 use crate::services::Account;
 use crate::store::Fault;
 
-/// The job of the one commit that a stream has in flight.
+/// The one commit that a stream has in flight: a disk job, or in a group a round.
 pub(super) struct Writer {
     account: Rc<Account>,
     job: Option<Job<Outcome>>,
+    replicator: Option<Box<Replicator>>,
 }
 
 impl Writer {
     pub(super) fn new(account: Rc<Account>) -> Self {
-        Self { account, job: None }
+        Self {
+            account,
+            job: None,
+            replicator: None,
+        }
+    }
+
+    /// Lets rounds take the place of all further commits.
+    pub(super) fn replicate(&mut self, replicator: Replicator) {
+        self.replicator = Some(replicator.into());
+    }
+
+    #[inline]
+    pub(super) fn replicator(&self) -> Option<&Replicator> {
+        self.replicator.as_deref()
+    }
+
+    /// Returns the replicator. Panics if the stream is in no group.
+    pub(super) fn replicator_mut(&mut self) -> &mut Replicator {
+        self.replicator.as_mut().expect("the stream is a replica")
+    }
+
+    /// Returns when the next commit starts.
+    #[inline]
+    pub(super) fn next_commit(&self, contents: &Contents, committer: &Committer) -> Nanos {
+        match &self.replicator {
+            None => committer.next_commit(&contents.unwritten()),
+            Some(replicator) => replicator.next_round(contents, committer),
+        }
+    }
+
+    fn is_in_flight(&self) -> bool {
+        self.job.is_some() || self.replicator().is_some_and(Replicator::is_busy)
+    }
+
+    /// Returns whether the contents of a replica have any change that is not committed.
+    pub(super) fn is_ahead(&self, contents: &Contents, committer: &Committer) -> bool {
+        self.replicator().is_some_and(|it| {
+            it.leads() && (it.is_in_flight() || committer.has_changes(&contents.unwritten()))
+        })
     }
 
     /// Shows the current `state` and `origins` to others, and starts a commit if one is due.
@@ -32,19 +73,37 @@ impl Writer {
         state: StreamState,
         origins: Vec<SourceInfo>,
     ) {
-        if let Some(work) = prepare(contents, committer, &self.account, state, origins) {
+        let unwritten = contents.unwritten();
+        // The ranges of removed messages and the runs of schedules grow with the messages.
+        committer.follow_state(contents.count_state() + 8 * state.messages);
+        committer.show(&state, origins, &unwritten);
+        if let Some(replicator) = &mut self.replicator {
+            replicator.start_round(contents, committer, state);
+        } else if let Some(work) = prepare(contents, committer, &self.account, state, unwritten) {
             self.job = Some(self.account.runtime().spawn(move |disk| work.run(disk)));
         }
     }
 
     /// Lets a new commit take its output along. Only the end of a turn may call this: clients can
-    /// then learn of the commit's end, so the stream must note it before it does anything else.
+    /// then learn of the commit's end, so the stream must note it before it does anything else. A
+    /// round has no job here, because one disk does not decide it.
     pub(super) fn offer_output(&self, committer: &Committer) {
         if let Some(job) = &self.job {
             self.account.runtime().attach_output(job, || {
                 Some(JobOutput {
                     commands: committer.copy_output()?,
                     claim: Outcome::claim_output,
+                })
+            });
+        } else if self.account.runtime().has_mutant(Mutant::DiskSendsOutput)
+            && !self.account.runtime().has_running_jobs()
+            && let Some(commands) = committer.copy_output()
+        {
+            let runtime = self.account.runtime();
+            runtime.attach_output(&runtime.spawn(|_| ()), || {
+                Some(JobOutput {
+                    commands,
+                    claim: |_| true,
                 })
             });
         }
@@ -62,6 +121,9 @@ impl Writer {
         contents: &mut Contents,
         committer: &mut Committer,
     ) -> Result<bool, Fault> {
+        if let Some(replicator) = &mut self.replicator {
+            return replicator.poll(contents, committer);
+        }
         if let Some(outcome) = self.job.as_ref().and_then(Job::take) {
             self.job = None;
             outcome
@@ -86,7 +148,7 @@ impl Writer {
         committer: &mut Committer,
     ) -> Result<(), Fault> {
         until(|| match self.poll_disk(contents, committer) {
-            Ok(_) if self.job.is_some() => None,
+            Ok(_) if self.is_in_flight() => None,
             result => Some(result.map(drop)),
         })
         .await
@@ -123,18 +185,14 @@ struct Outcome {
     is_output_sent: bool,
 }
 
-/// Shows the current `state` and `origins` to others. Returns the next commit if that is due.
+/// Returns the next commit if that is due. `state` is the state of the stream after it.
 fn prepare(
     contents: &mut Contents,
     committer: &mut Committer,
     account: &Account,
     state: StreamState,
-    origins: Vec<SourceInfo>,
+    unwritten: Unwritten,
 ) -> Option<Work> {
-    let unwritten = contents.unwritten();
-    // The ranges of removed messages and the runs of schedules grow with the messages.
-    committer.follow_state(contents.count_state() + 8 * state.messages);
-    committer.show(&state, origins, &unwritten);
     if !committer.is_writing() {
         contents.drop_definitions();
         return None;

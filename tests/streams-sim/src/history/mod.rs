@@ -5,6 +5,7 @@ mod audit;
 mod batches;
 mod dead_letters;
 mod faults;
+mod group;
 mod quota;
 mod relay;
 mod requests;
@@ -17,12 +18,13 @@ use std::thread;
 
 use gnatsd_streams::interface::Mutant;
 
+pub use self::group::{GROUP_MUTANTS, unreached_rules};
 pub use self::world::Tally;
 use self::world::World;
 #[cfg(test)]
 pub(crate) use self::{faults::is_packed, trials::sequences_in};
 
-/// All faults that can be planted in the streams.
+/// All faults that can be planted in a single server.
 pub const MUTANTS: [Mutant; 21] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
@@ -47,14 +49,27 @@ pub const MUTANTS: [Mutant; 21] = [
     Mutant::UnlimitedState,
 ];
 
+/// What a history runs on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// One server with several streams.
+    Single,
+    /// Several servers with the replicas of one stream.
+    Group,
+}
+
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
 pub fn run(
+    shape: Shape,
     seed: u64,
     mutant: Option<Mutant>,
     is_traced: bool,
     tally: &mut Tally,
 ) -> Result<(), String> {
     let history = AssertUnwindSafe(|| {
+        if shape == Shape::Group {
+            return group::run(seed, mutant, is_traced, tally);
+        }
         batches::run(seed, mutant, is_traced, tally);
         dead_letters::run(seed, mutant, is_traced, tally);
         quota::run(seed, mutant, is_traced, tally);
@@ -89,6 +104,7 @@ pub struct Summary {
 /// Works like [`run`] for all `seeds`, on all CPUs unless it traces them. It starts no further
 /// seed after `failures_max` failures.
 pub fn run_many(
+    shape: Shape,
     seeds: impl Iterator<Item = u64> + Send,
     mutant: Option<Mutant>,
     is_traced: bool,
@@ -103,7 +119,7 @@ pub fn run_many(
     let work = || {
         while let Some(seed) = next() {
             let mut tally = Tally::new();
-            let result = run(seed, mutant, is_traced, &mut tally);
+            let result = run(shape, seed, mutant, is_traced, &mut tally);
             let mut summary = summary.lock().unwrap();
             summary.seeds += 1;
             summary

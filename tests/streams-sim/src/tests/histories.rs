@@ -2,7 +2,7 @@
 
 use gnatsd_tiers::by_tier;
 
-use crate::{Summary, Tally, run, run_many};
+use crate::{Shape, Summary, Tally, run, run_many};
 
 #[test]
 fn histories_keep_all_promises() {
@@ -15,7 +15,7 @@ fn histories_keep_all_promises() {
     let seeds = (1..=by_tier(50, 1000)).chain(rare);
     let Summary {
         tally, failures, ..
-    } = run_many(seeds, None, false, 3);
+    } = run_many(Shape::Single, seeds, None, false, 3);
     assert_eq!(failures, []);
     for event in [
         "accounts at their quota",
@@ -51,7 +51,7 @@ fn seed_repeats_its_history() {
     for seed in 1..=by_tier(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
-            run(seed, None, false, tally).unwrap();
+            run(Shape::Single, seed, None, false, tally).unwrap();
         }
         assert_eq!(tallies[0], tallies[1], "seed {seed}");
     }

@@ -2,7 +2,7 @@
 
 use gnatsd_streams::interface::Mutant;
 
-use crate::{MUTANTS, Tally, run};
+use crate::{MUTANTS, Shape, Tally, run};
 
 /// Highest seed by which a mutant must be found.
 const SEED_MAX: u64 = 2000;
@@ -13,7 +13,7 @@ const SEED_MAX: u64 = 2000;
 /// test slow, enter the seed that it prints.
 #[track_caller]
 fn assert_found(mutant: Mutant, known: u64) {
-    let fails = |seed, mutant| run(seed, mutant, false, &mut Tally::new()).is_err();
+    let fails = |seed, mutant| run(Shape::Single, seed, mutant, false, &mut Tally::new()).is_err();
     let mut seeds = (known..=SEED_MAX).chain(1..known);
     let seed = seeds.find(|seed| fails(*seed, Some(mutant)) && !fails(*seed, None));
     println!(

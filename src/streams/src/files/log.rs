@@ -1,0 +1,46 @@
+//! The file with the log of a replica. The module `group` knows its layout.
+
+use std::io::{self, ErrorKind};
+
+use super::blocks::read_file;
+use super::directory::Directory;
+use super::replica::{create_directory, replace_via};
+use crate::interface::Disk;
+
+/// One operation on a log.
+pub(crate) enum Step {
+    /// Replaces the file durably.
+    Replace(Vec<u8>),
+    /// Writes bytes at an offset.
+    Write(u64, Vec<u8>),
+    Sync,
+}
+
+fn path(directory: &Directory) -> String {
+    format!("{}/log", directory.path())
+}
+
+/// Returns what the disk itself has of a log. Unreadable pages are zeros, and a missing file is
+/// empty.
+pub(crate) fn read(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
+    let path = path(directory);
+    let synced = disk.sync(&path).and_then(|()| disk.drop_cache(&path));
+    match synced.and_then(|()| read_file(disk, directory, &path)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        result => Ok(result?.0),
+    }
+}
+
+/// Changes a log. After an error, only [`Step::Replace`] may follow.
+pub(crate) fn write(disk: &dyn Disk, directory: &Directory, steps: &[Step]) -> io::Result<()> {
+    let path = path(directory);
+    steps.iter().try_for_each(|step| match step {
+        Step::Replace(file) => {
+            create_directory(disk, directory)?;
+            // A recovery of the stream may run meanwhile, which removes the usual temporary files.
+            replace_via(disk, directory, &path, ".new", file)
+        }
+        Step::Write(offset, bytes) => disk.write(&path, *offset, bytes),
+        Step::Sync => disk.sync(&path),
+    })
+}

@@ -1,0 +1,120 @@
+//! The *staged* segments of a catch-up, which count only once its snapshot is installed.
+
+use std::io;
+
+use super::aside::ASIDE;
+use super::blocks::read_file;
+use super::directory::{Directory, SegmentName, TEMPORARY};
+use super::replica::{next_number, remove_if_present, replace_via, segments, write_journal};
+use crate::format::{FileKind, Journal, Revision, Runs, SegmentIndex, Version};
+use crate::interface::Disk;
+
+/// Ending of a staged segment.
+const STAGED: &str = ".staged";
+
+/// A staged segment.
+#[derive(Clone)]
+pub(crate) struct Staged {
+    pub(crate) first: u64,
+    /// The state of the leader that has supplied the records.
+    pub(crate) revision: Revision,
+    pub(crate) sequences: Runs,
+}
+
+impl Staged {
+    fn path(&self, directory: &Directory) -> String {
+        let Revision { reign, count } = self.revision;
+        format!(
+            "{}/{:020}-{reign}-{count}{STAGED}",
+            directory.path(),
+            self.first
+        )
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut numbers = name
+            .strip_suffix(STAGED)?
+            .split('-')
+            .map(|it| it.parse().ok());
+        Some(Self {
+            first: numbers.next()??,
+            revision: Revision {
+                reign: numbers.next()??,
+                count: numbers.next()??,
+            },
+            sequences: Runs::default(),
+        })
+    }
+
+    /// Writes the segment durably.
+    pub(crate) fn write(
+        &self,
+        disk: &dyn Disk,
+        directory: &Directory,
+        records: &[u8],
+    ) -> io::Result<()> {
+        let file = [&FileKind::Segment.head(Version::One), records].concat();
+        replace_via(disk, directory, &self.path(directory), TEMPORARY, &file)
+    }
+}
+
+fn list(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<Staged>> {
+    let mut names = disk.list(directory.path())?;
+    names.sort();
+    Ok(names.iter().filter_map(|it| Staged::parse(it)).collect())
+}
+
+/// Returns the staged segments in their order, each with its valid records.
+pub(crate) fn find(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<Staged>> {
+    let mut all = list(disk, directory)?;
+    for staged in &mut all {
+        let (file, _) = read_file(disk, directory, &staged.path(directory))?;
+        let entries = SegmentIndex::scan(&file, directory.salt())?.entries;
+        staged.sequences = entries
+            .iter()
+            .map(|it| it.sequence..it.sequence + 1)
+            .collect();
+    }
+    Ok(all)
+}
+
+/// Removes all staged segments.
+pub(crate) fn discard(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
+    list(disk, directory)?
+        .iter()
+        .try_for_each(|it| disk.remove(&it.path(directory)))?;
+    disk.sync_directory(directory.path())
+}
+
+/// Makes the staged segments ordinary ones, and then replaces the journal. Unless it `keeps_old`
+/// segments, it sets them aside.
+pub(crate) fn install(
+    disk: &dyn Disk,
+    directory: &Directory,
+    journal: &Journal,
+    keeps_old: bool,
+) -> io::Result<()> {
+    let old = segments(disk, directory)?;
+    for name in old.iter().filter(|_| !keeps_old) {
+        let path = directory.segment(*name);
+        remove_if_present(disk, &directory.index(*name))?;
+        disk.rename(
+            &path,
+            &format!(
+                "{}{ASIDE}{}",
+                path.trim_end_matches(".seg"),
+                journal.notes.checkpoint.index
+            ),
+        )?;
+    }
+    for (staged, number) in list(disk, directory)?.iter().zip(next_number(&old)..) {
+        let name = SegmentName {
+            first: staged.first,
+            number,
+        };
+        remove_if_present(disk, &directory.index(name))?;
+        disk.rename(&staged.path(directory), &directory.segment(name))?;
+    }
+    disk.sync_directory(directory.path())?;
+    write_journal(disk, directory, journal)
+}

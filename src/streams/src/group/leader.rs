@@ -1,0 +1,240 @@
+//! What a replica does only while it leads: rounds, changes of the membership, and its stepdown.
+
+use super::node::Node;
+use super::peers::Peers;
+use super::seating::{Seating, all_vote};
+use crate::api::SECOND;
+use crate::interface::{Member, Mutant, Nanos, Rule, Seat};
+use crate::runtime::Runtime;
+
+/// Longest time for each of the two steps of a stepdown.
+const STEP_TIME: Nanos = SECOND;
+
+/// Time after a failed stepdown in which an unfit leader serves before it tries again.
+const STEPDOWN_PAUSE: Nanos = 5 * SECOND;
+
+/// Longest time for which a new leader that is unfit waits to hear of a fit voter.
+const DOUBT_TIME: Nanos = SECOND / 2;
+
+/// Duration of a round from which the stream counts as stalled.
+const STALLED_AFTER: Nanos = SECOND;
+
+/// The question to a majority that the output of a stream waits for.
+#[derive(Default)]
+enum Round {
+    #[default]
+    Over,
+    /// Effects that wait for a change of the membership.
+    Queued(Vec<u8>),
+    /// The entry with this index must be committed.
+    Entry(u64),
+    /// The read with this number must be confirmed.
+    Read(u64),
+}
+
+/// How far a leader is in its term.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The leader waits for its first commit, and at most until this time for a fitter voter.
+    New(Nanos),
+    Serving,
+    /// The stream commits its remaining input.
+    Leaving {
+        successor: u64,
+        until: Nanos,
+    },
+    /// The successor should campaign before this time.
+    Transferring(Nanos),
+}
+
+/// The state of a leader in one term.
+pub(super) struct Leader {
+    term: u64,
+    phase: Phase,
+    /// Id of the present [reign](crate::format::Revision::reign), or 0.
+    reign: u64,
+    round: Round,
+    round_started_at: Nanos,
+    /// Earliest time at which an unfit leader steps down.
+    stays_until: Nanos,
+    seating: Seating,
+}
+
+impl Leader {
+    pub(super) fn new(term: u64, now: Nanos) -> Self {
+        Self {
+            term,
+            phase: Phase::New(now + DOUBT_TIME),
+            reign: 0,
+            round: Round::Over,
+            round_started_at: 0,
+            stays_until: 0,
+            seating: Seating::default(),
+        }
+    }
+
+    pub(super) fn term(&self) -> u64 {
+        self.term
+    }
+
+    pub(super) fn reign(&self) -> u64 {
+        self.reign
+    }
+
+    pub(super) fn seating(&mut self) -> &mut Seating {
+        &mut self.seating
+    }
+
+    /// Returns whether a reign may start or go on.
+    pub(super) fn may_serve(&self) -> bool {
+        self.phase == Phase::Serving
+    }
+
+    /// Starts a reign with this id. The id 0 ends it.
+    pub(super) fn set_reign(&mut self, reign: u64) {
+        self.reign = reign;
+        self.round = Round::Over;
+    }
+
+    pub(super) fn is_round_over(&self) -> bool {
+        matches!(self.round, Round::Over)
+    }
+
+    pub(super) fn is_stalled(&self, now: Nanos) -> bool {
+        !self.is_round_over() && now - self.round_started_at > STALLED_AFTER
+    }
+
+    /// Starts a round, which is a read if it has no effects.
+    pub(super) fn begin_round(
+        &mut self,
+        effects: Option<Vec<u8>>,
+        node: &mut Node,
+        runtime: &Runtime,
+    ) {
+        self.round_started_at = runtime.now();
+        self.round = effects.map_or_else(|| Round::Read(node.read()), Round::Queued);
+    }
+
+    /// Starts a stepdown if a voter can take over. Returns whether one can.
+    pub(super) fn step_down(
+        &mut self,
+        preferred: Option<&str>,
+        node: &Node,
+        peers: &Peers,
+        wanted: &[Member],
+        now: Nanos,
+    ) -> bool {
+        let members = node.members();
+        let is_able = |it: &&Seat| {
+            it.replica != node.id()
+                && wanted.contains(&it.member)
+                && peers.is_fit(it, members)
+                && self.seating.is_current(it, node)
+        };
+        let best = members
+            .voters()
+            .filter(is_able)
+            .max_by_key(|it| (preferred == Some(&it.member), node.matched(it.replica)));
+        let Some(best) = best.filter(|_| matches!(self.phase, Phase::New(_) | Phase::Serving))
+        else {
+            return false;
+        };
+        self.phase = Phase::Leaving {
+            successor: best.replica,
+            until: now + STEP_TIME,
+        };
+        true
+    }
+
+    /// Does what follows from the state of the node.
+    pub(super) fn advance(
+        &mut self,
+        node: &mut Node,
+        peers: &Peers,
+        wanted: &[Member],
+        runtime: &Runtime,
+    ) {
+        self.advance_phase(node, peers, wanted, runtime);
+        self.end_round(node, runtime);
+        // Each entry is then committed by the voters that it was proposed to.
+        let is_quiet = |node: &Node| node.settled() == node.last();
+        if self.may_serve()
+            && is_quiet(node)
+            && let Some((rule, members)) = self.seating.next(node, peers, wanted, runtime)
+        {
+            runtime.reach(rule);
+            node.propose_members(&members);
+        }
+        if let Round::Queued(effects) = &mut self.round
+            && (is_quiet(node) || runtime.has_mutant(Mutant::EntryBesideChange))
+        {
+            match node.propose(std::mem::take(effects)) {
+                Some(index) => self.round = Round::Entry(index),
+                None => self.set_reign(0),
+            }
+        }
+    }
+
+    fn end_round(&mut self, node: &Node, runtime: &Runtime) {
+        let rule = match self.round {
+            Round::Entry(index) if index <= node.settled() => Rule::EntryRound,
+            Round::Read(number) if number == node.confirmed_read() => Rule::ReadRound,
+            Round::Entry(index)
+                if runtime.has_mutant(Mutant::ReleaseAfterLocalSync)
+                    && index <= node.matched(node.id()) =>
+            {
+                Rule::EntryRound
+            }
+            Round::Read(_) if runtime.has_mutant(Mutant::ReadWithoutRound) => Rule::ReadRound,
+            _ => return,
+        };
+        runtime.reach(rule);
+        self.round = Round::Over;
+    }
+
+    fn advance_phase(
+        &mut self,
+        node: &mut Node,
+        peers: &Peers,
+        wanted: &[Member],
+        runtime: &Runtime,
+    ) {
+        let now = runtime.now();
+        let members = node.members();
+        let own = members.seat(node.id()).expect("a leader votes");
+        let is_replaced = !wanted.contains(&own.member) && all_vote(wanted, members);
+        if (is_replaced || !peers.is_fit(own, members))
+            && self.stays_until <= now
+            && self.step_down(None, node, peers, wanted, now)
+        {
+            runtime.reach(if peers.has_wrong_clock(own, members) {
+                Rule::WrongClock
+            } else {
+                Rule::Unfit
+            });
+        }
+        match self.phase {
+            Phase::New(until) => {
+                let is_in_doubt = now < until && !peers.is_fit(own, members);
+                if (node.is_established() && !is_in_doubt)
+                    || runtime.has_mutant(Mutant::LeaderServesEarly)
+                {
+                    self.phase = Phase::Serving;
+                }
+            }
+            Phase::Leaving { successor, until } if self.reign == 0 || until <= now => {
+                runtime.reach(Rule::HandOver);
+                self.set_reign(0);
+                node.transfer_leadership(successor);
+                self.phase = Phase::Transferring(now + STEP_TIME);
+            }
+            Phase::Transferring(until) if until <= now => {
+                runtime.reach(Rule::FailedHandOver);
+                node.abort_transfer();
+                self.stays_until = now + STEPDOWN_PAUSE;
+                self.phase = Phase::New(now);
+            }
+            _ => {}
+        }
+    }
+}

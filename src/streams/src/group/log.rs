@@ -1,0 +1,282 @@
+//! The layout of the log file, and what recovery makes of it. FORMAT.md describes both.
+//!
+//! A damaged last write looks like a torn one, but others may rely on it. The file therefore starts
+//! with two *seals*, which are overwritten in turn with the new end of the log.
+
+use std::io;
+
+use raft::eraftpb::{Entry, HardState};
+
+use super::frames::{put_entries, read_entries};
+use crate::files::log::Step;
+use crate::format::{
+    Checkpoint, FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Reader, Record, Salt, Version, put_all,
+    unknown,
+};
+use crate::interface::{Mutant, Rule};
+use crate::runtime::Runtime;
+
+/// Largest write that its seal has a copy of, in bytes. A larger one needs two syncs.
+const COPY_BYTES_MAX: usize = 32 << 10;
+
+/// Most bytes of a seal without its copy.
+const SEAL_HEAD_BYTES: usize = 128;
+
+/// Most zeros by which the file grows ahead of small writes, whose syncs then change no length.
+const ZEROS_MAX: usize = 256 << 10;
+
+/// The index and the term of an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) index: u64,
+    pub(super) term: u64,
+}
+
+/// The content of a log, or a part that is written to it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Log {
+    pub(super) replica: u64,
+    /// The entry before the first one of the file.
+    pub(super) start: Place,
+    pub(super) state: HardState,
+    pub(super) entries: Vec<Entry>,
+}
+
+/// The end of a log file.
+#[derive(Clone, Copy)]
+pub(crate) struct LogFile {
+    salt: Salt,
+    copy_bytes_max: usize,
+    /// Number of the last write, or 0 if the next one replaces the file.
+    number: u64,
+    end: usize,
+    /// Length of the file with its zeros.
+    length: usize,
+}
+
+/// A valid seal.
+struct Seal<'a> {
+    /// Number of the sealed write.
+    number: u64,
+    replica: u64,
+    start: Place,
+    /// The sealed write, unless it is large.
+    copy: &'a [u8],
+}
+
+impl LogFile {
+    /// Returns a file that the next write creates or replaces.
+    pub(crate) fn new(salt: Salt, runtime: &Runtime) -> Self {
+        Self {
+            salt,
+            copy_bytes_max: runtime.scaled(COPY_BYTES_MAX).max(PAGE_BYTES / 4),
+            number: 0,
+            end: 0,
+            length: 0,
+        }
+    }
+
+    /// Lets the next write replace the file.
+    pub(super) fn restart(&mut self) {
+        self.number = 0;
+    }
+
+    fn seal_bytes(&self) -> usize {
+        (self.copy_bytes_max + SEAL_HEAD_BYTES).next_multiple_of(PAGE_BYTES)
+    }
+
+    fn record(&self, subject: &[u8], payload: &[u8], mut out: Vec<u8>) -> Vec<u8> {
+        Record {
+            sequence: self.number,
+            subject,
+            payload,
+            ..Record::default()
+        }
+        .encode(self.salt, &mut out);
+        out
+    }
+
+    /// Returns the operations that add a part to the file, and moves behind it.
+    pub(crate) fn write(&mut self, part: &Log) -> Vec<Step> {
+        self.number += 1;
+        let mut payload = Vec::new();
+        let before = part.entries.first().map_or(0, |first| first.index - 1);
+        put_all(
+            &mut payload,
+            &[part.state.term, part.state.vote, part.state.commit, before],
+        );
+        put_entries(&mut payload, &part.entries);
+        let mut write = self.record(b"", &payload, Vec::new());
+        let is_small = write.len() <= self.copy_bytes_max;
+        let mut fields = Vec::new();
+        put_all(
+            &mut fields,
+            &[part.replica, part.start.index, part.start.term],
+        );
+        let mut seal = self.record(
+            &fields,
+            if is_small { &write } else { &[] },
+            FileKind::Log.head(Version::One),
+        );
+        if self.number == 1 {
+            seal.resize(self.seal_bytes(), 0);
+            self.end = 2 * seal.len() + write.len();
+            self.length = self.end;
+            return vec![Step::Replace([&seal[..], &seal, &write].concat())];
+        }
+        let offset = self.end;
+        self.end += write.len();
+        if is_small && self.end > self.length {
+            let zeros = ZEROS_MAX.min(self.end - 2 * self.seal_bytes());
+            write.resize(write.len() + zeros, 0);
+            self.length = self.end + zeros;
+        }
+        let mut steps = vec![Step::Write(offset as u64, write)];
+        // A seal without a copy must not reach the disk before its write.
+        steps.extend((!is_small).then_some(Step::Sync));
+        steps.extend([
+            Step::Write(self.number % 2 * self.seal_bytes() as u64, seal),
+            Step::Sync,
+        ]);
+        steps
+    }
+
+    fn read_seal<'a>(&self, bytes: &'a [u8]) -> Option<Seal<'a>> {
+        let record = Record::decode(&bytes[FILE_HEAD_BYTES..], self.salt)?;
+        let fields = &mut Reader(record.subject);
+        Some(Seal {
+            number: record.sequence,
+            replica: fields.number().filter(|it| *it > 0)?,
+            start: Place {
+                index: fields.count()?,
+                term: fields.count()?,
+            },
+            copy: record.payload,
+        })
+    }
+
+    /// Reads a file. Returns `None` if a write that was synced may be missing, and an error for a
+    /// later format.
+    pub(super) fn recover(&self, file: &[u8], runtime: &Runtime) -> io::Result<Option<Log>> {
+        let Some((seals, mut rest)) = file.split_at_checked(2 * self.seal_bytes()) else {
+            return Ok(None);
+        };
+        let seals = seals.chunks(self.seal_bytes());
+        for seal in seals.clone() {
+            if FileKind::Log.check(seal)? > Some(Version::One) {
+                return Err(unknown("version"));
+            }
+        }
+        let Some(seal) = seals
+            .filter_map(|it| self.read_seal(it))
+            .max_by_key(|it| it.number)
+        else {
+            return Ok(None);
+        };
+        let mut log = Log {
+            replica: seal.replica,
+            start: seal.start,
+            ..Log::default()
+        };
+        for number in 1.. {
+            let decode =
+                |bytes| Record::decode(bytes, self.salt).filter(|it| it.sequence == number);
+            let copy = || decode(seal.copy).inspect(|_| runtime.reach(Rule::SealCopy));
+            let Some(write) = decode(rest).or_else(copy) else {
+                if number <= seal.number && !runtime.has_mutant(Mutant::DamageTakenAsTorn) {
+                    return Ok(None);
+                }
+                break;
+            };
+            if number > seal.number {
+                runtime.reach(Rule::UnsealedWrite);
+            }
+            log.apply(&mut Reader(write.payload))
+                .ok_or_else(|| unknown("write of the log"))?;
+            rest = rest.get(write.length()..).unwrap_or_default();
+        }
+        if rest.iter().any(|byte| *byte != 0) {
+            runtime.reach(Rule::TornWrite);
+        }
+        Ok(Some(log))
+    }
+}
+
+impl Log {
+    /// Returns an empty log with a new id.
+    pub(crate) fn new(runtime: &Runtime) -> Self {
+        let replica = match runtime.has_mutant(Mutant::ReusedId) {
+            true => crc32fast::hash(runtime.server_name().as_bytes()).into(),
+            false => runtime.random().max(1),
+        };
+        Self {
+            replica,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn replica(&self) -> u64 {
+        self.replica
+    }
+
+    /// Applies one write. Its entries replace those from their first index on.
+    fn apply(&mut self, reader: &mut Reader) -> Option<()> {
+        self.state.term = reader.count()?;
+        self.state.vote = reader.number()?;
+        self.state.commit = reader.count()?;
+        let before = reader.count()?;
+        if !reader.0.is_empty() {
+            let kept = before
+                .checked_sub(self.start.index)
+                .filter(|it| *it <= self.entries.len() as u64)?;
+            self.entries.truncate(kept as usize);
+            self.entries.extend(read_entries(reader, before)?);
+        }
+        (self.state.commit <= self.start.index + self.entries.len() as u64).then_some(())
+    }
+
+    /// Gives up the commits after a checkpoint, because the leader has another history.
+    pub(super) fn go_back_to(&mut self, checkpoint: &Checkpoint) {
+        self.state.commit = 0;
+        if checkpoint.replica == self.replica && checkpoint.index < self.start.index {
+            self.start = Place::default();
+            self.entries.clear();
+        }
+    }
+
+    /// Returns the part of the log behind a checkpoint, or `None` if entries between them are
+    /// missing.
+    pub(super) fn behind(mut self, checkpoint: &Checkpoint, runtime: &Runtime) -> Option<Self> {
+        if checkpoint.replica != self.replica {
+            // A new replica gets no entry before its first snapshot.
+            return (self.start == Place::default() && self.entries.is_empty()).then_some(self);
+        } else if checkpoint.index < self.start.index
+            && !runtime.has_mutant(Mutant::OlderCheckpointBelieved)
+        {
+            return None;
+        }
+        let place = Place {
+            index: checkpoint.index,
+            term: checkpoint.term,
+        };
+        if self.start == place
+            || self
+                .entries
+                .iter()
+                .any(|it| (it.index, it.term) == (place.index, place.term))
+        {
+            self.entries.retain(|it| it.index > place.index);
+            self.state.commit = self.state.commit.max(place.index);
+        } else {
+            runtime.reach(Rule::InstalledCheckpoint);
+            self.entries.clear();
+            self.state.commit = place.index;
+        }
+        self.start = place;
+        if self.state.term < place.term {
+            self.state.term = place.term;
+            self.state.vote = 0;
+        }
+        Some(self)
+    }
+}

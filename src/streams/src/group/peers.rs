@@ -1,0 +1,93 @@
+//! What the members of a group have last said about their replicas. This includes the own member.
+
+use std::collections::BTreeMap;
+
+use super::frames::Sender;
+use crate::api::MILLISECOND;
+use crate::format::Membership;
+use crate::interface::{CLOCK_STEP_MIN, Member, Nanos, Seat};
+use crate::runtime::Runtime;
+
+/// Time for which the word of a member holds. It spans two heartbeats.
+const HEARD_FOR: Nanos = 1200 * MILLISECOND;
+
+struct Peer {
+    sender: Sender,
+    heard_at: Nanos,
+    /// Duration by which its clock is ahead of ours.
+    clock_lead: Nanos,
+}
+
+/// The members that have been heard recently.
+#[derive(Default)]
+pub(super) struct Peers(BTreeMap<Member, Peer>);
+
+impl Peers {
+    pub(super) fn note(&mut self, member: &Member, sender: Sender, runtime: &Runtime) {
+        self.0.insert(
+            member.clone(),
+            Peer {
+                sender,
+                heard_at: runtime.now(),
+                clock_lead: sender.time_of_day.saturating_sub(runtime.time_of_day()),
+            },
+        );
+    }
+
+    pub(super) fn forget_silent(&mut self, now: Nanos) {
+        self.0.retain(|_, it| now - it.heard_at <= HEARD_FOR);
+    }
+
+    pub(super) fn of_member(&self, member: &str) -> Option<Sender> {
+        self.0.get(member).map(|it| it.sender)
+    }
+
+    pub(super) fn member_with(&self, replica: u64) -> Option<&Member> {
+        self.0
+            .iter()
+            .find(|it| it.1.sender.replica == replica)
+            .map(|it| it.0)
+    }
+
+    fn at(&self, seat: &Seat) -> Option<&Peer> {
+        self.0
+            .get(&seat.member)
+            .filter(|it| it.sender.replica == seat.replica)
+    }
+
+    pub(super) fn is_heard(&self, seat: &Seat) -> bool {
+        self.at(seat).is_some()
+    }
+
+    pub(super) fn has_room(&self, seat: &Seat) -> bool {
+        self.at(seat).is_some_and(|it| it.sender.has_room)
+    }
+
+    /// Returns whether a replica has said that its disk is full. A silent one has not.
+    pub(super) fn is_full(&self, seat: &Seat) -> bool {
+        self.is_heard(seat) && !self.has_room(seat)
+    }
+
+    /// Returns whether the clock of a replica differs from those of most other voters that are
+    /// heard.
+    pub(super) fn has_wrong_clock(&self, seat: &Seat, members: &Membership) -> bool {
+        let own = self.at(seat).map_or(0, |it| it.clock_lead);
+        let others = || {
+            members
+                .voters()
+                .filter(|it| it.replica != seat.replica)
+                .filter_map(|it| self.at(it))
+        };
+        2 * others()
+            .filter(|it| it.clock_lead.abs_diff(own) > CLOCK_STEP_MIN.cast_unsigned())
+            .count()
+            > others().count()
+    }
+
+    /// Returns whether a replica would be a good leader.
+    pub(super) fn is_fit(&self, seat: &Seat, members: &Membership) -> bool {
+        self.at(seat)
+            .is_some_and(|it| it.sender.is_fit && it.sender.has_room)
+            && !self.has_wrong_clock(seat, members)
+    }
+}

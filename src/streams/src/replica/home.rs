@@ -1,0 +1,45 @@
+//! What all parts of a replica work with.
+
+use std::io;
+use std::rc::Rc;
+
+use crate::files::Directory;
+use crate::group::SharedGroup;
+use crate::interface::{Disk, Nanos};
+use crate::runtime::{Runtime, until};
+use crate::services::Account;
+
+/// The account, the group and the directory of a replica.
+pub(super) struct Home {
+    pub(super) account: Rc<Account>,
+    pub(super) group: SharedGroup,
+    pub(super) directory: Directory,
+}
+
+impl Home {
+    pub(super) fn runtime(&self) -> &Runtime {
+        self.account.runtime()
+    }
+
+    pub(super) fn now(&self) -> Nanos {
+        self.runtime().now()
+    }
+
+    /// Runs a disk job in the directory, and waits for it.
+    pub(super) async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Disk, &Directory) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let directory = self.directory.clone();
+        self.runtime()
+            .spawn(move |disk| work(disk, &directory))
+            .wait()
+            .await
+    }
+
+    /// Closes the log, and waits for the end of its last write.
+    pub(super) async fn close_log(&self) {
+        self.group.borrow_mut().close();
+        until(|| (!self.group.borrow().is_writing()).then_some(())).await;
+    }
+}

@@ -1,0 +1,51 @@
+//! What a follower tells its account, as a serving stream does in each turn.
+
+use std::rc::Rc;
+
+use crate::api::Storage;
+use crate::contents::Contents;
+use crate::runtime::Share;
+use crate::services::{Account, Scopes};
+use crate::store::Fault;
+
+/// The part of a follower in the totals of its account and of the server.
+pub(super) struct Listing {
+    used: Scopes<Share>,
+}
+
+impl Listing {
+    pub(super) fn new(account: &Account, storage: Storage) -> Self {
+        Self {
+            used: account.used_shares(storage),
+        }
+    }
+
+    /// Shows the configuration and the state of the contents.
+    pub(super) async fn show(
+        &self,
+        contents: &mut Contents,
+        account: &Account,
+    ) -> Result<(), Fault> {
+        let state = contents.state().await?;
+        self.used.set(state.bytes);
+        contents.count_state();
+        let config = contents.config();
+        let listed = account
+            .streams()
+            .get(&config.name)
+            .map(|it| (it.task, Rc::ptr_eq(&it.config, config), it.summary.clone()));
+        if let Some((task, is_known, summary)) = listed {
+            summary.borrow_mut().state = state;
+            summary.borrow_mut().created = contents.created();
+            if !is_known {
+                account.list(task, config.clone(), summary);
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the totals to the stream, which starts to serve.
+    pub(super) fn hand_over(&self) {
+        self.used.set(0);
+    }
+}

@@ -1,0 +1,126 @@
+//! The requests for records that replicas send each other, and their answers.
+
+use crate::format::{Checkpoint, Lineage, Reader, Runs, put_all, put_bytes};
+
+/// Reason for a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Any replica may supply the records.
+    Healing = 0,
+    /// A leader supplies the records, and a snapshot with the last of them.
+    CatchUp = 1,
+}
+
+/// What an answer repeats of its request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Label {
+    pub(super) purpose: Purpose,
+    /// Random number that tells the answers to this request from late ones.
+    pub(super) nonce: u64,
+    /// Whether the answer may have a whole segment. Otherwise it has all or nothing of a few bytes.
+    pub(super) is_large: bool,
+}
+
+/// A request for records. Without any, it asks only for the state of the receiver.
+pub(super) struct Fetch {
+    pub(super) label: Label,
+    /// Whether the stream grows faster than the sender catches up.
+    pub(super) is_losing: bool,
+    pub(super) wanted: Runs,
+}
+
+/// The committed state of a replica, with the first of the wanted records that it has.
+pub(super) struct Supply<'a> {
+    pub(super) label: Label,
+    pub(super) place: Checkpoint,
+    pub(super) lineage: Lineage,
+    /// The present term of the sender.
+    pub(super) term: u64,
+    /// The last sequence.
+    pub(super) mark: u64,
+    /// The size of all messages in bytes.
+    pub(super) bytes: u64,
+    pub(super) is_serving: bool,
+    /// Whether its log has further entries.
+    pub(super) has_unapplied: bool,
+    /// Whether it has none of the wanted records beyond these.
+    pub(super) is_complete: bool,
+    /// For a complete catch-up: a journal with the whole state.
+    pub(super) snapshot: &'a [u8],
+    pub(super) records: &'a [u8],
+}
+
+/// A decoded message.
+pub(super) enum Mail<'a> {
+    Fetch(Fetch),
+    Supply(Supply<'a>),
+}
+
+impl Label {
+    fn encode(self, is_supply: bool) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_all(
+            &mut out,
+            &[
+                2 * u64::from(is_supply) + self.purpose as u64,
+                self.nonce,
+                self.is_large.into(),
+            ],
+        );
+        out
+    }
+}
+
+impl Fetch {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = self.label.encode(false);
+        out.push(self.is_losing.into());
+        self.wanted.encode(&mut out);
+        out
+    }
+}
+
+impl Supply<'_> {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = self.label.encode(true);
+        self.place.encode(&mut out);
+        self.lineage.encode(&mut out);
+        put_all(&mut out, &[self.term, self.mark, self.bytes]);
+        out.extend([self.is_serving, self.has_unapplied, self.is_complete].map(u8::from));
+        put_bytes(&mut out, self.snapshot);
+        out.extend_from_slice(self.records);
+        out
+    }
+}
+
+impl<'a> Mail<'a> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let reader = &mut Reader(bytes);
+        let kind = reader.number()?;
+        let label = Label {
+            purpose: [Purpose::Healing, Purpose::CatchUp][kind as usize % 2],
+            nonce: reader.number()?,
+            is_large: reader.flag()?,
+        };
+        Some(match kind / 2 {
+            0 => Self::Fetch(Fetch {
+                label,
+                is_losing: reader.flag()?,
+                wanted: Runs::decode(reader)?,
+            }),
+            _ => Self::Supply(Supply {
+                label,
+                place: Checkpoint::decode(reader)?,
+                lineage: Lineage::decode(reader)?,
+                term: reader.number()?,
+                mark: reader.number()?,
+                bytes: reader.count()?,
+                is_serving: reader.flag()?,
+                has_unapplied: reader.flag()?,
+                is_complete: reader.flag()?,
+                snapshot: reader.bytes()?,
+                records: reader.0,
+            }),
+        })
+    }
+}

@@ -1,0 +1,389 @@
+//! The turns of a replica, which drives its stream. REPLICATION.md in this crate explains it.
+//!
+//! The stream has turns of its own only during a reign. At all other times, the replica changes its
+//! contents directly. After any [`Setback`], it loads the last checkpoint and applies the log
+//! again.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `loading.rs` | founding and recovery |
+//! | `catch_up.rs`, `healing.rs` | getting a snapshot, and getting single records |
+//! | `fetcher.rs`, `supplier.rs`, `mail.rs` | the requests and answers for both |
+//! | `listing.rs` | a follower in its account |
+
+mod catch_up;
+mod fetcher;
+mod healing;
+mod home;
+mod listing;
+mod loading;
+mod mail;
+mod supplier;
+
+use std::pin::pin;
+
+use self::catch_up::CatchUp;
+use self::healing::Healing;
+use self::home::Home;
+use self::listing::Listing;
+use self::loading::Loading;
+use self::mail::{Fetch, Mail, Purpose};
+use crate::api::SECOND;
+use crate::files::{Directory, staging};
+use crate::format::Journal;
+use crate::group::SharedGroup;
+use crate::interface::{Member, Nanos, Rule};
+use crate::replicator::{Replicator, Setback};
+use crate::runtime::{NEVER, catch_panic};
+use crate::stream::{Command, Item, Stream, Timers};
+
+/// Longest time for which a leader takes no input while it waits for a catch-up that loses ground.
+const DELAY_MAX: Nanos = SECOND / 2;
+
+/// How far the contents of a replica can be used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The files must be read.
+    Unloaded,
+    /// The contents have what the files have, which may be nothing.
+    Loaded,
+    /// The files do not fit the log, so the contents are empty until a catch-up.
+    Mismatched,
+    /// The replica does nothing until the server restarts.
+    Failed,
+}
+
+/// The owner of a [`Group`](crate::group::Group).
+pub(crate) struct Replica {
+    home: Home,
+    state: State,
+    loading: Loading,
+    listing: Listing,
+    healing: Option<Healing>,
+    catch_up: Option<CatchUp>,
+    /// Whether the directory may have staged segments.
+    may_have_staged: bool,
+    /// Time until which a leader takes no input, or 0.
+    delayed_until: Nanos,
+    timers: Timers,
+    /// When the replica needs a turn without new input.
+    timer: Nanos,
+}
+
+impl Replica {
+    /// Makes a new stream with this directory the replica of a closed group.
+    pub(crate) fn new(
+        stream: &mut Stream,
+        group: SharedGroup,
+        directory: Directory,
+        is_founder: bool,
+    ) -> Self {
+        let account = stream.account().clone();
+        stream.replicate(Replicator::new(
+            account.services().clone(),
+            group.clone(),
+            directory.salt(),
+        ));
+        Self {
+            listing: Listing::new(&account, stream.contents().config().storage),
+            home: Home {
+                account,
+                group,
+                directory,
+            },
+            state: State::Unloaded,
+            loading: Loading::new(is_founder),
+            healing: None,
+            catch_up: None,
+            may_have_staged: true,
+            delayed_until: 0,
+            timers: Timers::default(),
+            timer: 0,
+        }
+    }
+
+    pub(crate) fn next_timer(&self) -> Nanos {
+        self.timer
+    }
+
+    /// Does all that is due as the leader or as a follower.
+    pub(crate) async fn turn(&mut self, stream: &mut Stream) {
+        self.timer = NEVER;
+        let result = catch_panic(pin!(async {
+            if let Err(setback) = self.work(stream).await {
+                self.fall_back(setback, stream).await;
+            }
+        }))
+        .await;
+        let mut group = self.home.group.borrow_mut();
+        if let Err(panic) = result {
+            group.fail(panic.to_string());
+            stream.contain(panic);
+        }
+        let failure = group.failure().map(str::to_owned);
+        let replicator = stream.replicator();
+        group.condition().is_ready = self.state == State::Loaded
+            && replicator.holes().is_empty()
+            && self.home.account.is_enabled();
+        if stream.has_ended() {
+            group.close();
+        }
+        drop(group);
+        if let Some(reason) = failure.filter(|_| self.state != State::Failed) {
+            stream.resign(None);
+            stream.go_offline(reason);
+            self.forget(State::Failed, stream);
+            self.timer = 0;
+        }
+    }
+
+    async fn work(&mut self, stream: &mut Stream) -> Result<(), Setback> {
+        if stream.replicator().leads() {
+            return self.lead(stream).await;
+        }
+        if !drop_input(stream) || self.home.group.borrow().failure().is_some() {
+            return Ok(());
+        }
+        if self.state == State::Unloaded {
+            if self.home.now() < self.loading.due() {
+                self.timer = self.loading.due();
+                return Ok(());
+            }
+            let (contents, replicator) = stream.replica_parts();
+            self.loading.load(contents, replicator, &self.home).await?;
+            self.state = State::Loaded;
+        }
+        self.follow(stream).await?;
+        self.handle_mail(stream).await?;
+        self.try_to_lead(stream).await?;
+        if !stream.replicator().leads() {
+            self.fetch(stream).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the stream its turn, and ends its reign if the group steps down.
+    async fn lead(&mut self, stream: &mut Stream) -> Result<(), Setback> {
+        let may_serve = self.home.group.borrow().may_serve();
+        if self.delayed_until <= self.home.now() || !may_serve {
+            self.delayed_until = 0;
+            stream.turn().await;
+        }
+        if let Some(reason) = stream
+            .health()
+            .failure()
+            .filter(|_| stream.replicator().leads())
+        {
+            // The stream has contained a panic.
+            self.home.group.borrow_mut().fail(reason.to_owned());
+            return Ok(());
+        } else if !may_serve {
+            stream.commit_everything().await;
+            stream.resign(None);
+        }
+        check_reign(stream)?;
+        self.handle_mail(stream).await?;
+        self.timer = if self.delayed_until > 0 {
+            self.delayed_until
+        } else {
+            stream.next_timer()
+        };
+        Ok(())
+    }
+
+    /// Applies the committed entries.
+    async fn follow(&mut self, stream: &mut Stream) -> Result<(), Setback> {
+        if self.home.group.borrow().is_closed() {
+            return Err(Setback::Outdated);
+        }
+        let (contents, replicator) = stream.replica_parts();
+        let applied = replicator.applied();
+        replicator.follow(contents).await?;
+        if replicator.applied() != applied {
+            self.timers.note_input(self.home.now());
+        } else if self.timers.take_rest(self.home.now()) {
+            contents.rest();
+        }
+        contents.forget_old_ids();
+        contents.free_space(&self.home.account).await;
+        self.listing.show(contents, &self.home.account).await?;
+        self.timer = replicator
+            .next_checkpoint(contents)
+            .min(contents.next_id_timer())
+            .min(self.timers.rest_at());
+        if self.may_have_staged
+            && self.catch_up.is_none()
+            && self.home.group.borrow().has_appended()
+        {
+            // Entries have ended the need for them, and no erasure would find them.
+            self.home.on_disk(staging::discard).await?;
+            self.may_have_staged = false;
+        }
+        Ok(())
+    }
+
+    /// Starts a reign if this replica is elected, and has each record that any replica has.
+    async fn try_to_lead(&mut self, stream: &mut Stream) -> Result<(), Setback> {
+        let (contents, replicator) = stream.replica_parts();
+        let is_whole = replicator.holes().is_empty()
+            || self
+                .healing
+                .as_ref()
+                .is_some_and(|it| it.is_hopeless(&self.home));
+        let is_draining = self.home.group.borrow_mut().condition().is_draining;
+        if is_whole && !is_draining && replicator.begin_reign(contents).await? && drop_input(stream)
+        {
+            self.healing = None;
+            self.catch_up = None;
+            self.listing.hand_over();
+            stream.lead();
+            self.timer = 0;
+        }
+        Ok(())
+    }
+
+    /// Asks other replicas for what this one lacks.
+    async fn fetch(&mut self, stream: &mut Stream) -> Result<(), Setback> {
+        let home = &self.home;
+        let (contents, replicator) = stream.replica_parts();
+        let holes = replicator.holes();
+        if holes.is_empty() {
+            self.healing = None;
+        } else {
+            let healing = self.healing.get_or_insert_with(|| {
+                home.runtime().reach(Rule::Hole);
+                log::warn!(
+                    "{} lacks {} message(s), and asks the other replicas",
+                    contents.name(),
+                    holes.count()
+                );
+                Healing::new(home)
+            });
+            self.timer = self.timer.min(healing.advance(holes, home));
+        }
+        let is_full = home.group.borrow_mut().condition().missing_bytes > 0;
+        let needs_snapshot =
+            self.state == State::Mismatched || is_full || home.group.borrow().is_behind();
+        if !needs_snapshot || home.group.borrow().leading_member().is_none() {
+            self.catch_up = None;
+        } else if self.catch_up.is_none() {
+            self.may_have_staged = true;
+            self.catch_up = Some(CatchUp::start(contents.store().last(), home).await?);
+        }
+        if let Some(catch_up) = &mut self.catch_up {
+            self.timer = self.timer.min(catch_up.advance(home));
+        }
+        Ok(())
+    }
+
+    async fn handle_mail(&mut self, stream: &mut Stream) -> Result<(), Setback> {
+        let all = self.home.group.borrow_mut().take_mail();
+        for (member, bytes) in all {
+            let supply = match Mail::decode(&bytes) {
+                Some(Mail::Supply(supply)) => supply,
+                Some(Mail::Fetch(fetch)) => {
+                    self.supply(member, &fetch, stream).await?;
+                    continue;
+                }
+                None => continue,
+            };
+            let (contents, replicator) = stream.replica_parts();
+            match (supply.label.purpose, &mut self.healing, &mut self.catch_up) {
+                (Purpose::Healing, Some(it), _) => {
+                    it.receive(member, &supply, contents, replicator, &self.home)
+                        .await?
+                }
+                (Purpose::CatchUp, _, Some(it)) => {
+                    it.receive(member, &supply, contents, replicator, &self.home)
+                        .await?
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a request for records.
+    async fn supply(
+        &mut self,
+        member: Member,
+        fetch: &Fetch,
+        stream: &mut Stream,
+    ) -> Result<(), Setback> {
+        if !fetch.wanted.is_empty() {
+            stream.commit_everything().await;
+            check_reign(stream)?;
+        }
+        let (contents, replicator) = stream.replica_parts();
+        if let Some(answer) = supplier::answer(fetch, contents, replicator, &self.home).await? {
+            self.home.group.borrow_mut().send_mail(member, answer);
+        }
+        if fetch.is_losing && fetch.label.is_large && self.delayed_until == 0 && replicator.leads()
+        {
+            self.home.runtime().reach(Rule::DelayedRounds);
+            self.delayed_until = self.home.now() + DELAY_MAX;
+        }
+        Ok(())
+    }
+
+    /// Gives up the contents, and plans how the replica gets new ones.
+    async fn fall_back(&mut self, setback: Setback, stream: &mut Stream) {
+        stream.resign(None);
+        self.home.group.borrow_mut().condition().is_ready = false;
+        let (contents, replicator) = stream.replica_parts();
+        replicator.take_setback();
+        // The files must be at rest before they are read, whatever becomes of the running jobs.
+        while replicator.await_disk(contents).await.is_err() {}
+        let mut state = State::Unloaded;
+        match setback {
+            Setback::Outdated => {}
+            Setback::Fault(fault) => {
+                log::error!("{} reads its files again: {fault}", contents.name());
+                self.loading.note_fault(&fault, self.home.now());
+            }
+            Setback::Mismatch => {
+                log::error!(
+                    "{} differs from its leader, and fetches all messages again",
+                    contents.name()
+                );
+                self.home.runtime().reach(Rule::Mismatch);
+                state = State::Mismatched;
+            }
+            Setback::UnknownEntry => self
+                .home
+                .group
+                .borrow_mut()
+                .fail("its leader has sent an unknown entry".to_owned()),
+        }
+        self.forget(state, stream);
+        self.timer = 0;
+    }
+
+    fn forget(&mut self, state: State, stream: &mut Stream) {
+        let (contents, replicator) = stream.replica_parts();
+        contents.forget_messages();
+        replicator.resume(Journal::default(), contents);
+        self.state = state;
+        self.healing = None;
+        self.catch_up = None;
+    }
+}
+
+/// Fails if the reign of the stream has just ended.
+fn check_reign(stream: &mut Stream) -> Result<(), Setback> {
+    stream.replica_parts().1.take_setback().map_or(Ok(()), Err)
+}
+
+/// Drops the input of a follower, which only the leader answers. Returns `false` if the server
+/// stops.
+fn drop_input(stream: &mut Stream) -> bool {
+    let mut items = stream.mailbox().take();
+    stream.mailbox().set_taken(0);
+    if items
+        .drain()
+        .any(|it| matches!(it, Item::Command(it) if matches!(*it, Command::Stop)))
+    {
+        stream.end();
+    }
+    !stream.has_ended()
+}

@@ -1,0 +1,165 @@
+//! The *checkpoints* of a replica, which are its only commits to the segments and the journal.
+//!
+//! Between two of them, the log has all changes, and new records stay in memory. A round therefore
+//! needs one disk job on each member.
+
+use std::rc::Rc;
+
+use crate::api::SECOND;
+use crate::commit::{JOURNAL_BYTES_MIN, Tail};
+use crate::contents::Contents;
+use crate::files::{Commit, CommitError};
+use crate::format::{Checkpoint, Ledger, PAGE_BYTES, SEGMENT_BYTES, Version};
+use crate::group::SharedGroup;
+use crate::interface::{Mutant, Nanos, Rule};
+use crate::runtime::{Job, NEVER};
+use crate::services::Services;
+use crate::store::Fault;
+
+/// Time within which an entry reaches a checkpoint.
+const DELAY: Nanos = 60 * SECOND;
+
+/// A checkpoint that has run.
+struct Outcome {
+    commit: Commit,
+    place: Checkpoint,
+    result: Result<(), CommitError>,
+    was_full: bool,
+}
+
+/// The schedule of the checkpoints, and the one that runs.
+pub(super) struct Checkpoints {
+    services: Rc<Services>,
+    group: SharedGroup,
+    /// The end of the journal. After a recovery it is empty, so that a snapshot follows.
+    tail: Tail,
+    snapshot_length: u64,
+    /// Time of the next checkpoint, or [`NEVER`] if the last one has all applied entries.
+    due: Nanos,
+    job: Option<Job<Outcome>>,
+}
+
+impl Checkpoints {
+    pub(super) fn new(services: Rc<Services>, group: SharedGroup) -> Self {
+        Self {
+            services,
+            group,
+            tail: Tail::default(),
+            snapshot_length: 0,
+            due: NEVER,
+            job: None,
+        }
+    }
+
+    /// Starts again behind a recovery. No checkpoint may run.
+    pub(super) fn restart(&mut self) {
+        self.tail = Tail::default();
+        self.due = NEVER;
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Returns whether entries have been applied since the last checkpoint.
+    pub(super) fn has_changes(&self) -> bool {
+        self.due != NEVER
+    }
+
+    /// Notes a change for the next checkpoint.
+    pub(super) fn note_change(&mut self, is_urgent: bool) {
+        self.due = self.due.min(if is_urgent {
+            0
+        } else {
+            self.services.runtime().now() + DELAY
+        });
+    }
+
+    /// Returns when the next checkpoint is due.
+    pub(super) fn due(&self, contents: &Contents) -> Nanos {
+        let group = self.group.borrow();
+        let is_long = group.unsaved_bytes() >= contents.runtime().scaled(SEGMENT_BYTES) as u64
+            || group.is_crowded();
+        if self.is_running() {
+            NEVER
+        } else if contents.store().wants_space() || (is_long && self.has_changes()) {
+            0
+        } else {
+            self.due
+        }
+    }
+
+    /// Takes the records and the work on the space for a checkpoint, unless there is nothing to do.
+    pub(super) fn plan(&self, contents: &mut Contents) -> Option<Commit> {
+        let mut commit = contents.take_records(false)?;
+        let has_room =
+            !self.services.is_disk_full() && self.group.borrow_mut().condition().missing_bytes == 0;
+        (contents.plan_space(&mut commit, has_room) || self.has_changes()).then_some(commit)
+    }
+
+    /// Runs a planned checkpoint. The `ledger` must have the state that the contents had for its
+    /// plan.
+    pub(super) fn start(&mut self, mut commit: Commit, ledger: &mut Ledger) {
+        let runtime = self.services.runtime();
+        let length_max =
+            2 * self.snapshot_length + runtime.scaled(JOURNAL_BYTES_MIN).max(2 * PAGE_BYTES) as u64;
+        let is_snapshot = !(1..=length_max).contains(&self.tail.length());
+        if is_snapshot {
+            self.tail = Tail::default();
+        }
+        commit.journal = Some(self.tail.append(
+            &ledger.take_batch(is_snapshot),
+            Version::Three,
+            commit.directory.salt(),
+        ));
+        if is_snapshot {
+            self.snapshot_length = self.tail.length();
+        }
+        let place = ledger.place().clone();
+        let mut group = self.group.borrow_mut();
+        if runtime.has_mutant(Mutant::LogBeforeJournal) {
+            group.note_checkpoint(&place);
+        }
+        group.condition().writing_since = Some(runtime.now());
+        self.due = NEVER;
+        self.job = Some(runtime.spawn(move |disk| {
+            let (result, was_full) = commit.run(disk);
+            Outcome {
+                commit,
+                place,
+                result,
+                was_full,
+            }
+        }));
+    }
+
+    /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
+    /// After an error, the contents must be loaded again.
+    pub(super) fn poll(&mut self, contents: &mut Contents) -> Result<bool, Fault> {
+        let runtime = self.services.runtime();
+        if let Some(outcome) = self.job.as_ref().and_then(Job::take) {
+            self.job = None;
+            let mut group = self.group.borrow_mut();
+            group.condition().writing_since = None;
+            if outcome.was_full {
+                self.services.set_disk_full(true, &contents.config().name);
+            }
+            runtime.reach(if outcome.result.is_ok() {
+                Rule::Checkpoint
+            } else {
+                Rule::FailedCheckpoint
+            });
+            outcome.result.map_err(|error| Fault::Disk(error.into()))?;
+            if let Some(length) = outcome.commit.compacted_length {
+                self.tail = Tail::new(1, length);
+            }
+            group.note_checkpoint(&outcome.place);
+            contents.confirm_commit(outcome.commit);
+        }
+        let work = contents
+            .poll_work()
+            .transpose()
+            .map_err(|error| Fault::Disk(error.into()))?;
+        Ok(work.is_some() && !self.is_running())
+    }
+}

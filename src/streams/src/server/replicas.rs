@@ -1,0 +1,102 @@
+//! Starting the replicas of a member, passing their input on, and reporting their state.
+
+use gnatsd_core::quote::Printable;
+
+use super::Streams;
+use super::worker::{Driver, Worker};
+use crate::api::StreamConfig;
+use crate::files::{Directory, StreamDefinition};
+use crate::group::group_of;
+use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, Rule};
+use crate::replica::Replica;
+use crate::stream::Stream;
+
+impl Streams {
+    pub(super) fn handle_group_input(&mut self, input: GroupInput) {
+        match input {
+            GroupInput::Assign(assignment) => {
+                if self.groups.find(assignment.group).is_none()
+                    && let Err(reason) = self.add_replica(&assignment)
+                {
+                    log::error!(
+                        "JetStream cannot keep a replica of the group {:016x}: {}",
+                        assignment.group,
+                        Printable(reason.as_bytes())
+                    );
+                }
+                self.groups
+                    .change(assignment.group, |it| it.assign(assignment.members));
+            }
+            GroupInput::Frame(frame) => {
+                if let Some(id) = group_of(&frame.bytes) {
+                    self.groups.change(id, |it| it.receive(&frame));
+                }
+            }
+            GroupInput::StepDown(id, preferred) => self
+                .groups
+                .change(id, |it| it.step_down(preferred.as_deref())),
+        }
+    }
+
+    fn add_replica(&mut self, assignment: &Assignment) -> Result<(), String> {
+        if self.phase > Phase::Running || !self.start.has_loaded() || self.start.has_failed() {
+            return Err("the streams are not running".to_owned());
+        }
+        let config: StreamConfig =
+            serde_json::from_value(assignment.config.clone()).map_err(|it| it.to_string())?;
+        let account = self
+            .accounts
+            .find_or_add(&assignment.account, &self.services);
+        if account.streams().contains_key(&config.name) {
+            return Err(format!("another stream has the name {}", config.name));
+        }
+        let runtime = self.services.runtime();
+        let task = runtime.next_id();
+        let directory = Directory::of_replica(account.name(), &config.name, assignment.group);
+        let group = self
+            .groups
+            .add(assignment.group, task, directory.clone(), runtime);
+        let definition = StreamDefinition {
+            account: account.name().to_owned(),
+            created: runtime.time_of_day(),
+            is_restored: false,
+            config,
+        };
+        self.tasks.spawn(task, |mailbox| {
+            let mut stream = Stream::new(mailbox, account, definition, Some(directory.clone()));
+            let replica = Replica::new(&mut stream, group, directory, assignment.is_founder);
+            Worker::new(stream, Some(Driver::Replica(replica.into()))).turn()
+        });
+        self.tasks.mark_replica(task);
+        Ok(())
+    }
+
+    /// Returns the state of this member's replica of a group.
+    pub fn replica(&self, group: u64) -> Option<ReplicaStatus> {
+        let (task, group) = self.groups.find(group)?;
+        let mut status = group.borrow().status();
+        if let Some(replicator) = self.tasks.stream(task).map(Stream::replicator) {
+            status.applied = replicator
+                .applied()
+                .filter(|_| replicator.holes().is_empty());
+        }
+        Some(status)
+    }
+
+    /// Returns a checksum of a replica's state without its records. It is equal on all members with
+    /// the same [`ReplicaStatus::applied`].
+    pub fn replica_digest(&self, group: u64) -> Option<u32> {
+        Some(
+            self.tasks
+                .stream(self.groups.find(group)?.0)?
+                .replicator()
+                .ledger()
+                .digest(),
+        )
+    }
+
+    /// Returns how often the groups of this member have had an event since the start.
+    pub fn reached(&self, rule: Rule) -> u64 {
+        self.services.runtime().reached(rule)
+    }
+}
