@@ -6,8 +6,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   server > replica, restore > stream > replicator > contents > consumer, go_format >
-//!   commit, group, store > services > files > api > links, subjects >
+//!   fuzzing, server > replica, restore > stream > replicator > contents >
+//!   consumer, go_format > commit, group, store > services > files > api > links, subjects >
 //!   format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
@@ -18,6 +18,7 @@ mod consumer;
 mod contents;
 mod files;
 mod format;
+pub mod fuzzing;
 mod go_format;
 mod group;
 pub mod interface;
@@ -34,6 +35,5 @@ mod stream;
 mod subjects;
 
 pub use files::{Check, check, rename_account};
-pub use go_format::fuzzing;
 pub use group::pledge_in;
 pub use server::Streams;

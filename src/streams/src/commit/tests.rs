@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use super::*;
 use crate::files::Directory;
 use crate::interface::{LinkCommand, Nanos};
-use crate::services::test_support::account;
+use crate::services::test_support::account_on;
 
 const RECORDS: Unwritten = Unwritten {
     record_bytes: 100,
@@ -20,7 +20,7 @@ const RECORDS: Unwritten = Unwritten {
 
 /// Returns the committer of a stream in files whose last sequence is 0.
 fn committer() -> Committer {
-    let mut committer = Committer::new(account(), "S", 0);
+    let mut committer = Committer::new(account_on("test", 1), "S", 0);
     let journal = Journal {
         number: 1,
         length: 100,

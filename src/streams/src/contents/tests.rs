@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::files::{self, Builder, JournalWrite, ROOT, StreamDefinition, Trust};
-use crate::services::test_support::{account, run};
+use crate::services::test_support::{account_on, run};
 use crate::simulated::SimulatedDisk;
 
 async fn recovered(account: &Account, disk: &SimulatedDisk, directory: &Directory) -> Contents {
@@ -47,7 +47,7 @@ fn write(contents: &mut Contents, disk: &SimulatedDisk, has_journal: bool) {
 
 #[test]
 fn recovery_rebuilds_the_contents_without_any_link() {
-    let account = account();
+    let account = account_on("test", 1);
     let links = account.services().links();
     links.end();
     let disk = SimulatedDisk::new(1);

@@ -5,7 +5,9 @@ use std::io;
 use super::aside::ASIDE;
 use super::blocks::read_file;
 use super::directory::{Directory, SegmentName, TEMPORARY};
-use super::replica::{next_number, remove_if_present, replace_via, segments, write_journal};
+use super::replica::{
+    has_journal, next_number, remove_if_present, replace_via, segments, write_journal,
+};
 use crate::format::{FileKind, Journal, Revision, Runs, SegmentIndex, Version};
 use crate::interface::Disk;
 
@@ -98,6 +100,11 @@ pub(crate) fn install(
     for name in old.iter().filter(|_| !keeps_old) {
         let path = directory.segment(*name);
         remove_if_present(disk, &directory.index(*name))?;
+        if !has_journal(disk, directory) {
+            // An interrupted first catch-up has left it, and a later erasure would not find a copy.
+            disk.remove(&path)?;
+            continue;
+        }
         disk.rename(
             &path,
             &format!(

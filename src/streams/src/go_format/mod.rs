@@ -18,7 +18,7 @@ mod block;
 mod build;
 mod content;
 mod feeds;
-pub mod fuzzing;
+pub(crate) mod fuzzing;
 mod go_stream;
 mod import;
 mod index;

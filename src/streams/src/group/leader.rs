@@ -60,6 +60,17 @@ pub(super) struct Leader {
     seating: Seating,
 }
 
+/// Returns whether the group has a working majority only after the catch-up of a voter.
+fn needs_catch_up(node: &Node, peers: &Peers) -> bool {
+    let is_behind = |seat: &Seat| node.matched(seat.replica) < node.entries().start().index;
+    node.members()
+        .voters()
+        .any(|it| peers.has_room(it) && is_behind(it))
+        && !node
+            .members()
+            .has_majority(|it| peers.is_working(it) && !is_behind(it))
+}
+
 impl Leader {
     pub(super) fn new(term: u64, now: Nanos) -> Self {
         Self {
@@ -156,6 +167,12 @@ impl Leader {
     ) {
         self.advance_phase(node, peers, wanted, runtime);
         self.end_round(node, runtime);
+        if self.is_stalled(runtime.now()) && needs_catch_up(node, peers) {
+            // The stream cannot supply a committed state while its contents have the changes of the
+            // round.
+            runtime.reach(Rule::RoundNeedsCatchUp);
+            self.set_reign(0);
+        }
         // Each entry is then committed by the voters that it was proposed to.
         let is_quiet = |node: &Node| node.settled() == node.last();
         if self.may_serve()

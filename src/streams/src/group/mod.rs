@@ -11,11 +11,14 @@
 
 mod entries;
 mod frames;
+pub(crate) mod fuzzing;
 mod leader;
 mod log;
 mod node;
 mod peers;
 mod seating;
+#[cfg(test)]
+mod tests;
 mod writes;
 
 use std::cell::RefCell;
@@ -105,7 +108,7 @@ pub(crate) struct Group {
     mail: BTreeMap<(u8, Member), Bytes>,
     frames: Vec<Frame>,
     /// What the owner could know at the last [`take_news`](Self::take_news).
-    known: ([u64; 4], [bool; 9]),
+    known: ([u64; 4], [bool; 10]),
 }
 
 /// The calls of the server.
@@ -385,6 +388,7 @@ impl Group {
             self.needed_index,
         ];
         let flags = [
+            self.is_leader(),
             self.may_serve(),
             self.is_round_over(),
             self.is_closed(),

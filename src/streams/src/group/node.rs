@@ -262,6 +262,12 @@ impl Node {
             MessageType::MsgHeartbeat if message.commit > self.last() => {
                 return Err(Contradiction::Forgotten);
             }
+            MessageType::MsgHeartbeat
+                if message.reject_hint != 0
+                    && ![0, message.reject_hint].contains(&self.fingerprint(message.commit)) =>
+            {
+                return Err(Contradiction::Diverged);
+            }
             MessageType::MsgAppend if self.contradicts(&message) => {
                 return Err(Contradiction::Diverged);
             }
@@ -291,6 +297,19 @@ impl Node {
         // The only error is an answer from a replica that has left the group.
         let _ = self.raw.step(message);
         Ok(())
+    }
+
+    /// Returns a hash of the first bytes of an entry, which name its reign, or 0 if the entry is
+    /// gone. A restored volume can vote twice in a term, and two entries can then have one index
+    /// and one term.
+    fn fingerprint(&self, index: u64) -> u64 {
+        let entry = self
+            .entries()
+            .get(index)
+            .filter(|it| it.entry_type == EntryType::EntryNormal);
+        entry.map_or(0, |it| {
+            crc32fast::hash(&it.data[..it.data.len().min(32)]).into()
+        })
     }
 
     /// Returns whether an append has another term for a committed index.
@@ -401,7 +420,11 @@ impl Node {
     }
 
     fn send(&mut self, messages: Vec<Message>) {
-        for message in messages {
+        for mut message in messages {
+            if message.msg_type == MessageType::MsgHeartbeat {
+                // The library does not use this field of a heartbeat.
+                message.reject_hint = self.fingerprint(message.commit);
+            }
             // Each answer to a read lets the library repeat its probe, with all of its entries.
             let is_probe = !message.entries.is_empty()
                 && self

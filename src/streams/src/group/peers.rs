@@ -84,10 +84,14 @@ impl Peers {
             > others().count()
     }
 
-    /// Returns whether a replica would be a good leader.
-    pub(super) fn is_fit(&self, seat: &Seat, members: &Membership) -> bool {
+    /// Returns whether a replica is heard, and has named no trouble.
+    pub(super) fn is_working(&self, seat: &Seat) -> bool {
         self.at(seat)
             .is_some_and(|it| it.sender.is_fit && it.sender.has_room)
-            && !self.has_wrong_clock(seat, members)
+    }
+
+    /// Returns whether a replica would be a good leader.
+    pub(super) fn is_fit(&self, seat: &Seat, members: &Membership) -> bool {
+        self.is_working(seat) && !self.has_wrong_clock(seat, members)
     }
 }

@@ -37,6 +37,8 @@ rules! {
     SlowDisk,
     /// A round takes so long that the stream refuses a backlog.
     Stalled,
+    /// A leader gives up its round, because a majority needs a voter that is behind.
+    RoundNeedsCatchUp,
     /// A replica joins its group.
     AddLearner,
     /// A learner becomes a voter.

@@ -13,6 +13,7 @@
 
 mod catch_up;
 mod fetcher;
+pub(crate) mod fuzzing;
 mod healing;
 mod home;
 mod listing;
@@ -195,6 +196,8 @@ impl Replica {
     async fn follow(&mut self, stream: &mut Stream) -> Result<(), Setback> {
         if self.home.group.borrow().is_closed() {
             return Err(Setback::Outdated);
+        } else if self.state == State::Mismatched && self.home.group.borrow().is_leader() {
+            return Err(std::io::Error::other("it is elected before its catch-up").into());
         }
         let (contents, replicator) = stream.replica_parts();
         let applied = replicator.applied();

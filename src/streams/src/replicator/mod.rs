@@ -155,7 +155,14 @@ impl Replicator {
     ) -> Result<Applied, Setback> {
         let effects = Effects::decode(effects).ok_or(Setback::UnknownEntry)?;
         if effects.base != self.ledger.lineage().revision() {
-            return Err(Setback::Mismatch);
+            if !self.group.borrow().is_leader() {
+                return Err(Setback::Mismatch);
+            }
+            // A restored volume has split the history, and the state of the leader wins.
+            contents.runtime().reach(Rule::Mismatch);
+            log::error!("{} skips an entry from another history", contents.name());
+            self.checkpoints.note_change(true);
+            return Ok(Applied::Whole);
         }
         let records = decode_messages(effects.records, self.salt, contents.store().last())
             .ok_or(Setback::UnknownEntry)?;

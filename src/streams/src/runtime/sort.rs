@@ -48,12 +48,12 @@ impl Runtime {
 
 #[cfg(test)]
 mod tests {
-    use crate::services::test_support::{account, run};
+    use crate::services::test_support::{account_on, run};
     use crate::simulated::SimulatedDisk;
 
     #[test]
     fn wanted_places_are_sorted() {
-        let account = account();
+        let account = account_on("test", 1);
         let runtime = account.runtime();
         for wanted in [0..20_000, 0..1, 7000..13_000, 20_000..20_000] {
             let mut items = Vec::from_iter((0..20_000).map(|number| number * 7919 % 20_000));

@@ -7,7 +7,6 @@ mod name;
 mod post;
 mod quotas;
 mod receipts;
-#[cfg(test)]
 pub(crate) mod test_support;
 
 use std::cell::{Cell, Ref, RefCell};

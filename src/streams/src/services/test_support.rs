@@ -1,4 +1,4 @@
-//! An account and an executor for the unit tests of this crate.
+//! An account and an executor for the unit tests and fuzz targets of this crate.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -10,13 +10,14 @@ use crate::interface::{AccountLimits, Durability, Options, ServerLimits, Setup};
 use crate::runtime::Runtime;
 use crate::simulated::SimulatedDisk;
 
-/// Returns the account `A` of a server whose time is 0, and whose page cache is empty.
-pub(crate) fn account() -> Rc<Account> {
+/// Returns the account `A` of a server with this name and this [`Setup::size_divisor`]. Its
+/// time is 0, and its page cache is empty.
+pub(crate) fn account_on(server: &str, size_divisor: usize) -> Rc<Account> {
     let setup = Setup {
         disk: Arc::new(SimulatedDisk::new(1)),
-        seed: [1, 2, 3, 4],
-        server_name: "test".to_owned(),
-        size_divisor: 1,
+        seed: [1, 2, 3, crc32fast::hash(server.as_bytes()).into()],
+        server_name: server.to_owned(),
+        size_divisor,
         mutant: None,
     };
     let options = Options {

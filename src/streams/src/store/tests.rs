@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gnatsd_tiers::by_tier;
 
 use super::*;
-use crate::services::test_support::{account, run};
+use crate::services::test_support::{account_on, run};
 use crate::simulated::{Random, SimulatedDisk};
 use crate::subjects::Filter;
 
@@ -79,7 +79,7 @@ async fn compare_with_list(store: &mut Store, random: &mut Random) {
 #[test]
 fn searches_agree_with_a_list_while_subjects_come_and_go() {
     for seed in 1..=by_tier(4, 200) {
-        let account = account();
+        let account = account_on("test", 1);
         let mut store = Store::new(account.services(), None);
         store.configure(false, seed % 2 == 0);
         let mut random = Random::new(seed);
@@ -90,7 +90,7 @@ fn searches_agree_with_a_list_while_subjects_come_and_go() {
 
 #[test]
 fn search_for_few_scattered_keys_needs_no_pause() {
-    let account = account();
+    let account = account_on("test", 1);
     let runtime = account.runtime();
     let mut store = Store::new(account.services(), None);
     for number in 0..100_000 {

@@ -417,7 +417,8 @@ impl Cluster {
         let status = streams.replica(GROUP).unwrap_or_default();
         if status != machine.status {
             machine.server.note(format_args!("{status:?}"));
-            self.watch.check_status(&status, self.settings.size_divisor);
+            self.watch
+                .check_status(&machine.status, &status, self.settings.size_divisor);
             if let Some(index) = status
                 .applied
                 .filter(|it| machine.checked.replace(*it) != Some(*it))

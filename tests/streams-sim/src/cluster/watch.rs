@@ -24,13 +24,14 @@ pub(crate) struct Watch {
     pledges: BTreeMap<u64, Pledge>,
     /// The state that a replica has had at each index.
     digests: BTreeMap<u64, u32>,
-    largest_frame: usize,
+    /// Most bytes in one frame, or in one new entry of a leader.
+    largest_step: usize,
 }
 
 impl Watch {
     /// Notes a frame that has left its sender, and returns its pledge.
     pub(super) fn note_frame(&mut self, frame: &Frame) -> Option<Pledge> {
-        self.largest_frame = self.largest_frame.max(frame.bytes.len());
+        self.largest_step = self.largest_step.max(frame.bytes.len());
         let new = pledge_in(&frame.bytes)?;
         let known = self.pledges.entry(new.replica).or_default();
         if new.term > known.term {
@@ -63,27 +64,31 @@ impl Watch {
     }
 
     /// Checks a replica whose status has changed.
-    pub(super) fn check_status(&mut self, status: &ReplicaStatus, size_divisor: usize) {
-        assert_eq!(status.failure, None);
-        let members = BTreeSet::from_iter(
-            status
-                .seats
-                .iter()
-                .filter(|it| it.is_voter)
-                .map(|it| &it.member),
+    pub(super) fn check_status(
+        &mut self,
+        old: &ReplicaStatus,
+        status: &ReplicaStatus,
+        size_divisor: usize,
+    ) {
+        assert!(
+            status.failure.is_none(),
+            "a replica has failed: {:?}",
+            status.failure
         );
-        assert_eq!(
-            members.len(),
-            status.seats.iter().filter(|it| it.is_voter).count(),
-            "a member has two votes"
-        );
+        let members = BTreeSet::from_iter(status.seats.iter().map(|it| &it.member));
+        assert_eq!(members.len(), status.seats.len(), "a member has two seats");
         assert!(
             status.entries_in_flight <= 1,
             "several entries are in flight"
         );
-        let bytes_max = CACHED_BYTES_MAX / size_divisor + 4 * (self.largest_frame + 512);
+        if status.entries_in_flight > 0 {
+            self.largest_step = self
+                .largest_step
+                .max(status.cached_bytes.saturating_sub(old.cached_bytes) as usize);
+        }
+        let bytes_max = CACHED_BYTES_MAX / size_divisor + 4 * (self.largest_step + 512);
         assert!(
-            status.cached_bytes <= bytes_max as u64 || members.len() == 1,
+            status.cached_bytes <= bytes_max as u64,
             "entries take {} bytes",
             status.cached_bytes
         );

@@ -2,7 +2,7 @@
 
 use gnatsd_tiers::by_tier;
 
-use crate::{Shape, Summary, Tally, run, run_many};
+use crate::{Shape, Summary, Tally, run, run_many, unreached_rules};
 
 #[test]
 fn histories_keep_all_promises() {
@@ -47,11 +47,21 @@ fn histories_keep_all_promises() {
 }
 
 #[test]
+fn histories_of_groups_keep_all_promises() {
+    let summary = run_many(Shape::Group, 1..=by_tier(60, 2000), None, false, 3);
+    assert_eq!(summary.failures, []);
+    let unreached = unreached_rules(&summary.tally);
+    assert!(unreached.len() <= by_tier(12, 0), "{unreached:?}");
+}
+
+#[test]
 fn seed_repeats_its_history() {
     for seed in 1..=by_tier(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
-            run(Shape::Single, seed, None, false, tally).unwrap();
+            for shape in [Shape::Single, Shape::Group] {
+                run(shape, seed, None, false, tally).unwrap();
+            }
         }
         assert_eq!(tallies[0], tallies[1], "seed {seed}");
     }

@@ -32,6 +32,7 @@ mod quotas;
 mod recovery;
 mod remote_copies;
 mod remote_origins;
+mod replicas;
 mod resets;
 mod schedules;
 mod summaries;

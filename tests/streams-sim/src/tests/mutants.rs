@@ -2,7 +2,7 @@
 
 use gnatsd_streams::interface::Mutant;
 
-use crate::{MUTANTS, Shape, Tally, run};
+use crate::{GROUP_MUTANTS, MUTANTS, Shape, Tally, run};
 
 /// Highest seed by which a mutant must be found.
 const SEED_MAX: u64 = 2000;
@@ -13,7 +13,12 @@ const SEED_MAX: u64 = 2000;
 /// test slow, enter the seed that it prints.
 #[track_caller]
 fn assert_found(mutant: Mutant, known: u64) {
-    let fails = |seed, mutant| run(Shape::Single, seed, mutant, false, &mut Tally::new()).is_err();
+    let shape = if MUTANTS.contains(&mutant) {
+        Shape::Single
+    } else {
+        Shape::Group
+    };
+    let fails = |seed, mutant| run(shape, seed, mutant, false, &mut Tally::new()).is_err();
     let mut seeds = (known..=SEED_MAX).chain(1..known);
     let seed = seeds.find(|seed| fails(*seed, Some(mutant)) && !fails(*seed, None));
     println!(
@@ -25,7 +30,7 @@ fn assert_found(mutant: Mutant, known: u64) {
 #[test]
 fn each_mutant_has_a_test() {
     let tests = include_str!("mutants.rs");
-    for mutant in MUTANTS {
+    for mutant in MUTANTS.into_iter().chain(GROUP_MUTANTS) {
         let call = format!("assert_found(Mutant::{mutant:?},");
         assert!(tests.contains(&call), "{mutant:?}");
     }
@@ -134,4 +139,114 @@ fn loss_ends_deliveries_is_found() {
 #[test]
 fn unlimited_state_is_found() {
     assert_found(Mutant::UnlimitedState, 8);
+}
+
+#[test]
+fn release_after_local_sync_is_found() {
+    assert_found(Mutant::ReleaseAfterLocalSync, 2);
+}
+
+#[test]
+fn read_without_round_is_found() {
+    assert_found(Mutant::ReadWithoutRound, 10);
+}
+
+#[test]
+fn read_joins_round_is_found() {
+    assert_found(Mutant::ReadJoinsRound, 10);
+}
+
+#[test]
+fn error_when_deposed_is_found() {
+    assert_found(Mutant::ErrorWhenDeposed, 16);
+}
+
+#[test]
+fn disk_sends_output_is_found() {
+    assert_found(Mutant::DiskSendsOutput, 1);
+}
+
+#[test]
+fn unsynced_vote_is_found() {
+    assert_found(Mutant::UnsyncedVote, 30);
+}
+
+#[test]
+fn answer_overtakes_write_is_found() {
+    assert_found(Mutant::AnswerOvertakesWrite, 16);
+}
+
+#[test]
+fn forwarded_proposal_is_found() {
+    assert_found(Mutant::ForwardedProposal, 1);
+}
+
+#[test]
+fn leader_serves_early_is_found() {
+    assert_found(Mutant::LeaderServesEarly, 2);
+}
+
+#[test]
+fn reused_id_is_found() {
+    assert_found(Mutant::ReusedId, 13);
+}
+
+#[test]
+fn old_id_removed_last_is_found() {
+    assert_found(Mutant::OldIdRemovedLast, 13);
+}
+
+#[test]
+fn entry_beside_change_is_found() {
+    assert_found(Mutant::EntryBesideChange, 33);
+}
+
+#[test]
+fn unreported_snapshot_is_found() {
+    assert_found(Mutant::UnreportedSnapshot, 1);
+}
+
+#[test]
+fn entry_without_removals_is_found() {
+    assert_found(Mutant::EntryWithoutRemovals, 1);
+}
+
+#[test]
+fn uncommitted_checkpoint_is_found() {
+    assert_found(Mutant::UncommittedCheckpoint, 3);
+}
+
+#[test]
+fn log_before_journal_is_found() {
+    assert_found(Mutant::LogBeforeJournal, 41);
+}
+
+#[test]
+fn older_checkpoint_believed_is_found() {
+    assert_found(Mutant::OlderCheckpointBelieved, 285);
+}
+
+#[test]
+fn damage_taken_as_torn_is_found() {
+    assert_found(Mutant::DamageTakenAsTorn, 13);
+}
+
+#[test]
+fn local_loss_replicated_is_found() {
+    assert_found(Mutant::LocalLossReplicated, 136);
+}
+
+#[test]
+fn snapshot_before_records_is_found() {
+    assert_found(Mutant::SnapshotBeforeRecords, 1);
+}
+
+#[test]
+fn catch_up_misses_erasure_is_found() {
+    assert_found(Mutant::CatchUpMissesErasure, 13);
+}
+
+#[test]
+fn catch_up_keeps_differing_records_is_found() {
+    assert_found(Mutant::CatchUpKeepsDifferingRecords, 17);
 }

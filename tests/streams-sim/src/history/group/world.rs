@@ -112,7 +112,7 @@ impl World {
         self.mend();
         self.cluster.assign(self.cluster.members());
         self.cluster.await_health();
-        self.pass(ACK_WAIT + SECOND);
+        self.flood(1, ACK_WAIT + SECOND);
         let copies = Vec::from_iter(self.cluster.members().map(|it| self.read_all(it)));
         let pull = Message::api(
             "CONSUMER.MSG.NEXT.S.C",
