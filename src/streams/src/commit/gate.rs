@@ -3,6 +3,7 @@
 //! A stream applies each change at once, and later operations see it. All that it says passes the
 //! gate, so no client learns of a change that a crash could still undo.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
@@ -115,10 +116,28 @@ impl Gate {
         self.visible_end = 0;
     }
 
+    /// Returns whether the stream is in a group.
+    #[inline]
+    pub(crate) fn has_rounds(&self) -> bool {
+        self.visible_end == 0
+    }
+
+    /// Returns the waiting output of consumers by their links.
+    pub(crate) fn copy_deliveries(&self) -> BTreeMap<LinkId, Vec<u8>> {
+        let mut all = BTreeMap::<_, Vec<u8>>::new();
+        let held = self.in_flight.iter().map(|it| &it.1).chain([&self.next]);
+        for (link, bytes) in held.flat_map(|it| &it.deliveries) {
+            all.entry(*link)
+                .or_default()
+                .extend_from_slice(bytes.as_deref().unwrap_or_default());
+        }
+        all
+    }
+
     /// Returns whether output waits for the next round.
     #[inline]
     pub(super) fn needs_round(&self) -> bool {
-        self.visible_end == 0 && !self.next.is_empty()
+        self.has_rounds() && !self.next.is_empty()
     }
 
     /// Returns whether clients may see the message with this sequence.
@@ -285,7 +304,7 @@ impl Gate {
 
     /// Lets all output so far wait for a commit that ends with the sequence `last`.
     pub(super) fn begin_commit(&mut self, last: u64) {
-        let end = if self.visible_end == 0 { 0 } else { last + 1 };
+        let end = if self.has_rounds() { 0 } else { last + 1 };
         self.in_flight = Some((end, std::mem::take(&mut self.next)));
     }
 
@@ -337,7 +356,7 @@ impl Gate {
     pub(super) fn fail(&mut self, error: &ApiError) {
         let mut held = self.in_flight.take().unwrap_or_default().1;
         held.append(std::mem::take(&mut self.next));
-        if self.visible_end == 0 && !self.account.runtime().has_mutant(Mutant::ErrorWhenDeposed) {
+        if self.has_rounds() && !self.account.runtime().has_mutant(Mutant::ErrorWhenDeposed) {
             held.acknowledgements.clear();
             held.answers.clear();
         }

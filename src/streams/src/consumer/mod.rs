@@ -24,7 +24,7 @@ mod pulls;
 mod push;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -44,7 +44,7 @@ use crate::api::{
 };
 use crate::files::ConsumerDefinition;
 use crate::format::{Batch, Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
-use crate::interface::{Mutant, Nanos, Narrowing};
+use crate::interface::{LinkId, Mutant, Nanos, Narrowing};
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
 use crate::services::Allowance;
@@ -109,14 +109,9 @@ impl Consumer {
         now: Nanos,
     ) -> Result<Self, Fault> {
         let config = &definition.config;
-        // In a group, only ordered consumers and watchers end with the leader. Clients create them
-        // again.
-        let is_watcher = config.ack_policy == AckPolicy::None
-            && !config.is_durable()
-            && stream.retention == Retention::Limits
-            && stored.is_none();
         let is_stored = Self::would_be_stored(config, store)
-            || (store.is_replica() && !config.direct && !is_watcher);
+            || (store.is_replica()
+                && (stored.is_some() || Self::is_replicated(config, stream.retention)));
         let acks = match stored {
             Some(progress) => AckState::resumed(progress, is_stored),
             None => {
@@ -146,7 +141,7 @@ impl Consumer {
             } else {
                 Mode::Pull(Box::default())
             },
-            outlet: Outlet::new(config),
+            outlet: Outlet::default(),
             sender: Sender::default(),
             may_skip: true,
             is_overtaken: true,
@@ -161,6 +156,7 @@ impl Consumer {
             replay_until: store.last(),
             definition: Rc::new(definition),
         };
+        consumer.outlet.configure(&consumer.definition.config);
         consumer.recount(store).await?;
         Ok(consumer)
     }
@@ -185,6 +181,22 @@ impl Consumer {
     /// Returns whether a consumer with this configuration survives a restart.
     pub(crate) fn would_be_stored(config: &ConsumerConfig, store: &Store) -> bool {
         store.directory().is_some() && !config.mem_storage && !config.direct
+    }
+
+    /// Returns whether a group keeps a consumer even with `mem_storage`. Ordered consumers and
+    /// watchers end with the reign, because their clients create them again.
+    fn is_replicated(config: &ConsumerConfig, retention: Retention) -> bool {
+        !config.direct
+            && (config.ack_policy != AckPolicy::None
+                || config.is_durable()
+                || retention != Retention::Limits)
+    }
+
+    /// Lets a group keep the consumer from now on, if an update demands that. Returns whether it
+    /// does.
+    pub(crate) fn start_storing(&mut self, retention: Retention) -> bool {
+        Self::is_replicated(self.config(), retention)
+            && !std::mem::replace(&mut self.is_stored, true)
     }
 
     /// Brings the state into agreement with the messages that the store has.
@@ -334,6 +346,7 @@ impl Consumer {
         self.definition_bytes = Self::definition_bytes(&config);
         let old = std::mem::replace(&mut Rc::make_mut(&mut self.definition).config, config);
         let new = &self.definition.config;
+        self.outlet.configure(new);
         if new.ack_wait != old.ack_wait {
             self.acks.shift_deadlines(new.ack_wait - old.ack_wait);
         }
@@ -776,6 +789,30 @@ impl Consumer {
     pub(crate) fn close(&mut self, id: ConsumerId, context: &mut Context) {
         self.set_subscriptions(id, false, context);
         self.disconnect(status::CONSUMER_DELETED, context);
+    }
+
+    /// Lets all pulls ask again, also those whose last answers are in the `dropped` output of a
+    /// reign.
+    fn resign(&mut self, dropped: &BTreeMap<LinkId, Vec<u8>>, context: &mut Context) {
+        let unsent = std::mem::take(self.outlet.buffer());
+        if let Mode::Pull(pulls) = &mut self.mode {
+            pulls.end_all(status::ASK_AGAIN, &mut self.outlet);
+            let told = self.outlet.buffer().clone();
+            let mut told = BTreeSet::from_iter(protocol::subjects_in(&told));
+            let lost = self
+                .outlet
+                .link()
+                .and_then(|it| dropped.get(&it))
+                .into_iter()
+                .chain([&unsent]);
+            for subject in lost
+                .flat_map(|it| protocol::subjects_in(it))
+                .filter(|it| told.insert(it))
+            {
+                protocol::status(self.outlet.buffer(), subject, status::ASK_AGAIN, &[]);
+            }
+        }
+        self.outlet.close(context);
     }
 
     /// Ends all waiting requests with a status, and closes the link.

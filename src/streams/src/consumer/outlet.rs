@@ -14,6 +14,8 @@ const RESERVED_BYTES_MAX: usize = 120 << 10;
 pub(super) struct Outlet {
     link: Option<LinkId>,
     pacing: Pacing,
+    /// Whether the link was opened with another pacing.
+    has_new_pacing: bool,
     buffer: Vec<u8>,
     /// Highest stream sequence in the output so far.
     revealed: u64,
@@ -22,19 +24,17 @@ pub(super) struct Outlet {
 }
 
 impl Outlet {
-    /// Creates the outlet of a consumer. A stuck server must not hold up the other workers of a
-    /// shared one, which repeats each message that gets no acknowledgement.
-    pub(super) fn new(config: &ConsumerConfig) -> Self {
+    /// Follows the configuration. A stuck server must not hold up the other workers of a shared
+    /// consumer, if that repeats each message until it is acknowledged.
+    pub(super) fn configure(&mut self, config: &ConsumerConfig) {
         let is_shared = !config.is_push() || !config.deliver_group.is_empty();
-        let repeats = config.ack_policy == AckPolicy::Explicit && config.max_deliver != 1;
-        Self {
-            pacing: if is_shared && repeats {
-                Pacing::WhileRead
-            } else {
-                Pacing::Always
-            },
-            ..Self::default()
-        }
+        let repeats = config.ack_policy == AckPolicy::Explicit && config.max_deliver <= 0;
+        let pacing = if is_shared && repeats {
+            Pacing::WhileRead
+        } else {
+            Pacing::Always
+        };
+        self.has_new_pacing |= std::mem::replace(&mut self.pacing, pacing) != pacing;
     }
 
     pub(super) fn link(&self) -> Option<LinkId> {
@@ -89,6 +89,11 @@ impl Outlet {
 
     pub(super) fn flush(&mut self, context: &mut Context) {
         if !self.buffer.is_empty() {
+            if std::mem::take(&mut self.has_new_pacing)
+                && let Some(old) = self.link.take()
+            {
+                context.gate().deliver(old, None, self.revealed);
+            }
             self.link.take_if(|link| !context.links().is_open(*link));
             let link = *self
                 .link

@@ -511,11 +511,10 @@ impl Consumers {
 
     /// Ends all consumers here, because another replica may serve them. Their clients get only the
     /// status that lets them ask again.
-    pub(crate) fn resign(&mut self, context: &mut Context) {
+    pub(crate) fn resign(&mut self, dropped: &BTreeMap<LinkId, Vec<u8>>, context: &mut Context) {
         self.link = None;
         for (id, mut slot) in self.take().slots {
-            slot.consumer.outlet.buffer().clear();
-            slot.consumer.disconnect(status::ASK_AGAIN, context);
+            slot.consumer.resign(dropped, context);
             slot.consumer.close(id, context);
         }
     }

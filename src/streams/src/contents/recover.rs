@@ -359,7 +359,7 @@ impl Contents {
     }
 
     /// Sets the doubtful segments aside, and erases the copies that a mirror fetches again.
-    async fn secure_files(
+    pub(super) async fn secure_files(
         &mut self,
         directory: Directory,
         verdicts: &Verdicts,

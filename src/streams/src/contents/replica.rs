@@ -8,7 +8,8 @@ use std::io;
 use super::write::Unjournaled;
 use super::{Cause, Contents, Reading};
 use crate::api::Storage;
-use crate::files::{Directory, Found, StreamDefinition, Trust};
+use crate::consumer::ConsumerId;
+use crate::files::{Directory, Found, StreamDefinition, Trust, covering};
 use crate::format::{Effects, Journal, Ledger, Record, Revision, Runs};
 use crate::store::Fault;
 
@@ -32,6 +33,20 @@ impl Contents {
     /// Returns whether the next entry erases a message.
     pub(crate) fn has_erasures(&self) -> bool {
         !self.unjournaled.erased.is_empty()
+    }
+
+    /// Replicates the consumers that an update has turned from watchers into ordinary ones.
+    pub(super) fn store_former_watchers(&mut self, ids: impl IntoIterator<Item = ConsumerId>) {
+        for id in ids {
+            if self.store.is_replica()
+                && self
+                    .consumers
+                    .wake(id)
+                    .is_some_and(|it| it.start_storing(self.config.retention))
+            {
+                self.define_consumer(id);
+            }
+        }
     }
 
     /// Returns the encoded [`Effects`] of all changes since the state `base`.
@@ -69,9 +84,14 @@ impl Contents {
             trust: Trust::AfterSync,
             written: journal.mark,
         };
-        let (_, damaged) = self
+        let (mut verdicts, damaged) = self
             .load_messages(directory, &journal, &found.segments, reading)
             .await?;
+        // The group has given these messages up, but an operator may still want a file that is
+        // back.
+        let abandoned = covering(&found.segments, &journal.notes.losses.abandoned);
+        verdicts.doubtful.retain(|it| abandoned.contains(it));
+        self.secure_files(directory.clone(), &verdicts).await?;
         self.store.raise_last(journal.mark, journal.last_time);
         damaged
             .first()
@@ -148,8 +168,9 @@ impl Contents {
             }
         }
         self.resume_clocks(&mut journal);
+        self.store.resume_losses(journal.notes.losses.clone());
         self.report_loss(lost);
-        self.store.remove_lost_below(u64::MAX);
+        self.store.abandon_lost();
         let consumers = journal
             .consumers
             .values()

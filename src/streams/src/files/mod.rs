@@ -29,7 +29,9 @@ pub(crate) use definition::{
     ConsumerDefinition, StreamDefinition, consumer_version, stream_version,
 };
 pub(crate) use directory::{Directory, ROOT, SegmentName};
-pub(crate) use read::{Found, FoundSegment, Trust, find_streams, list_segment, open, open_until};
+pub(crate) use read::{
+    Found, FoundSegment, Trust, covering, find_streams, list_segment, open, open_until,
+};
 pub use rename::rename_account;
 pub(crate) use reserve::{RESERVE_BYTES, restore_reserve};
 pub(crate) use rewrite::{Goal, Rewrite, Rewritten, write_index};

@@ -210,7 +210,7 @@ fn pages_behind(unreadable: &[u64], offset: u64) -> usize {
 }
 
 /// Returns those of the sorted `segments` that can have records of these messages.
-pub(super) fn covering(segments: &[SegmentName], sequences: &Runs) -> Vec<SegmentName> {
+pub(crate) fn covering(segments: &[SegmentName], sequences: &Runs) -> Vec<SegmentName> {
     let covers = |(place, name): &(usize, &SegmentName)| {
         // A following segment with a lower number can be one that this segment has replaced.
         let next = segments[place + 1..]

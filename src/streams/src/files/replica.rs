@@ -116,12 +116,10 @@ pub(crate) fn open(
 }
 
 /// Tells damage to a journal from an error that may pass, and from a newer format.
-fn is_journal_damaged(disk: &dyn Disk, directory: &Directory) -> io::Result<bool> {
+pub(super) fn is_journal_damaged(disk: &dyn Disk, directory: &Directory) -> io::Result<bool> {
     let (file, unreadable) = read_file(disk, directory, &directory.journal())?;
-    Ok(Journal::decode(&file, directory.salt())?
-        .definition
-        .is_empty()
-        || !unreadable.is_empty())
+    let journal = Journal::decode(&file, directory.salt())?;
+    Ok(journal.definition.is_empty() || journal.missing_batches > 0 || !unreadable.is_empty())
 }
 
 /// Replaces a segment by a plain one that has its valid records without the `unwanted` ones, and

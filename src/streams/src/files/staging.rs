@@ -6,7 +6,8 @@ use super::aside::ASIDE;
 use super::blocks::read_file;
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::replica::{
-    has_journal, next_number, remove_if_present, replace_via, segments, write_journal,
+    has_journal, is_journal_damaged, next_number, remove_if_present, replace_via, segments,
+    write_journal,
 };
 use crate::format::{FileKind, Journal, Revision, Runs, SegmentIndex, Version};
 use crate::interface::Disk;
@@ -21,6 +22,7 @@ pub(crate) struct Staged {
     /// The state of the leader that has supplied the records.
     pub(crate) revision: Revision,
     pub(crate) sequences: Runs,
+    pub(crate) bytes: u64,
 }
 
 impl Staged {
@@ -45,6 +47,7 @@ impl Staged {
                 count: numbers.next()??,
             },
             sequences: Runs::default(),
+            bytes: 0,
         })
     }
 
@@ -72,6 +75,7 @@ pub(crate) fn find(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<Sta
     for staged in &mut all {
         let (file, _) = read_file(disk, directory, &staged.path(directory))?;
         let entries = SegmentIndex::scan(&file, directory.salt())?.entries;
+        staged.bytes = file.len() as u64;
         staged.sequences = entries
             .iter()
             .map(|it| it.sequence..it.sequence + 1)
@@ -89,7 +93,7 @@ pub(crate) fn discard(disk: &dyn Disk, directory: &Directory) -> io::Result<()> 
 }
 
 /// Makes the staged segments ordinary ones, and then replaces the journal. Unless it `keeps_old`
-/// segments, it sets them aside.
+/// segments, it sets those of another history aside, and removes those without a journal.
 pub(crate) fn install(
     disk: &dyn Disk,
     directory: &Directory,
@@ -97,11 +101,13 @@ pub(crate) fn install(
     keeps_old: bool,
 ) -> io::Result<()> {
     let old = segments(disk, directory)?;
+    let has_own_history =
+        !keeps_old && has_journal(disk, directory) && !is_journal_damaged(disk, directory)?;
     for name in old.iter().filter(|_| !keeps_old) {
         let path = directory.segment(*name);
         remove_if_present(disk, &directory.index(*name))?;
-        if !has_journal(disk, directory) {
-            // An interrupted first catch-up has left it, and a later erasure would not find a copy.
+        if !has_own_history {
+            // A later erasure would not find a copy.
             disk.remove(&path)?;
             continue;
         }

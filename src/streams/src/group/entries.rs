@@ -3,9 +3,10 @@
 //! All entries after the checkpoint are here, so only a start reads the log. Earlier ones stay for
 //! followers that lag, as long as the groups of this member together have room for them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
+use std::rc::Rc;
 
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -13,6 +14,20 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use super::log::{Log, Place};
 use crate::format::Membership;
 use crate::runtime::Share;
+
+/// Bytes of the entries that all groups of a member have in memory.
+#[derive(Clone, Default)]
+pub(crate) struct Memory {
+    pub(super) cached: Rc<Cell<u64>>,
+    /// The part that is committed, and waits for a checkpoint.
+    pub(super) unsaved: Rc<Cell<u64>>,
+}
+
+impl Memory {
+    pub(crate) fn unsaved_bytes(&self) -> u64 {
+        self.unsaved.get()
+    }
+}
 
 /// Consecutive entries of one replica.
 pub(super) struct Entries {

@@ -1,7 +1,5 @@
 //! Entry points for fuzz targets, and the three replicas that they share with the tests.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 
 use super::node::ELECTION_TICKS;
@@ -9,7 +7,6 @@ use super::{Group, Log, LogFile, TICK};
 use crate::files::log::Step;
 use crate::format::{Checkpoint, FileKind, Membership, PAGE_BYTES, Reader, Record, Salt, Version};
 use crate::interface::{Frame, Seat};
-use crate::runtime::Share;
 use crate::services::test_support::account_on;
 
 /// The members of a [`Trio`]. Their replicas have the ids 1 to 3.
@@ -49,7 +46,7 @@ impl Puppet {
                 ..Log::default()
             },
         );
-        let mut group = Group::new(runtime, 0, Share::new(&Rc::default()));
+        let mut group = Group::new(runtime, 0, Default::default());
         group.assign(MEMBERS.map(Into::into).into());
         group.condition().is_ready = true;
         let mut puppet = Self {

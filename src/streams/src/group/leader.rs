@@ -13,8 +13,9 @@ const STEP_TIME: Nanos = SECOND;
 /// Time after a failed stepdown in which an unfit leader serves before it tries again.
 const STEPDOWN_PAUSE: Nanos = 5 * SECOND;
 
-/// Longest time for which a new leader that is unfit waits to hear of a fit voter.
-const DOUBT_TIME: Nanos = SECOND / 2;
+/// Longest time for which a new leader waits for the clocks of others, or for a fitter voter. It
+/// spans a heartbeat.
+const DOUBT_TIME: Nanos = SECOND * 3 / 4;
 
 /// Duration of a round from which the stream counts as stalled.
 const STALLED_AFTER: Nanos = SECOND;
@@ -219,6 +220,11 @@ impl Leader {
         let now = runtime.now();
         let members = node.members();
         let own = members.seat(node.id()).expect("a leader votes");
+        if matches!(self.phase, Phase::New(until) if now < until)
+            && !peers.can_judge_clock(own, members)
+        {
+            return;
+        }
         let is_replaced = !wanted.contains(&own.member) && all_vote(wanted, members);
         if (is_replaced || !peers.is_fit(own, members))
             && self.stays_until <= now

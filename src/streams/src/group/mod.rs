@@ -29,6 +29,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use raft::eraftpb::MessageType;
 
+pub(crate) use self::entries::Memory;
 pub(crate) use self::frames::group_of;
 pub use self::frames::pledge_in;
 use self::frames::{Body, Envelope, Sender};
@@ -40,7 +41,7 @@ use self::peers::Peers;
 use crate::api::{MILLISECOND, SECOND};
 use crate::format::{Checkpoint, Membership};
 use crate::interface::{Frame, Member, Mutant, Nanos, Pledge, ReplicaStatus, Rule};
-use crate::runtime::{Panic, Runtime, Share};
+use crate::runtime::{Panic, Runtime};
 
 /// Time between two calls of [`Group::tick`].
 pub(crate) const TICK: Nanos = 100 * MILLISECOND;
@@ -52,7 +53,7 @@ const SLOW_WRITE: Nanos = 5 * SECOND;
 const INVITATION_PERIOD: Nanos = 500 * MILLISECOND;
 
 /// Number of kinds of mail. Of each kind, only the newest message of a member waits.
-const MAIL_KINDS: u8 = 4;
+const MAIL_KINDS: u8 = 8;
 
 /// The needed index of a replica that must take the state of its leader, even an earlier one.
 const DIVERGED: u64 = u64::MAX;
@@ -89,7 +90,7 @@ pub(crate) struct Group {
     id: u64,
     own_member: Member,
     wanted: Vec<Member>,
-    cached: Share,
+    memory: Memory,
     /// The node, unless the log is closed.
     node: Option<Node>,
     leader: Option<Leader>,
@@ -108,19 +109,19 @@ pub(crate) struct Group {
     mail: BTreeMap<(u8, Member), Bytes>,
     frames: Vec<Frame>,
     /// What the owner could know at the last [`take_news`](Self::take_news).
-    known: ([u64; 4], [bool; 10]),
+    known: ([u64; 4], [bool; 11]),
 }
 
 /// The calls of the server.
 impl Group {
-    /// Creates a closed replica. `cached` is its part of the bytes of all entries in memory.
-    pub(crate) fn new(runtime: Rc<Runtime>, id: u64, cached: Share) -> Self {
+    /// Creates a closed replica. All groups of a member share one `memory`.
+    pub(crate) fn new(runtime: Rc<Runtime>, id: u64, memory: Memory) -> Self {
         Self {
             own_member: runtime.server_name().into(),
             runtime,
             id,
             wanted: Vec::new(),
-            cached,
+            memory,
             node: None,
             leader: None,
             peers: Peers::default(),
@@ -348,6 +349,14 @@ impl Group {
         }
     }
 
+    /// Ends a reign before it can use a clock that has been set. The next one compares the clocks
+    /// anew.
+    pub(crate) fn note_clock_step(&mut self) {
+        self.peers = Peers::default();
+        self.leader = None;
+        self.change_node(|node, _| node.abort_transfer());
+    }
+
     /// Passes the leadership to another voter, if this replica has it.
     pub(crate) fn step_down(&mut self, preferred: Option<&str>) {
         if let (Some(node), Some(leader)) = (&self.node, &mut self.leader) {
@@ -393,6 +402,7 @@ impl Group {
             self.is_round_over(),
             self.is_closed(),
             self.is_crowded(),
+            self.is_long(),
             self.has_room(),
             self.condition.missing_bytes > 0,
             self.is_writing && self.is_closed(),
@@ -472,13 +482,7 @@ impl Group {
             Membership::default()
         };
         self.change(|group| {
-            group.node = Some(Node::new(
-                runtime,
-                file,
-                log,
-                members,
-                group.cached.sibling(),
-            )?);
+            group.node = Some(Node::new(runtime, file, log, members, &group.memory)?);
             Ok(())
         });
         Ok(())
@@ -594,14 +598,15 @@ impl Group {
         })
     }
 
-    /// Returns the bytes of the committed entries after the last checkpoint.
-    pub(crate) fn unsaved_bytes(&self) -> u64 {
-        self.node.as_ref().map_or(0, Node::unsaved_bytes)
-    }
-
     /// Returns whether memory needs a checkpoint of this replica before it takes further entries.
     pub(crate) fn is_crowded(&self) -> bool {
         self.node.as_ref().is_some_and(Node::is_crowded)
+    }
+
+    /// Returns whether the log of this replica, or those of all groups, are long enough for a
+    /// checkpoint.
+    pub(crate) fn is_long(&self) -> bool {
+        self.node.as_ref().is_some_and(Node::is_long)
     }
 
     /// Returns whether the leader no longer has the entries that this replica needs.

@@ -1,16 +1,16 @@
 //! One node of the library, and our duties towards it. REPLICATION.md lists them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 use raft::{Config, ProgressState, Raft, RawNode, StateRole, Storage};
 
-use super::entries::Entries;
+use super::entries::{Entries, Memory};
 use super::frames::Body;
 use super::log::{Log, LogFile, Place};
 use super::writes::{Write, Writes};
-use crate::format::{Membership, Reader};
+use crate::format::{Membership, Reader, SEGMENT_BYTES};
 use crate::interface::{Mutant, Rule};
 use crate::runtime::{Runtime, Share};
 
@@ -24,13 +24,16 @@ pub(super) const ELECTION_TICKS: usize = 20;
 /// otherwise double the outage.
 const HURRY: usize = 4;
 
+/// Ticks before a probing append is repeated. The second heartbeat after it does that.
+const PROBE_TICKS: usize = 2 * HEARTBEAT_TICKS - 1;
+
 /// Bytes from which an append takes no further entry.
 const APPEND_BYTES: usize = 1 << 20;
 
 /// Most appends to one follower that wait for their answers.
 const APPENDS_MAX: usize = 64;
 
-/// Bytes of entries in the memory of all groups from which the large ones must write checkpoints.
+/// Bytes of entries in the memory of all groups from which the large ones take no more.
 const CACHED_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of entries that a group may have after its checkpoint, however many the others have.
@@ -49,6 +52,8 @@ pub(super) struct Node {
     runtime: Rc<Runtime>,
     raw: RawNode<Entries>,
     writes: Writes,
+    /// See [`Memory::unsaved`].
+    unsaved: Share,
     /// The members after the last committed entry.
     members: Membership,
     /// Ticks without a leader before the next campaign. The library would draw them without our
@@ -56,8 +61,8 @@ pub(super) struct Node {
     timeout: usize,
     /// Ticks since the first campaign after the last leader.
     campaign_ticks: usize,
-    /// Receivers and indexes of the probing appends since the last tick.
-    probes: BTreeSet<(u64, u64)>,
+    /// The recent probing appends by receiver, term and index, each with the ticks since it left.
+    probes: BTreeMap<[u64; 3], usize>,
     /// Number of the last read that a majority has confirmed.
     confirmed_read: u64,
     has_appended: bool,
@@ -102,7 +107,7 @@ impl Node {
         file: LogFile,
         log: Log,
         members: Membership,
-        cached: Share,
+        memory: &Memory,
     ) -> Result<Self, String> {
         let config = Config {
             id: log.replica,
@@ -118,16 +123,21 @@ impl Node {
         };
         let writes = Writes::new(file, log.start);
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&config, Entries::new(log, &members, cached), &logger)
-            .map_err(|it| it.to_string())?;
+        let raw = RawNode::new(
+            &config,
+            Entries::new(log, &members, Share::new(&memory.cached)),
+            &logger,
+        )
+        .map_err(|it| it.to_string())?;
         Ok(Self {
             runtime,
             raw,
             writes,
+            unsaved: Share::new(&memory.unsaved),
             members,
             timeout: ELECTION_TICKS,
             campaign_ticks: 0,
-            probes: BTreeSet::new(),
+            probes: BTreeMap::new(),
             confirmed_read: 0,
             has_appended: false,
             outbox: Vec::new(),
@@ -187,7 +197,7 @@ impl Node {
     }
 
     /// Returns the bytes of the committed entries after the checkpoint.
-    pub(super) fn unsaved_bytes(&self) -> u64 {
+    fn unsaved_bytes(&self) -> u64 {
         self.entries().bytes_after(self.writes.checkpoint())
             - self.entries().bytes_after(self.raft().raft_log.committed)
     }
@@ -207,15 +217,36 @@ impl Node {
         self.trim();
     }
 
+    /// Drops old entries if memory is short. Those that a follower still needs go last.
     fn trim(&mut self) {
-        self.raw.mut_store().trim(
-            self.writes.checkpoint(),
-            self.runtime.scaled(CACHED_BYTES_MAX) as u64 / 2,
-        );
+        let limit = self.runtime.scaled(CACHED_BYTES_MAX) as u64;
+        let checkpoint = self.writes.checkpoint();
+        let matched = self.members.0.iter().map(|it| self.matched(it.replica));
+        let unneeded = matched
+            .filter(|it| self.is_leader() && *it >= self.entries().start().index)
+            .fold(checkpoint, u64::min);
+        self.raw.mut_store().trim(unneeded, limit / 2);
+        self.raw.mut_store().trim(checkpoint, limit - limit / 8);
+        self.unsaved.set(self.unsaved_bytes());
+    }
+
+    /// Returns whether this group, or all together, have so many entries that a checkpoint is due.
+    pub(super) fn is_long(&self) -> bool {
+        let are_all_long = self.unsaved.others() > self.runtime.scaled(CACHED_BYTES_MAX) as u64 / 3;
+        self.unsaved_bytes()
+            > self.runtime.scaled(if are_all_long {
+                SMALL_GROUP_BYTES
+            } else {
+                SEGMENT_BYTES
+            }) as u64
+            || self.is_crowded()
     }
 
     pub(super) fn tick(&mut self) {
-        self.probes.clear();
+        self.probes.retain(|_, ticks| {
+            *ticks += 1;
+            *ticks < PROBE_TICKS
+        });
         self.trim();
         for replica in self.entries().take_behind() {
             let body = Body::Behind {
@@ -368,6 +399,7 @@ impl Node {
     /// Notes that the appends to a follower are not sent.
     pub(super) fn note_unreachable(&mut self, replica: u64) {
         self.raw.report_unreachable(replica);
+        self.probes.retain(|[to, ..], _| *to != replica);
     }
 
     /// Carries out what the library has decided. An error means that the log has an unknown entry.
@@ -405,6 +437,9 @@ impl Node {
                 .iter()
                 .try_for_each(|entry| self.apply(entry))
                 .ok_or("its log has an invalid membership")?;
+            if !committed.is_empty() {
+                self.trim();
+            }
         }
         Ok(())
     }
@@ -432,7 +467,9 @@ impl Node {
                     .prs()
                     .get(message.to)
                     .is_some_and(|it| it.state == ProgressState::Probe);
-            if !is_probe || self.probes.insert((message.to, message.index)) {
+            let probe = [message.to, message.term, message.index];
+            if !is_probe || !self.probes.contains_key(&probe) {
+                self.probes.extend(is_probe.then_some((probe, 0)));
                 self.outbox.push((message.to, Body::Raft(message.into())));
             }
         }

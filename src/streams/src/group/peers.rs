@@ -68,20 +68,33 @@ impl Peers {
         self.is_heard(seat) && !self.has_room(seat)
     }
 
-    /// Returns whether the clock of a replica differs from those of most other voters that are
+    /// Returns by how much the clock of a replica is ahead of those of the other voters that are
     /// heard.
-    pub(super) fn has_wrong_clock(&self, seat: &Seat, members: &Membership) -> bool {
+    fn clock_leads(&self, seat: &Seat, members: &Membership) -> impl Iterator<Item = Nanos> {
         let own = self.at(seat).map_or(0, |it| it.clock_lead);
-        let others = || {
-            members
-                .voters()
-                .filter(|it| it.replica != seat.replica)
-                .filter_map(|it| self.at(it))
-        };
-        2 * others()
-            .filter(|it| it.clock_lead.abs_diff(own) > CLOCK_STEP_MIN.cast_unsigned())
-            .count()
-            > others().count()
+        let others = members
+            .voters()
+            .filter(|it| it.replica != seat.replica)
+            .filter_map(|it| self.at(it));
+        others.map(move |it| own.saturating_sub(it.clock_lead))
+    }
+
+    /// Returns whether the clock of a replica differs from most others. Of only two, the one that
+    /// is ahead counts as wrong, because it would let messages expire.
+    pub(super) fn has_wrong_clock(&self, seat: &Seat, members: &Membership) -> bool {
+        let count = self.clock_leads(seat, members).count();
+        let is_wrong =
+            |lead: &Nanos| *lead > CLOCK_STEP_MIN || (*lead < -CLOCK_STEP_MIN && count > 1);
+        2 * self.clock_leads(seat, members).filter(is_wrong).count() > count
+    }
+
+    /// Returns whether no further voter must be heard before the clock of a replica can be judged.
+    pub(super) fn can_judge_clock(&self, seat: &Seat, members: &Membership) -> bool {
+        let all_agree = self
+            .clock_leads(seat, members)
+            .all(|lead| lead.saturating_abs() <= CLOCK_STEP_MIN);
+        members.voters().all(|it| self.is_heard(it))
+            || (all_agree && members.has_majority(|it| self.is_heard(it)))
     }
 
     /// Returns whether a replica is heard, and has named no trouble.

@@ -15,8 +15,8 @@ pub(super) struct Seating {
     retired: BTreeSet<u64>,
     /// A replica that has asked for its removal.
     leaving: u64,
-    /// The committed indexes at the last two ticks, the older one first.
-    recent: [u64; 2],
+    /// The committed indexes at the ticks of the last second, the oldest first.
+    recent: [u64; 10],
 }
 
 impl Seating {
@@ -31,7 +31,8 @@ impl Seating {
     }
 
     pub(super) fn tick(&mut self, node: &Node) {
-        self.recent = [self.recent[1], node.settled()];
+        self.recent[0] = node.settled();
+        self.recent.rotate_left(1);
     }
 
     /// Returns whether a follower keeps up with the leader.

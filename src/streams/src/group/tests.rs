@@ -278,7 +278,7 @@ fn membership_changes_by_one_seat_while_nothing_else_is_in_flight() {
 }
 
 #[test]
-fn read_needs_its_own_answers_and_repeats_one_probe_in_a_tick() {
+fn read_needs_its_own_answers_and_repeats_no_probe() {
     let [mut leader, ..] = Trio::led().0;
     let mut answers = Vec::new();
     for _ in 0..2 {

@@ -147,6 +147,16 @@ impl<'a> Headers<'a> {
     }
 }
 
+/// Returns the subjects of the messages in own output that has nothing else.
+pub(crate) fn subjects_in(mut output: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let line = output.split_off(..memchr::memchr(b'\n', output)? + 1)?;
+        let mut words = line.trim_ascii_end().split(|byte| *byte == b' ');
+        output.split_off(..number(words.next_back()?)? as usize + 2)?;
+        words.nth(1)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,9 +9,13 @@ use super::home::Home;
 use super::mail::{Purpose, Supply};
 use crate::contents::Contents;
 use crate::files::staging::{self, Staged};
-use crate::format::{Journal, Runs, decode_messages};
+use crate::format::{Journal, Runs, SEGMENT_BYTES, decode_messages};
 use crate::interface::{Member, Mutant, Nanos, Rule};
 use crate::replicator::{Replicator, Setback};
+
+/// Multiple of the size of the stream from which the staged segments are dropped. The records of a
+/// stream in memory are up to twice as long as its messages count.
+const WASTE_FACTOR: u64 = 3;
 
 /// The progress of a catch-up.
 pub(super) struct CatchUp {
@@ -83,9 +87,18 @@ impl CatchUp {
             return Ok(());
         }
         self.fetcher.go_on(home);
-        if self.is_waiting_for_room {
+        let staged_bytes: u64 = self.staged.iter().map(|it| it.bytes).sum();
+        let slack = if self.is_waiting_for_room {
+            0
+        } else {
+            home.runtime().scaled(SEGMENT_BYTES) as u64
+        };
+        if staged_bytes > WASTE_FACTOR * supply.bytes + slack {
+            // The leader has removed most of these messages meanwhile.
+            return self.discard(home).await;
+        } else if self.is_waiting_for_room {
             self.fetcher.pause(home);
-            return make_room(supply, contents, replicator, home).await;
+            return make_room(supply, staged_bytes, contents, replicator, home).await;
         }
         let own = replicator.ledger().lineage().revision();
         let applied = replicator.applied();
@@ -146,6 +159,7 @@ impl CatchUp {
         };
         let staged = Staged {
             first: first.sequence,
+            bytes: supply.records.len() as u64,
             revision: supply.lineage.revision(),
             sequences: records
                 .iter()
@@ -225,6 +239,7 @@ impl CatchUp {
 /// must have committed its removal first.
 async fn make_room(
     supply: &Supply<'_>,
+    staged_bytes: u64,
     contents: &mut Contents,
     replicator: &mut Replicator,
     home: &Home,
@@ -232,7 +247,7 @@ async fn make_room(
     let missing = home.group.borrow_mut().condition().missing_bytes;
     // Indexes and the journal need room, too.
     let needed = supply.bytes + supply.bytes / 4 + missing;
-    if !supply.is_serving || missing == 0 || needed >= contents.store().bytes() {
+    if !supply.is_serving || missing == 0 || needed >= contents.store().bytes() + staged_bytes {
         return Ok(());
     }
     replicator.await_disk(contents).await?;

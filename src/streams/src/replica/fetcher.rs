@@ -14,6 +14,9 @@ use crate::runtime::Share;
 /// Most large answers that a member waits for at once.
 const PERMITS: u64 = 2;
 
+/// Number of answers after which others get a chance to take the permit.
+const ANSWERS_PER_TURN: u64 = 32;
+
 /// Time after which a small request is repeated.
 const RETRY_DELAY: Nanos = SECOND;
 
@@ -30,6 +33,7 @@ pub(super) struct Fetcher {
     source: Option<Member>,
     timeout: Nanos,
     permit: Share,
+    answers: u64,
 }
 
 impl Fetcher {
@@ -39,6 +43,7 @@ impl Fetcher {
             nonce: home.runtime().random(),
             due: 0,
             source: None,
+            answers: 0,
             timeout: RETRY_DELAY,
             permit: home.account.services().fetch_share(),
         }
@@ -100,6 +105,11 @@ impl Fetcher {
         self.nonce = home.runtime().random();
         self.timeout = RETRY_DELAY;
         self.due = 0;
+        self.answers += 1;
+        if self.answers.is_multiple_of(ANSWERS_PER_TURN) && self.permit.others() > 0 {
+            self.permit.set(0);
+            self.due = home.now() + 2 * TICK;
+        }
     }
 
     /// Lets another request follow after a pause.

@@ -9,7 +9,6 @@ use crate::files::{Directory, StreamDefinition};
 use crate::format::{Effects, Flags, Journal, Reader, Record, Salt};
 use crate::group::Group;
 use crate::replicator::Replicator;
-use crate::runtime::Share;
 use crate::services::test_support::{account_on, run};
 use crate::simulated::SimulatedDisk;
 
@@ -56,7 +55,7 @@ pub fn replica_entries(input: &[u8]) {
     let group = Rc::new(RefCell::new(Group::new(
         runtime.clone(),
         0,
-        Share::new(&Rc::default()),
+        Default::default(),
     )));
     let mut replicator = Replicator::new(account.services().clone(), group, Salt(0));
     let mut reader = Reader(input);

@@ -57,8 +57,8 @@ impl Healing {
     ) -> Result<(), Setback> {
         let own = replicator.ledger().lineage();
         // In another history, the same sequences can have other messages.
-        if !own.includes(supply.lineage.revision())
-            && !supply.lineage.includes(own.revision())
+        if !own.may_include(supply.lineage.revision())
+            && !supply.lineage.may_include(own.revision())
             && supply.place.index > 0
         {
             self.lacking.insert(member);

@@ -44,8 +44,8 @@ impl Listing {
         Ok(())
     }
 
-    /// Leaves the totals to the stream, which starts to serve.
-    pub(super) fn hand_over(&self) {
-        self.used.set(0);
+    /// Sets the bytes that count while the contents are not shown.
+    pub(super) fn set_used(&self, bytes: u64) {
+        self.used.set(bytes);
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct Loading {
     due: Nanos,
     delay: Nanos,
     is_after_fault: bool,
+    /// Number of steps of the clock before the last load.
+    clock_steps: u64,
     /// Messages whose records were found damaged.
     damaged: Runs,
 }
@@ -38,6 +40,12 @@ impl Loading {
 
     pub(super) fn due(&self) -> Nanos {
         self.due
+    }
+
+    /// Returns whether the clock has been set since the load. A wrong one may have dropped message
+    /// ids.
+    pub(super) fn has_old_clock(&self, home: &Home) -> bool {
+        self.clock_steps != home.runtime().clock_steps()
     }
 
     /// Notes the error that has made the contents useless.
@@ -66,6 +74,7 @@ impl Loading {
             found(contents, home).await?;
             self.is_founder = false;
         }
+        self.clock_steps = home.runtime().clock_steps();
         let damaged = self.damaged.clone();
         let found = home
             .on_disk(move |disk, directory| files::replica::open(disk, directory, &damaged))

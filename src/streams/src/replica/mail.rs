@@ -59,14 +59,9 @@ pub(super) enum Mail<'a> {
 impl Label {
     fn encode(self, is_supply: bool) -> Vec<u8> {
         let mut out = Vec::new();
-        put_all(
-            &mut out,
-            &[
-                2 * u64::from(is_supply) + self.purpose as u64,
-                self.nonce,
-                self.is_large.into(),
-            ],
-        );
+        // A small answer has its own kind, so that it does not replace a large one that waits.
+        let kind = 4 * u64::from(is_supply) + 2 * u64::from(self.is_large) + self.purpose as u64;
+        put_all(&mut out, &[kind, self.nonce]);
         out
     }
 }
@@ -100,9 +95,9 @@ impl<'a> Mail<'a> {
         let label = Label {
             purpose: [Purpose::Healing, Purpose::CatchUp][kind as usize % 2],
             nonce: reader.number()?,
-            is_large: reader.flag()?,
+            is_large: kind & 2 != 0,
         };
-        Some(match kind / 2 {
+        Some(match kind / 4 {
             0 => Self::Fetch(Fetch {
                 label,
                 is_losing: reader.flag()?,

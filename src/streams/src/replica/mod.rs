@@ -39,7 +39,10 @@ use crate::runtime::{NEVER, catch_panic};
 use crate::stream::{Command, Item, Stream, Timers};
 
 /// Longest time for which a leader takes no input while it waits for a catch-up that loses ground.
-const DELAY_MAX: Nanos = SECOND / 2;
+const DELAY_MAX: Nanos = SECOND / 4;
+
+/// Shortest time between two such delays, so that one slow replica cannot stall a majority.
+const DELAY_PERIOD: Nanos = 4 * DELAY_MAX;
 
 /// How far the contents of a replica can be used.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,6 +69,7 @@ pub(crate) struct Replica {
     may_have_staged: bool,
     /// Time until which a leader takes no input, or 0.
     delayed_until: Nanos,
+    next_delay_at: Nanos,
     timers: Timers,
     /// When the replica needs a turn without new input.
     timer: Nanos,
@@ -98,6 +102,7 @@ impl Replica {
             catch_up: None,
             may_have_staged: true,
             delayed_until: 0,
+            next_delay_at: 0,
             timers: Timers::default(),
             timer: 0,
         }
@@ -194,7 +199,7 @@ impl Replica {
 
     /// Applies the committed entries.
     async fn follow(&mut self, stream: &mut Stream) -> Result<(), Setback> {
-        if self.home.group.borrow().is_closed() {
+        if self.home.group.borrow().is_closed() || self.loading.has_old_clock(&self.home) {
             return Err(Setback::Outdated);
         } else if self.state == State::Mismatched && self.home.group.borrow().is_leader() {
             return Err(std::io::Error::other("it is elected before its catch-up").into());
@@ -238,7 +243,8 @@ impl Replica {
         {
             self.healing = None;
             self.catch_up = None;
-            self.listing.hand_over();
+            // The stream counts its bytes by itself.
+            self.listing.set_used(0);
             stream.lead();
             self.timer = 0;
         }
@@ -321,10 +327,14 @@ impl Replica {
         if let Some(answer) = supplier::answer(fetch, contents, replicator, &self.home).await? {
             self.home.group.borrow_mut().send_mail(member, answer);
         }
-        if fetch.is_losing && fetch.label.is_large && self.delayed_until == 0 && replicator.leads()
+        if fetch.is_losing
+            && fetch.label.is_large
+            && self.next_delay_at <= self.home.now()
+            && replicator.leads()
         {
             self.home.runtime().reach(Rule::DelayedRounds);
             self.delayed_until = self.home.now() + DELAY_MAX;
+            self.next_delay_at = self.home.now() + DELAY_PERIOD;
         }
         Ok(())
     }
@@ -335,6 +345,9 @@ impl Replica {
         self.home.group.borrow_mut().condition().is_ready = false;
         let (contents, replicator) = stream.replica_parts();
         replicator.take_setback();
+        if self.state == State::Loaded {
+            self.listing.set_used(contents.store().bytes());
+        }
         // The files must be at rest before they are read, whatever becomes of the running jobs.
         while replicator.await_disk(contents).await.is_err() {}
         let mut state = State::Unloaded;

@@ -9,7 +9,7 @@ use crate::api::SECOND;
 use crate::commit::{JOURNAL_BYTES_MIN, Tail};
 use crate::contents::Contents;
 use crate::files::{Commit, CommitError};
-use crate::format::{Checkpoint, Ledger, PAGE_BYTES, SEGMENT_BYTES, Version};
+use crate::format::{Checkpoint, Ledger, PAGE_BYTES, Version};
 use crate::group::SharedGroup;
 use crate::interface::{Mutant, Nanos, Rule};
 use crate::runtime::{Job, NEVER};
@@ -77,9 +77,7 @@ impl Checkpoints {
 
     /// Returns when the next checkpoint is due.
     pub(super) fn due(&self, contents: &Contents) -> Nanos {
-        let group = self.group.borrow();
-        let is_long = group.unsaved_bytes() >= contents.runtime().scaled(SEGMENT_BYTES) as u64
-            || group.is_crowded();
+        let is_long = self.group.borrow().is_long();
         if self.is_running() {
             NEVER
         } else if contents.store().wants_space() || (is_long && self.has_changes()) {

@@ -1,7 +1,7 @@
 //! The groups of a member. They tick, vote and write their logs here, outside of the tasks, so that
 //! no busy stream loses its leadership.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
@@ -11,9 +11,9 @@ use gnatsd_core::quote::Printable;
 use super::tasks::Tasks;
 use crate::api::SECOND;
 use crate::files::{self, Directory};
-use crate::group::{Group, LogFile, SharedGroup, TICK};
+use crate::group::{Group, LogFile, Memory, SharedGroup, TICK};
 use crate::interface::{Frame, Nanos, Rule};
-use crate::runtime::{Job, Panic, Runtime, Share, TaskId};
+use crate::runtime::{Job, Panic, Runtime, TaskId};
 use crate::services::Services;
 
 /// Most bytes of the disk that messages leave free for votes, purges and checkpoints.
@@ -71,8 +71,7 @@ pub(super) struct Groups {
     tasks: BTreeMap<u64, TaskId>,
     /// The groups that may have output.
     touched: BTreeSet<TaskId>,
-    /// Bytes of all entries in memory.
-    cached_bytes: Rc<Cell<u64>>,
+    memory: Memory,
     tick_at: Nanos,
     space_job: Option<Job<io::Result<u64>>>,
     space_check_at: Nanos,
@@ -96,7 +95,7 @@ impl Groups {
         let group = Rc::new(RefCell::new(Group::new(
             runtime.clone(),
             id,
-            Share::new(&self.cached_bytes),
+            self.memory.clone(),
         )));
         self.tasks.insert(id, task);
         self.slots.insert(
@@ -189,11 +188,7 @@ impl Groups {
             self.space_job = None;
             let headroom = (runtime.scaled(HEADROOM_BYTES_MAX) as u64)
                 .min(services.options().max_storage / HEADROOM_DIVISOR);
-            let unsaved: u64 = self
-                .slots
-                .values()
-                .map(|it| it.group.borrow().unsaved_bytes())
-                .sum();
+            let unsaved = self.memory.unsaved_bytes();
             self.missing_bytes = free.map_or(0, |free| (headroom + unsaved).saturating_sub(free));
         }
         if self.space_job.is_none() && self.space_check_at <= runtime.now() {

@@ -200,6 +200,7 @@ impl Streams {
             Input::Narrowed(changes) => self.end_denied_pulls(changes),
             Input::ClockStep(lead) => {
                 self.services.runtime().note_clock_step(lead);
+                self.groups.change_all(Group::note_clock_step);
                 self.tasks.send_to_all(|| Command::FollowClock);
             }
             Input::Connected => self.retry_external_origins(),

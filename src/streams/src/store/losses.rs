@@ -122,10 +122,15 @@ impl Store {
         }
         self.has_new_losses = true;
         if self.losses.purges.len() > PURGES_MAX {
-            // No purged message may return, so none does. Recovery sets their files aside.
-            self.losses.abandoned = self.losses.abandoned.union(&self.losses.sequences);
-            self.remove_lost_below(u64::MAX);
+            // No purged message may return, so none does.
+            self.abandon_lost();
         }
+    }
+
+    /// Removes all lost messages. If their files return, recovery sets them aside.
+    pub(crate) fn abandon_lost(&mut self) {
+        self.losses.abandoned = self.losses.abandoned.union(&self.losses.sequences);
+        self.remove_lost_below(u64::MAX);
     }
 
     /// Returns whether a segment must stay as it is, because lost messages belong into it or

@@ -7,7 +7,7 @@ use super::failure::{Failure, refuse_if};
 use crate::api::{
     self, Ack, AckPolicy, Action, ApiError, ConsumerCall, ConsumerConfig, ConsumerEvent,
     ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, LIST_PAGE, NAMES_PAGE, Page, PauseInfo,
-    PullRequest, Request, Retention, StreamCall, status,
+    PullRequest, Request, Retention, StreamCall, StreamConfig, status,
 };
 use crate::commit::Committer;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Need};
@@ -22,6 +22,11 @@ use crate::store::{Fault, Store};
 /// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
 /// the handler before `Subscribe` has returned.
 const ANSWER_LEAD: Nanos = api::MILLISECOND;
+
+/// Returns whether a stream removes finished jobs, and replaces none by a newer one of its subject.
+fn removes_finished_jobs(config: &StreamConfig) -> bool {
+    config.retention != Retention::Limits && config.max_msgs_per_subject <= 0
+}
 
 /// Result of `CONSUMER.CREATE`.
 pub(super) struct Created {
@@ -599,7 +604,7 @@ impl ConsumerCalls<'_> {
     /// names. Its subject then has the time of another message.
     pub(super) async fn is_foreign(
         &mut self,
-        id: ConsumerId,
+        Address { purpose, id, .. }: Address,
         message: Message<'_>,
     ) -> Result<bool, Fault> {
         let numbers = api::subjects::delivery_numbers(message.subject);
@@ -615,15 +620,19 @@ impl ConsumerCalls<'_> {
         Ok(match store.entry(sequence).await? {
             Some(entry) => entry.time != time,
             None if sequence > store.last() => true,
-            // Nothing proves that the worker belongs to this site, so it must not get a job.
-            None if matches!(Ack::parse(message.payload), Ack::Next(_)) => true,
             // It counts for earlier messages, so its time must lie between those of the neighbours.
             None if consumer.config().ack_policy == AckPolicy::All => {
                 let next = store.scan(sequence..=store.last(), 1, |_, _| true).await?;
                 next.is_some_and(|it| it.time < time)
                     || store.sequence_at(time.saturating_add(1)).await? < sequence
             }
-            None => false,
+            // The job is finished here, so a worker that asks for the next one has it from
+            // elsewhere.
+            None => {
+                purpose == Purpose::Acknowledgement
+                    && removes_finished_jobs(context.stream())
+                    && matches!(Ack::parse(message.payload), Ack::Next(_))
+            }
         })
     }
 
@@ -704,10 +713,14 @@ impl ConsumerCalls<'_> {
         consumers.reconnect(&mut context);
     }
 
-    /// See [`Consumers::resign`].
+    /// Drops all waiting output at the end of a reign, and sends only that of
+    /// [`Consumers::resign`].
     pub(super) fn resign(&mut self) {
+        let dropped = self.committer.gate().copy_deliveries();
+        self.committer.resign();
         let (consumers, _, mut context) = self.parts();
-        consumers.resign(&mut context);
+        consumers.resign(&dropped, &mut context);
+        self.committer.send_farewells();
     }
 
     /// See [`Consumers::close`].

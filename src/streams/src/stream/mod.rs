@@ -441,7 +441,7 @@ impl Stream {
             _ if self.stage == Stage::Ended || committer.health().is_offline() => {}
             Purpose::Acknowledgement | Purpose::LongAcknowledgement => {
                 if self.consumers().may_get_foreign_acks()
-                    && self.consumers().is_foreign(id, message).await?
+                    && self.consumers().is_foreign(address, message).await?
                 {
                     return Ok(());
                 }
@@ -855,9 +855,7 @@ impl Stream {
     pub(crate) fn resign(&mut self, fault: Option<Fault>) {
         self.writer.replicator_mut().end_reign(fault);
         self.backups.abort(&self.contents, self.committer.gate());
-        self.committer.resign();
         self.consumers().resign();
-        self.committer.send_farewells();
         std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
         self.intake = Intake::new(self.account.clone(), self.contents.config());
         self.subscriptions

@@ -19,13 +19,13 @@ type Key = (LinkId, String, &'static str);
 pub(super) struct Subscriptions(BTreeMap<Key, Address>);
 
 /// Returns the subscriptions that a configuration needs.
-fn wanted(config: &StreamConfig, account: &Account) -> BTreeSet<Key> {
+fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSet<Key> {
     let Some(links) = account.links() else {
         return BTreeSet::new();
     };
     let link = match config.storage {
-        Storage::File => links.files,
-        Storage::Memory => links.control,
+        Storage::Memory if !is_replica => links.control,
+        _ => links.files,
     };
     let mut wanted = BTreeSet::from_iter(config.subjects.iter().map(|it| (link, it.clone(), "")));
     // An origin in the same account answers by itself, and is never behind.
@@ -49,7 +49,9 @@ impl Subscriptions {
         gate: &mut Gate,
     ) {
         let links = account.services().links();
-        let mut wanted = config.map(|it| wanted(it, account)).unwrap_or_default();
+        let mut wanted = config
+            .map(|it| wanted(it, account, gate.has_rounds()))
+            .unwrap_or_default();
         let mut changed = BTreeSet::new();
         for ((link, ..), address) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
             links.unsubscribe(link, address);

@@ -7,6 +7,9 @@ use gnatsd_streams::simulated::Random;
 
 use crate::server::SECOND;
 
+/// Longest frame that overtakes others on a slow line, as votes and heartbeats do.
+const URGENT_BYTES_MAX: usize = 90;
+
 /// A network that loses, delays and doubles frames. The default one has no faults and no delay.
 #[derive(Default)]
 pub(crate) struct Network {
@@ -14,6 +17,12 @@ pub(crate) struct Network {
     pub(crate) latency: Nanos,
     /// Percent of the frames that are lost. As many are doubled, and the copy can be seconds late.
     pub(crate) fault_percent: u64,
+    /// A member that gets its frames one after the other, each byte in this time.
+    pub(crate) slow_line: Option<(usize, Nanos)>,
+    /// Time at which that line has delivered all frames so far.
+    line_free_at: Nanos,
+    /// Bytes that were sent on that line.
+    pub(crate) line_bytes: usize,
     /// Senders and receivers between which no frame passes.
     pub(crate) cuts: BTreeSet<(usize, usize)>,
     /// The frames with their receivers, by their times of arrival and their numbers.
@@ -29,11 +38,20 @@ impl Network {
         &mut self,
         (from, to): (usize, usize),
         frame: Frame,
-        now: Nanos,
+        mut now: Nanos,
         random: &mut Random,
     ) {
         if self.cuts.contains(&(from, to)) || random.chance(self.fault_percent) {
             return;
+        }
+        if let Some((_, byte_time)) = self
+            .slow_line
+            .filter(|it| it.0 == to && frame.bytes.len() > URGENT_BYTES_MAX)
+        {
+            self.line_bytes += frame.bytes.len();
+            self.line_free_at =
+                self.line_free_at.max(now) + byte_time * (frame.bytes.len() as u64).cast_signed();
+            now = self.line_free_at;
         }
         let copy = random
             .chance(self.fault_percent)

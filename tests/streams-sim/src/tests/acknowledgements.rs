@@ -241,7 +241,9 @@ fn acknowledgements_at_a_limit_wait_for_no_sync_and_survive_a_kill() {
 
 #[test]
 fn next_of_another_site_fetches_no_job() {
-    let mut server = with_consumer(2, json!({"ack_policy": "explicit"}));
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    server.fill(1..=2);
+    server.add_consumer("S", "C", json!({}));
     server.reload(|options| options.site.has_leaves = true);
     assert_eq!(server.pulled(json!(1)), ["1"]);
     server.api("STREAM.MSG.DELETE.S", json!({"seq": 1}));

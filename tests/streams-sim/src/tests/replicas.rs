@@ -76,6 +76,7 @@ fn leader_without_a_majority_says_only_that_it_has_lost_the_leadership() {
     cluster.request(consumer_request("S", "C", json!({})));
     cluster.isolate(0);
     let requests = [
+        Message::api("CONSUMER.MSG.NEXT.S.C", &json!(1)),
         Message::api("CONSUMER.MSG.NEXT.S.C", &json!(5)),
         Message::api("DIRECT.GET.S", &json!({"seq": 1})),
         Message::api("STREAM.INFO.S", &Value::Null),
@@ -85,7 +86,7 @@ fn leader_without_a_majority_says_only_that_it_has_lost_the_leadership() {
     cluster.advance(5 * SECOND);
     assert_eq!(
         texts(&inboxes.map(|it| cluster.server(0).take(it)).concat()),
-        ["409 Leadership Change"]
+        ["409 Leadership Change"; 2]
     );
 }
 
@@ -283,4 +284,158 @@ fn backup_of_a_leader_ends_with_its_last_chunk() {
     cluster.advance(SECOND);
     let chunks = cluster.server(1).take(chunks);
     assert!(chunks.len() > 1 && chunks[chunks.len() - 1].payload.is_empty());
+}
+
+#[test]
+fn clock_that_is_set_ahead_costs_no_message_and_no_id() {
+    for (wrong, killed) in [
+        (0, None),
+        (1, None),
+        (0, Some(2)),
+        (1, Some(0)),
+        (2, Some(0)),
+    ] {
+        let mut cluster = trio(json!({"max_age": 3600 * SECOND}));
+        let message = Message::new("s.a", "").with("Nats-Msg-Id", "x");
+        cluster.request(message.clone());
+        killed.inspect(|it| cluster.kill(*it));
+        for step in [7200, -7200] {
+            cluster.server(wrong).set_clock(step * SECOND);
+            cluster.advance(6 * SECOND);
+        }
+        cluster.elect(wrong);
+        assert_eq!(cluster.request(message).json()["seq"], 1);
+        assert_eq!(cluster.messages(), 1);
+    }
+}
+
+#[test]
+fn update_can_turn_a_watcher_into_a_replicated_consumer() {
+    let watcher = |durable| {
+        consumer_request(
+            "S",
+            "C",
+            json!({"durable_name": durable, "ack_policy": "none", "mem_storage": true}),
+        )
+    };
+    for update in [
+        watcher("C"),
+        Message::api(
+            "STREAM.UPDATE.S",
+            &stream_config("S", json!({"retention": "interest"})),
+        ),
+    ] {
+        let mut cluster = trio(json!({}));
+        cluster.request(watcher(""));
+        cluster.request(update);
+        cluster.elect(1);
+        assert_eq!(cluster.api("CONSUMER.INFO.S.C", Value::Null)["name"], "C");
+    }
+}
+
+/// Empties the file of a member with this ending after a checkpoint, and returns its old content.
+fn lose_file(cluster: &mut Cluster, member: usize, ending: &str) -> (String, Vec<u8>) {
+    cluster.advance(61 * SECOND);
+    cluster.kill(member);
+    cluster.watch.harmed.insert(member);
+    let disk = cluster.server(member).disk();
+    let file = disk
+        .files()
+        .into_iter()
+        .find(|it| it.0.ends_with(ending))
+        .unwrap();
+    disk.put(&file.0, b"");
+    cluster.start(member);
+    cluster.await_health();
+    file
+}
+
+#[test]
+fn file_that_returns_after_its_loss_is_set_aside() {
+    let mut cluster = Cluster::new(1, json!({}), Settings::default());
+    cluster.put("precious");
+    cluster.watch.may_lose = true;
+    let (path, file) = lose_file(&mut cluster, 0, ".seg");
+    cluster.advance(61 * SECOND);
+    cluster.server(0).disk().put(&path, &file);
+    cluster.crash_all();
+    cluster.advance(61 * SECOND);
+    assert!(cluster.messages() == 0 && cluster.has_in_files(0, "precious"));
+}
+
+#[test]
+fn damaged_journal_leaves_no_copy_that_an_erasure_misses() {
+    let mut cluster = trio(json!({}));
+    cluster.put("secret");
+    lose_file(&mut cluster, 1, "/journal");
+    cluster.api("STREAM.MSG.DELETE.S", json!({"seq": 1}));
+    cluster.await_health();
+    assert!(!cluster.has_in_files(1, "secret"));
+}
+
+#[test]
+fn quota_holds_while_a_replica_reads_its_files() {
+    let mut cluster = trio(json!({}));
+    cluster.server(0).set_quota(1_000_000);
+    cluster.request(Message::api(
+        "STREAM.CREATE.T",
+        &stream_config("T", json!({})),
+    ));
+    let large = "x".repeat(700_000);
+    cluster.put(&large);
+    cluster.machines[0].disk_busy_until = cluster.now() + SECOND;
+    cluster.elect(1);
+    assert!(cluster.ask(0, Message::new("t.a", large), |_| true)[0].json()["error"].is_object());
+}
+
+impl Cluster {
+    /// Starts three members with segments of 128 KiB. The last one has missed eight of them.
+    fn with_straggler(config: Value) -> Self {
+        let mut cluster = Cluster::new(
+            3,
+            config,
+            Settings {
+                size_divisor: 64,
+                ..Settings::default()
+            },
+        );
+        cluster.isolate(2);
+        cluster.load(128);
+        cluster.network.cuts.clear();
+        cluster
+    }
+
+    /// Publishes messages of 8 kB, at 400 kB/s.
+    fn load(&mut self, count: usize) {
+        for _ in 0..count {
+            self.server(0).send(&Message::new("s.a", [7; 8000]));
+            self.advance(20 * MILLISECOND);
+        }
+    }
+}
+
+#[test]
+fn catch_up_on_a_slow_line_fetches_each_segment_once() {
+    let mut cluster = Cluster::with_straggler(json!({}));
+    cluster.network.slow_line = Some((2, 5 * SECOND / (128 << 10)));
+    cluster.await_health();
+    assert!(cluster.network.line_bytes < 1_200_000);
+}
+
+#[test]
+fn catch_up_that_loses_ground_fills_no_disk() {
+    let mut cluster = Cluster::with_straggler(json!({"max_bytes": 300_000}));
+    cluster.network.slow_line = Some((2, SECOND / (128 << 10)));
+    cluster.load(1000);
+    assert!(cluster.server(2).disk().used_bytes() < 1_500_000);
+    cluster.await_health();
+}
+
+#[test]
+fn distant_learner_is_promoted_under_load() {
+    let mut cluster = Cluster::found(2, json!({}), Settings::default());
+    cluster.machines[1].disk_latency = 400 * MILLISECOND;
+    cluster.assign(0..2);
+    cluster.load(400);
+    assert_eq!(cluster.reached(Rule::Promote), 1);
 }

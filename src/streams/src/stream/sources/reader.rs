@@ -397,7 +397,14 @@ impl SourceReader {
 
     /// Reports an origin that ends before the last copy, and cannot tell whether it is the same.
     pub(super) fn note_behind(&mut self) {
-        self.error = Some(ApiError::ORIGIN_BEHIND);
+        // Deliveries can overtake the answer, and have then moved the position.
+        if self
+            .attempt
+            .as_ref()
+            .is_none_or(|it| it.consumer_sequence == 0)
+        {
+            self.error = Some(ApiError::ORIGIN_BEHIND);
+        }
     }
 
     /// Returns the name for the next request. That of a durable consumer outlasts a restart.
