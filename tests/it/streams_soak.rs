@@ -86,6 +86,7 @@ fn file_bytes(path: &Path) -> u64 {
 struct Model {
     last: BTreeMap<&'static str, u64>,
     jobs: BTreeSet<u64>,
+    log: VecDeque<u64>,
     keys: BTreeMap<String, VecDeque<u64>>,
 }
 
@@ -100,6 +101,9 @@ impl Model {
         self.last.insert(stream, sequence);
         if stream == "JOBS" {
             self.jobs.insert(sequence);
+        } else if stream == "LOG" {
+            self.log.push_front(sequence);
+            self.log.truncate(log_length() as usize);
         } else if stream == "KV" {
             let values = self.keys.entry(subject(stream, sequence)).or_default();
             values.push_front(sequence);
@@ -270,9 +274,16 @@ impl Soak<'_> {
                 (confirmed..=sent).contains(&last),
                 "{stream}: {last} of {confirmed}"
             );
-            for _ in confirmed..last {
+            // The kill can cut the last record, whose sequence is not used again.
+            let warning = format!(
+                "{stream}' drops 1 incomplete message(s) of an interrupted write, from sequence {last} on"
+            );
+            let whole = last - u64::from(self.server.log().contains(&warning));
+            assert!(whole >= confirmed, "{stream}: a confirmed message is cut");
+            for _ in confirmed..whole {
                 self.model.store(stream);
             }
+            self.model.last.insert(stream, last);
         }
     }
 
@@ -294,8 +305,7 @@ impl Soak<'_> {
 
     /// Compares all messages with the model, except those that expire.
     fn check_messages(&mut self) {
-        let last = self.model.last("LOG");
-        let log: BTreeSet<_> = (last.saturating_sub(log_length()) + 1..=last).collect();
+        let log: BTreeSet<_> = self.model.log.iter().copied().collect();
         let values = self.model.keys.values().flatten().copied().collect();
         for (stream, sequences) in [("LOG", log), ("KV", values)] {
             let info = self.create_consumer(stream, &json!({"name": "c", "mem_storage": true}));
