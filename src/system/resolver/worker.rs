@@ -332,6 +332,7 @@ impl Worker {
         let network = Network {
             has_room: self.link.as_ref().is_none_or(|it| it.0.has_room()),
             count_peers: &|| answering_servers(&self.pages),
+            count_all_peers: &|| self.pages.count_all_peers(),
         };
         let effects = self.resolver.step(now, &network);
         if let Some(job) = effects.job {

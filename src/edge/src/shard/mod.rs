@@ -547,7 +547,11 @@ impl Service for ShardService {
             Control::Resolved(id, result) => {
                 engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);
             }
-            Control::Routes(to) => drop(to.try_send(RouteReport::new(engine, now))),
+            Control::Routes(to) => drop(to.try_send(RouteReport::new(
+                engine,
+                edge.services.routes.is_some(),
+                now,
+            ))),
             Control::ForgetMissingMembers => engine.forget_missing_members(),
             Control::LoginDecided(LoginDecision { key, cid, login }) => {
                 engine.handle_login_result(&mut edge, key, cid, login, now);

@@ -11,12 +11,14 @@
 //! - `store` knows all JWTs and decides which one wins.
 //! - `tenants` has the loaded accounts, and compiles those that a change concerns.
 //! - `requests` answers the system account, and `lookups` waits for other servers.
+//! - `roll_call` decides when a system account without a JWT admits users.
 
 mod disk_queue;
 mod interface;
 mod lookups;
 mod outbox;
 mod requests;
+mod roll_call;
 mod store;
 mod tenants;
 #[cfg(test)]
@@ -41,6 +43,7 @@ pub use interface::{
 use lookups::Lookups;
 use outbox::Outbox;
 use requests::Requests;
+use roll_call::RollCall;
 use store::Store;
 use tenants::Tenants;
 pub use tenants::Update;
@@ -82,9 +85,8 @@ pub struct Resolver<L> {
     /// Whether this server exchanges JWTs with others.
     shares: bool,
     synced_at: Time,
-    /// Whether the peers must first say that the system account has no JWT. They may know revoked
-    /// administrators, so their silence is not enough.
-    awaits_peers: bool,
+    /// Present while the system account has no JWT, and a peer may have one.
+    roll_call: Option<RollCall>,
 }
 
 impl<L> Resolver<L> {
@@ -106,36 +108,59 @@ impl<L> Resolver<L> {
             inbox: setup.inbox,
             shares: false,
             synced_at: now.time,
-            awaits_peers: false,
+            roll_call: None,
         };
         resolver.handle(Input::Disk(files), now);
         resolver.configure(settings, now);
-        match settings.dials_peers
-            && resolver.shares
-            && resolver
-                .store
-                .file(resolver.store.system_account())
-                .is_none()
-        {
-            true => resolver.awaits_peers = true,
-            false => resolver.load_stand_in(),
-        }
+        resolver.roll_call = (settings.dials_peers && resolver.shares).then(RollCall::default);
+        resolver.load_stand_in();
         resolver
     }
 
-    /// Opens a system account that has never had a JWT, so that its users can push the first ones.
+    /// Loads a system account that has never had a JWT. During the roll call it only carries the
+    /// messages of servers. Afterwards its users can push the first JWTs.
     fn load_stand_in(&mut self) {
-        self.awaits_peers = false;
-        let system = self.store.system_account();
+        let (system, is_open) = (self.store.system_account(), self.roll_call.is_none());
         if !system.is_empty()
             && self.store.file(system).is_none()
             && !self.store.disk().is_unreadable(system)
-            && let Some(jwt) = AccountJwt::stand_in(system, self.store.trust())
+            && let Some(jwt) = AccountJwt::stand_in(system, self.store.trust(), is_open)
         {
-            warn!(
-                "The system account has no JWT yet, so it admits all users that its own key has signed"
-            );
+            if is_open {
+                warn!(
+                    "The system account has no JWT yet, so it admits all users that its own key has signed"
+                );
+            }
             self.tenants.load(jwt);
+        } else {
+            self.roll_call = None;
+        }
+    }
+
+    fn continue_roll_call(&mut self, network: &Network<'_>, now: Moment) {
+        let system = self.store.system_account().clone();
+        self.roll_call
+            .take_if(|_| self.store.file(&system).is_some());
+        if let Some(call) = &mut self.roll_call
+            && !call.is_complete()
+            && call.next_round() <= now.time
+            && let Some(token) = call.start_round(
+                (network.count_all_peers)(),
+                self.store.options().timeout,
+                now.time,
+            )
+        {
+            self.request(&requests::lookup_subject(&system), &token, Vec::new());
+        }
+        if self.roll_call.take_if(|it| it.is_complete()).is_some() {
+            self.load_stand_in();
+        }
+    }
+
+    fn take_roll_answer(&mut self, round: u64, text: &str, now: Moment) {
+        match &mut self.roll_call {
+            Some(call) if text.is_empty() => call.count_answer(round),
+            _ => drop(self.take_offer(&self.store.system_account().clone(), text, now)),
         }
     }
 
@@ -164,6 +189,9 @@ impl<L> Resolver<L> {
             Input::Announced(account) => self.tenants.announce(&account),
             Input::NewPeer => {
                 self.tenants.seek_missing();
+                if let Some(call) = &mut self.roll_call {
+                    call.restart(now.time);
+                }
                 // An administrator whom the peer has revoked must not push until the next sync.
                 let system = self.store.system_account().clone();
                 if self.shares && !self.tenants.lacks_jwt(&system) {
@@ -189,6 +217,7 @@ impl<L> Resolver<L> {
         let peers = LazyCell::new(|| if shares { (network.count_peers)() } else { 0 });
         let peers = || *peers;
         self.run_timers(now);
+        self.continue_roll_call(network, now);
         let is_reloaded = self.continue_waiting(&peers, now);
         self.apply_changed(is_reloaded, now);
         for account in self.tenants.expire(now.second()) {
@@ -236,6 +265,7 @@ impl<L> Resolver<L> {
         let times = [
             of_jwts,
             self.next_sync(),
+            self.roll_call.as_ref().map(RollCall::next_round),
             self.lookups.first().map(|it| it.0),
             self.waiting.front().map(|it| it.1),
             self.requests.next_deadline(&self.outbox),
@@ -248,7 +278,11 @@ impl<L> Resolver<L> {
     pub fn facts(&self) -> Facts {
         let system = self.store.system_account();
         Facts {
-            lacks_system_account: !system.is_empty() && self.tenants.terms(system).is_none(),
+            lacks_system_account: !system.is_empty()
+                && self
+                    .tenants
+                    .terms(system)
+                    .is_none_or(|it| it.jwt.is_empty() && it.signers.is_empty()),
             ..self.store.facts()
         }
     }
@@ -418,8 +452,20 @@ impl<L> Resolver<L> {
             .store
             .file(account)
             .filter(|it| it.state == State::Current);
-        self.outbox
-            .send(Message::new(reply, file.map_or("", |it| &it.jwt)));
+        if file.is_some() || !self.may_have_system_jwt(account) {
+            self.outbox
+                .send(Message::new(reply, file.map_or("", |it| &it.jwt)));
+        }
+    }
+
+    /// Returns whether an empty answer for `account` could end the roll call of a peer too early.
+    fn may_have_system_jwt(&self, account: &str) -> bool {
+        let system = self.store.system_account();
+        *account == **system
+            && (self.store.file(system).is_some()
+                || self.store.disk().is_unreadable(system)
+                || !self.tenants.lacks_jwt(system)
+                || self.roll_call.as_ref().is_some_and(|it| !it.reaches_all()))
     }
 
     fn receive(&mut self, message: Message, now: Moment) {
@@ -435,11 +481,11 @@ impl<L> Resolver<L> {
                 }
             }
             Some(account) => {
+                if let Some(round) = RollCall::round_of(account) {
+                    return self.take_roll_answer(round, message.text(), now);
+                }
                 let is_taken = self.take_offer(account, message.text(), now);
                 if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
-                    if self.awaits_peers && *account == **self.store.system_account() {
-                        self.load_stand_in();
-                    }
                     self.end_lookup(&account.into(), now);
                 }
             }

@@ -176,7 +176,7 @@ impl Tenants {
     pub(super) fn load(&mut self, jwt: AccountJwt) {
         let key = Arc::clone(jwt.key());
         self.all.entry(Arc::clone(&key)).or_default().is_kept = true;
-        if self.terms(&key).is_none_or(|it| it.jwt != jwt.terms().jwt) {
+        if jwt.is_stand_in() || self.terms(&key).is_none_or(|it| it.jwt != jwt.terms().jwt) {
             self.replace(&key, Some(jwt));
         }
     }

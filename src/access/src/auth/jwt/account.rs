@@ -127,12 +127,15 @@ impl AccountJwt {
         })
     }
 
-    /// Returns a system account that admits the users of its own key, so that they can push the
-    /// first JWTs. Returns `None` if an operator demands signing keys.
-    pub fn stand_in(key: &str, trust: &Trust) -> Option<Self> {
+    /// Returns a system account without a JWT. If it `is_open`, it admits the users of its own key,
+    /// and otherwise none. Returns `None` if an operator demands signing keys.
+    pub fn stand_in(key: &str, trust: &Trust, is_open: bool) -> Option<Self> {
         let terms = AccountTerms {
             expires: i64::MAX,
-            signers: [(key.to_owned(), None)].into(),
+            signers: is_open
+                .then(|| (key.to_owned(), None))
+                .into_iter()
+                .collect(),
             allows_bearer: true,
             ..AccountTerms::default()
         };

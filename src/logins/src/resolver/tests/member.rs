@@ -78,6 +78,7 @@ pub(super) struct Member {
     pub(super) sent: Vec<Message>,
     pub(super) open_logins: usize,
     pub(super) peers: usize,
+    pub(super) all_peers: Option<usize>,
     /// The settings with which the member has started. A test can take them for a reload.
     pub(super) settings: Option<Settings>,
     job: Option<DiskJob>,
@@ -138,6 +139,7 @@ impl Member {
             sent: Vec::new(),
             open_logins: 0,
             peers: 0,
+            all_peers: None,
             job: None,
             table: settings.table.clone(),
             settings: Some(settings),
@@ -192,6 +194,7 @@ impl Member {
             &Network {
                 has_room: true,
                 count_peers: &|| self.peers,
+                count_all_peers: &|| self.all_peers,
             },
         );
         if let Some(job) = effects.job {

@@ -171,20 +171,52 @@ fn unreadable_file_gives_way_neither_to_a_preload_nor_to_the_stand_in() {
 }
 
 #[test]
-fn new_member_asks_its_peers_before_it_uses_the_stand_in() {
-    let start = || Member::start_with(0, [].into(), at(0), |it, _| it.dials_peers = true);
-    let [mut answered, mut ignored, alone] = [start(), start(), start()];
-    for member in [&mut answered, &mut ignored] {
-        member.peers = 1;
+fn stand_in_admits_users_only_after_all_peers_have_answered_in_one_round() {
+    // The number of peers if all are connected, their answers in each round, and the result.
+    let cases = [
+        (None, 1, false),
+        (Some(2), 1, false),
+        (Some(2), 2, true),
+        (Some(0), 0, true),
+    ];
+    for (all_peers, answers, admits) in cases {
+        let mut member = Member::start_with(0, [].into(), at(0), |it, _| it.dials_peers = true);
+        assert!(member.in_force(3).unwrap().signers.is_empty());
+        (member.peers, member.all_peers) = (all_peers.unwrap_or(1), all_peers);
         member.resolver.handle(Input::NewPeer, at(0));
-        member.step(at(0));
-        assert!(member.in_force(3).is_none());
+        for now in [0, 10_000, 3_600_000].map(at) {
+            member.step(now);
+            for request in mem::take(&mut member.sent) {
+                (0..answers)
+                    .for_each(|_| member.receive(Message::new(request.reply.clone(), ""), now));
+            }
+        }
+        assert_eq!(member.in_force(3).unwrap().signers.is_empty(), !admits);
+        assert_eq!(member.resolver.facts().lacks_system_account, !admits);
     }
-    answered.receive(Message::new(format!("0.{}", account(3)), ""), at(0));
-    assert!(answered.in_force(3).is_some());
-    for mut member in [ignored, alone] {
-        member.tick(at(3_600_000));
-        assert!(member.resolver.facts().lacks_system_account);
+}
+
+#[test]
+fn member_in_doubt_does_not_say_that_the_system_account_has_no_jwt() {
+    let expired = File {
+        state: State::Current,
+        jwt: jwt(3, json!({"exp": 1})).into(),
+    };
+    for (file, dials_peers, says_so) in [
+        (None, false, true),
+        (None, true, false),
+        (Some(expired), false, false),
+    ] {
+        let files = file.map(|it| (account(3), it)).into_iter().collect();
+        let mut member = Member::start_with(0, files, at(0), |it, _| it.dials_peers = dials_peers);
+        let lookup = Message {
+            reply: "peer".into(),
+            ..Message::new(requests::lookup_subject(&account(3)), "")
+        };
+        member.receive(lookup, at(0));
+        (0..3).for_each(|_| member.tick(at(0)));
+        let is_denial = |it: &Message| it.subject == b"peer" && it.payload.is_empty();
+        assert_eq!(member.sent.iter().any(is_denial), says_so);
     }
 }
 
