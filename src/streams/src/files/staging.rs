@@ -1,10 +1,12 @@
 //! The *staged* segments of a catch-up, which count only once its snapshot is installed.
 
+use std::cmp::Reverse;
 use std::io;
 
 use super::aside::ASIDE;
 use super::blocks::read_file;
 use super::directory::{Directory, SegmentName, TEMPORARY};
+use super::read::covering;
 use super::replica::{
     has_journal, is_journal_damaged, next_number, remove_if_present, replace_via, segments,
     write_journal,
@@ -93,20 +95,23 @@ pub(crate) fn discard(disk: &dyn Disk, directory: &Directory) -> io::Result<()> 
 }
 
 /// Makes the staged segments ordinary ones, and then replaces the journal. Unless it `keeps_old`
-/// segments, it sets those of another history aside, and removes those without a journal.
+/// segments, it sets those aside that have another history or may have lost messages, and removes
+/// the others.
 pub(crate) fn install(
     disk: &dyn Disk,
     directory: &Directory,
     journal: &Journal,
     keeps_old: bool,
 ) -> io::Result<()> {
-    let old = segments(disk, directory)?;
+    let mut old = segments(disk, directory)?;
+    old.sort_by_key(|it| (it.first, Reverse(it.number)));
+    let last_copies = covering(&old, &journal.notes.losses.abandoned);
     let has_own_history =
         !keeps_old && has_journal(disk, directory) && !is_journal_damaged(disk, directory)?;
     for name in old.iter().filter(|_| !keeps_old) {
         let path = directory.segment(*name);
         remove_if_present(disk, &directory.index(*name))?;
-        if !has_own_history {
+        if !has_own_history && !last_copies.contains(name) {
             // A later erasure would not find a copy.
             disk.remove(&path)?;
             continue;
