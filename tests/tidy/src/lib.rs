@@ -558,7 +558,10 @@ fn codes_are_defined_in_the_tests_readme() {
             }
         }
     }
-    let scripts = SCRIPT_FOLDERS.into_iter().flat_map(paths_in).filter(|path| root().join(path).is_file());
+    let scripts = SCRIPT_FOLDERS
+        .into_iter()
+        .flat_map(paths_in)
+        .filter(|path| root().join(path).is_file());
     let python_tests = paths_in("tests/clients").into_iter();
     for path in scripts.chain(python_tests.filter(|path| path.ends_with(".py"))) {
         let script = TextFile::read(path);

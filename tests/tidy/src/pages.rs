@@ -163,7 +163,10 @@ fn pages_mention_only_existing_names() {
         extension.is_some_and(|e| known.contains(&e))
             || path.starts_with("scripts/") && extension.is_none()
     };
-    let paths = paths_in("").into_iter().filter(is_code).filter(|path| crate::root().join(path).is_file());
+    let paths = paths_in("")
+        .into_iter()
+        .filter(is_code)
+        .filter(|path| crate::root().join(path).is_file());
     let code: Vec<TextFile> = paths.map(TextFile::read).collect();
     let texts = code.iter().flat_map(|file| [&file.path, &file.text]);
     let known: HashSet<&str> = texts.flat_map(|text| words(text)).collect();
