@@ -164,7 +164,9 @@ impl LinkedServer {
                 });
                 Some(LinkEvent::Answer(question.id, answer))
             }
-            LinkCommand::Pause(..) | LinkCommand::AwaitInterestChange(_) => None,
+            LinkCommand::Pace(..)
+            | LinkCommand::Pause(..)
+            | LinkCommand::AwaitInterestChange(_) => None,
         }
     }
 }

@@ -148,7 +148,10 @@ impl Broker {
                 };
                 assert!(self.links.insert(link, new).is_none(), "{link:?} is open");
             }
-            LinkCommand::Send(id, _) | LinkCommand::Pause(id, _) | LinkCommand::Close(id)
+            LinkCommand::Send(id, _)
+            | LinkCommand::Pause(id, _)
+            | LinkCommand::Pace(id, _)
+            | LinkCommand::Close(id)
                 if self.links.get(&id).is_none_or(|link| link.is_closing) => {}
             LinkCommand::Send(id, bytes) => {
                 let mut rest = &bytes[..];
@@ -162,6 +165,7 @@ impl Broker {
             }
             LinkCommand::Pause(id, is_paused) => self.link(id).is_paused = is_paused,
             LinkCommand::Close(id) => self.link(id).is_closing = true,
+            LinkCommand::Pace(id, pacing) => self.link(id).pacing = pacing,
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
         }

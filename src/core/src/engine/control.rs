@@ -82,6 +82,13 @@ impl Engine {
         self.open_internal(key, account, Role::Link(pacing), now)
     }
 
+    /// Changes the pacing of an open link of the streams.
+    pub fn pace_link(&mut self, key: ConnKey, pacing: Pacing) {
+        if self.parts.connections.get(key).is_some() {
+            self.parts.connections[key].pace(pacing);
+        }
+    }
+
     fn open_internal(&mut self, key: ConnKey, account: &str, role: Role, now: Time) -> bool {
         let Parts {
             cx, connections, ..

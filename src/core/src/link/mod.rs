@@ -51,6 +51,8 @@ pub enum LinkCommand {
     Send(LinkId, Vec<u8>),
     /// Stops (`true`) or resumes the reading of a link. Its publishers are slowed down meanwhile.
     Pause(LinkId, bool),
+    /// Changes the pacing of a link, from the next time that a subscriber lags.
+    Pace(LinkId, Pacing),
     /// Closes a link after its input has been handled.
     Close(LinkId),
     /// Asks whether a subject has receivers. Each question gets one [`LinkEvent::Answer`].

@@ -151,6 +151,11 @@ impl Links {
                     (link.is_paused, link.overflow_bytes) = (is_paused && !self.is_stopping, 0);
                 }
             }
+            LinkCommand::Pace(id, pacing) => {
+                if let Some(key) = self.keys.get(&id) {
+                    engine.pace_link(*key, pacing);
+                }
+            }
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
         }

@@ -3,7 +3,7 @@
 use super::Context;
 use crate::api::{AckPolicy, ConsumerConfig, status};
 use crate::format::Position;
-use crate::interface::{LinkId, Pacing};
+use crate::interface::{LinkCommand, LinkId, Pacing};
 use crate::links::protocol::{Headers, Message};
 
 /// Most bytes that are reserved ahead. The allocator maps larger blocks anew each time.
@@ -90,9 +90,11 @@ impl Outlet {
     pub(super) fn flush(&mut self, context: &mut Context) {
         if !self.buffer.is_empty() {
             if std::mem::take(&mut self.has_new_pacing)
-                && let Some(old) = self.link.take()
+                && let Some(link) = self.link
             {
-                context.gate().deliver(old, None, self.revealed);
+                context
+                    .links()
+                    .command(LinkCommand::Pace(link, self.pacing));
             }
             self.link.take_if(|link| !context.links().is_open(*link));
             let link = *self

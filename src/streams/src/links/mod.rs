@@ -109,7 +109,7 @@ pub(crate) type PendingAnswer = Rc<Cell<Option<(bool, u64)>>>;
 
 #[derive(Default)]
 struct Link {
-    pacing: Pacing,
+    is_throttled: bool,
     is_pausable: bool,
     /// Bytes that are sent or held back, and that the server has not taken yet.
     charged: usize,
@@ -128,9 +128,9 @@ struct Charged {
 
 impl Charged {
     fn of(&mut self, link: &Link) -> &mut usize {
-        match link.pacing {
-            Pacing::Never => &mut self.answers,
-            _ => &mut self.deliveries,
+        match link.is_throttled {
+            false => &mut self.answers,
+            true => &mut self.deliveries,
         }
     }
 }
@@ -185,7 +185,7 @@ impl Links {
             state.links.insert(
                 link,
                 Link {
-                    pacing,
+                    is_throttled: pacing != Pacing::Never,
                     ..Link::default()
                 },
             );

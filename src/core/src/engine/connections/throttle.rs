@@ -69,6 +69,13 @@ impl Connection {
         }
     }
 
+    /// Changes the pacing of a link.
+    pub(crate) fn pace(&mut self, pacing: Pacing) {
+        if let Role::Link(own) = &mut self.peer.role {
+            *own = pacing;
+        }
+    }
+
     /// Returns whether this publisher waits until another server has room.
     pub(crate) fn is_held(&self) -> bool {
         self.lagging_until == Time::NEVER

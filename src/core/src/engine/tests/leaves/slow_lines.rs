@@ -36,12 +36,18 @@ fn shared_consumer_waits_only_for_a_leaf_that_reads() {
     ] {
         let mut config = config();
         config.limits.pending_bytes_max = 100_000;
+        config.limits.write_deadline = millis(60_000);
         let mut server = Server::with(config, []);
         let leaf = server.leaf("a", "", "LS+ a\r\n");
         server.0.set_room(leaf, 0);
         let shard = server.0.test_shard(0);
         let link = (0, shard.sockets.open());
-        assert!(shard.engine.open_link(link.1, "$G", pacing, shard.now));
+        assert!(
+            shard
+                .engine
+                .open_link(link.1, "$G", Pacing::Always, shard.now)
+        );
+        shard.engine.pace_link(link.1, pacing);
         shard.sockets.arm_read(link.1);
         for _ in 0..20 {
             server.send(link, &format!("PUB a 10000\r\n{}\r\n", "x".repeat(10_000)));
