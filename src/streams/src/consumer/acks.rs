@@ -335,6 +335,19 @@ impl AckState {
         self.rebuild_deadlines();
     }
 
+    /// Makes the queued messages overdue that have had `limit` deliveries, as a restart would.
+    pub(super) fn recall_exhausted(&mut self, limit: u64) {
+        for sequence in self.queue.clone() {
+            if self
+                .open
+                .get(&sequence)
+                .is_some_and(|it| it.due == QUEUED && it.deliveries >= limit)
+            {
+                self.postpone(sequence, 1);
+            }
+        }
+    }
+
     fn add_deadline(&mut self, due: Nanos, sequence: u64) {
         self.deadlines.push(Reverse((due, sequence)));
         self.latest_deadline = self.latest_deadline.max(due);

@@ -350,6 +350,9 @@ impl Consumer {
         if new.ack_wait != old.ack_wait {
             self.acks.shift_deadlines(new.ack_wait - old.ack_wait);
         }
+        if new.max_deliver != old.max_deliver {
+            self.acks.recall_exhausted(new.max_deliver as u64);
+        }
         if (&new.deliver_subject, &new.deliver_group) != (&old.deliver_subject, &old.deliver_group)
             && new.is_push()
         {

@@ -190,8 +190,8 @@ fn lowered_max_deliver_ends_a_queued_message() {
     }
     let advisories = server.subscribe("$JS.EVENT.ADVISORY.CONSUMER.MAX_DELIVERIES.S.C");
     server.add_consumer("S", "C", json!({"max_deliver": 2}));
-    assert_eq!(server.fetch("S.C", 1), []);
     assert_eq!(server.received(advisories).len(), 1);
+    assert_eq!(server.fetch("S.C", 1), []);
 }
 
 #[test]
