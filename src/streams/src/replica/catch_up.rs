@@ -20,6 +20,8 @@ const WASTE_FACTOR: u64 = 3;
 /// The progress of a catch-up.
 pub(super) struct CatchUp {
     fetcher: Fetcher,
+    /// The member that was asked last. Once it is deposed, it gives no answer.
+    leader: Option<Member>,
     staged: Vec<Staged>,
     /// Last sequence of the own segments, or 0 if they belong to another history.
     base: u64,
@@ -40,6 +42,7 @@ impl CatchUp {
         }
         Ok(Self {
             fetcher: Fetcher::new(Purpose::CatchUp, home),
+            leader: None,
             staged,
             base,
             distance_min: u64::MAX,
@@ -59,11 +62,14 @@ impl CatchUp {
     /// Asks the leader if that is due, and returns the time of the next call.
     pub(super) fn advance(&mut self, home: &Home) -> Nanos {
         let is_full = home.group.borrow_mut().condition().missing_bytes > 0;
-        if std::mem::replace(&mut self.is_waiting_for_room, is_full) != is_full {
+        let leader = home.group.borrow().leading_member();
+        if self.is_waiting_for_room != is_full || self.leader != leader {
+            self.is_waiting_for_room = is_full;
+            self.leader = leader;
             self.fetcher = Fetcher::new(Purpose::CatchUp, home);
         }
         if self.fetcher.due() <= home.now() {
-            let leader = Vec::from_iter(home.group.borrow().leading_member());
+            let leader = Vec::from_iter(self.leader.clone());
             let wanted = if is_full {
                 Runs::default()
             } else {
@@ -101,17 +107,11 @@ impl CatchUp {
             return make_room(supply, staged_bytes, contents, replicator, home).await;
         }
         let own = replicator.ledger().lineage().revision();
-        let applied = replicator.applied();
-        // A leader that does not serve yet may still apply the entries that the files here have.
-        let may_be_late =
-            applied.is_none() && !supply.is_serving && supply.lineage.revision().count < own.count;
-        if may_be_late
-            || !home
-                .group
-                .borrow()
-                .may_install(supply.term, supply.place.index, applied)
-        {
-            self.fetcher.pause(home);
+        if is_early(supply, replicator, home) {
+            match supply.is_serving {
+                true => self.fetcher.pause(home),
+                false => self.fetcher.pause_briefly(home),
+            }
             return Ok(());
         }
         let is_related = supply.lineage.includes(own)
@@ -233,6 +233,20 @@ impl CatchUp {
         home.runtime().reach(Rule::Installed);
         Err(Setback::Outdated)
     }
+}
+
+/// Returns whether the state of an answer cannot replace the own one yet.
+fn is_early(supply: &Supply<'_>, replicator: &Replicator, home: &Home) -> bool {
+    let own = replicator.ledger().lineage().revision();
+    let applied = replicator.applied();
+    // A leader that does not serve yet may still apply the entries that the files here have.
+    let may_be_late =
+        applied.is_none() && !supply.is_serving && supply.lineage.revision().count < own.count;
+    may_be_late
+        || !home
+            .group
+            .borrow()
+            .may_install(supply.term, supply.place.index, applied)
 }
 
 /// Empties a replica on a full disk if only the leader's state fits there, and not both. The group

@@ -117,4 +117,10 @@ impl Fetcher {
         *self = Self::new(self.purpose, home);
         self.due = home.now() + RETRY_DELAY;
     }
+
+    /// Works like [`pause`](Self::pause) for a leader that is about to serve.
+    pub(super) fn pause_briefly(&mut self, home: &Home) {
+        self.pause(home);
+        self.due = home.now() + 2 * TICK;
+    }
 }

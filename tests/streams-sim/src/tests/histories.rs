@@ -55,6 +55,13 @@ fn histories_of_groups_keep_all_promises() {
 }
 
 #[test]
+fn catch_up_follows_a_leadership_that_moves_all_the_time() {
+    for seed in [12_625, 19_276] {
+        run(Shape::Group, seed, None, false, &mut Tally::new()).unwrap();
+    }
+}
+
+#[test]
 fn seed_repeats_its_history() {
     for seed in 1..=by_tier(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
