@@ -81,6 +81,7 @@ impl Contents {
     /// Starts a commit with the new records, which stay readable. A stream in memory has none.
     ///
     /// `is_synced` tells whether the stream syncs each commit.
+    #[inline(always)]
     pub(crate) fn take_records(&mut self, is_synced: bool) -> Option<Commit> {
         let directory = self.store.directory()?.clone();
         let writes = self.store.begin_writes(is_synced);
@@ -168,6 +169,7 @@ impl Contents {
     }
 
     /// Notes that the files have a commit, and starts the background work that it has planned.
+    #[inline(always)]
     pub(crate) fn confirm_commit(&mut self, commit: Commit) {
         // The store can reuse the buffers only after the commit has let go of them.
         drop(commit);

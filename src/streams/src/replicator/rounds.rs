@@ -78,6 +78,7 @@ impl Replicator {
     }
 
     /// Returns when the next round starts.
+    #[inline(never)]
     pub(crate) fn next_round(&self, contents: &Contents, committer: &Committer) -> Nanos {
         if !self.leads() || self.is_busy() || !committer.is_writing() {
             return NEVER;
@@ -88,6 +89,7 @@ impl Replicator {
     }
 
     /// Starts a round if one is due. `state` is the present state of the stream.
+    #[inline(never)]
     pub(crate) fn start_round(
         &mut self,
         contents: &mut Contents,
@@ -124,6 +126,7 @@ impl Replicator {
 
     /// Ends the round if a majority has confirmed it, and uses the results of disk jobs. Returns
     /// whether nothing runs any more. An error must end the reign.
+    #[inline(never)]
     pub(crate) fn poll(
         &mut self,
         contents: &mut Contents,

@@ -141,6 +141,7 @@ impl Groups {
 
     /// Ticks if that is due, carries out the output of the groups, and wakes the replicas that have
     /// news. Returns the time of the next tick.
+    #[inline(never)]
     pub(super) fn run(
         &mut self,
         services: &Services,

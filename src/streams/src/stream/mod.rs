@@ -212,6 +212,7 @@ impl Stream {
     }
 
     /// Returns when the stream needs a turn without new input.
+    #[inline(always)]
     pub(crate) fn next_timer(&self) -> Nanos {
         let mut timer = self.timers.rest_at();
         if self.is_serving() {
