@@ -403,6 +403,7 @@ impl Contents {
     }
 
     /// Forgets the ids that have left the duplicate window.
+    #[inline(always)]
     pub(crate) fn forget_old_ids(&mut self) {
         self.catch_up_with_clock();
         let now = self.runtime.time_of_day();

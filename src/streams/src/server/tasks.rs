@@ -238,14 +238,15 @@ impl Tasks {
                 self.schedule.fire(id, &mut task.place);
             }
         }
+        let mut ended = Vec::new();
         let count = self.schedule.ready().len();
-        let ended = (0..count)
-            .filter_map(|_| {
-                self.schedule
-                    .pop_ready()
-                    .and_then(|id| self.poll(id, runtime))
-            })
-            .collect();
+        for _ in 0..count {
+            if let Some(id) = self.schedule.pop_ready()
+                && let Some(task) = self.poll(id, runtime)
+            {
+                ended.push(task);
+            }
+        }
         runtime.enter(0);
         ended
     }

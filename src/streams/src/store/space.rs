@@ -332,6 +332,7 @@ impl Store {
     }
 
     /// Uses the result of the background job if it has ended. Returns `None` while it runs.
+    #[inline(always)]
     pub(crate) fn poll_work(&mut self) -> Option<Result<(), CommitError>> {
         let Some(job) = &self.space.job else {
             return Some(Ok(()));

@@ -49,6 +49,7 @@ impl Store {
     }
 
     /// Takes the new records for a commit. They stay readable.
+    #[inline(always)]
     pub(crate) fn begin_writes(&mut self, is_synced: bool) -> Vec<SegmentWrite> {
         let mut writes = Vec::new();
         for segment in self
@@ -86,6 +87,7 @@ impl Store {
     }
 
     /// Notes that the files have the records of the last commit.
+    #[inline(always)]
     pub(crate) fn end_writes(&mut self) {
         for segment in self
             .segments
