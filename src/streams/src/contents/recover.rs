@@ -99,7 +99,7 @@ impl Contents {
         })
     }
 
-    /// Takes over what the messages of a journal need before they are loaded.
+    /// Copies from a journal the state that must be set before its messages are loaded.
     pub(super) fn define(&mut self, definition: StreamDefinition, journal: &Journal) {
         self.store.require(journal.version);
         self.created = definition.created;
@@ -108,7 +108,7 @@ impl Contents {
         self.lifetimes.schedules = Schedules::resumed(journal.notes.next_runs.clone());
     }
 
-    /// Takes over the receipts, the positions of sources and the lost messages of a journal.
+    /// Copies the receipts, the positions of sources and the lost messages from a journal.
     pub(super) fn resume_notes(&mut self, journal: &mut Journal) {
         self.positions = Positions::default();
         self.positions.configure(&self.config);
@@ -119,7 +119,7 @@ impl Contents {
         self.unjournaled.mark = journal.mark;
     }
 
-    /// Takes over the ids of a journal, and adapts all times to the clock. Returns whether that has
+    /// Copies a journal's message ids, and adapts all times to the clock. Returns whether that has
     /// changed a deadline in the journal.
     pub(super) fn resume_clocks(&mut self, journal: &mut Journal) -> bool {
         let now = self.runtime.time_of_day();

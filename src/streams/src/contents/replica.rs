@@ -98,7 +98,7 @@ impl Contents {
             .map_or(Ok(journal), |it| Err(Fault::Damaged(*it)))
     }
 
-    /// Takes over the definition that an entry has given to the stream.
+    /// Applies the stream definition from a committed entry to these contents.
     pub(crate) async fn apply_definition(&mut self, definition: &[u8]) -> Result<(), Fault> {
         let had_lifetimes = self.config.allow_msg_ttl;
         self.set_config(parse::<StreamDefinition>(definition)?.config);

@@ -235,7 +235,7 @@ impl Log {
         (self.state.commit <= self.start.index + self.entries.len() as u64).then_some(())
     }
 
-    /// Gives up the commits after a checkpoint, because the leader has another history.
+    /// Discards the commits after a checkpoint, because the leader's log contradicts them.
     pub(super) fn go_back_to(&mut self, checkpoint: &Checkpoint) {
         self.state.commit = 0;
         if checkpoint.replica == self.replica && checkpoint.index < self.start.index {

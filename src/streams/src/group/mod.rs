@@ -214,7 +214,7 @@ impl Group {
     }
 
     fn send(&mut self, member: Member, to: u64, body: Body) {
-        // Nobody may learn of an id before the log has it.
+        // A replica's id must be in its log before another member sees it.
         if self
             .node
             .as_ref()

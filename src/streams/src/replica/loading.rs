@@ -62,7 +62,7 @@ impl Loading {
         self.due = now + self.delay;
     }
 
-    /// Gives the contents and the replicator the last checkpoint, and opens the log if it is
+    /// Loads the last checkpoint into the contents and the replicator. Opens the log if it is
     /// closed.
     pub(super) async fn load(
         &mut self,

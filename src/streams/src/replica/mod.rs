@@ -168,7 +168,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Gives the stream its turn, and ends its reign if the group steps down.
+    /// Runs one turn of the stream as the leader, and stops serving if the leadership ends.
     async fn lead(&mut self, stream: &mut Stream) -> Result<(), Setback> {
         let may_serve = self.home.group.borrow().may_serve();
         if self.delayed_until <= self.home.now() || !may_serve {
@@ -339,7 +339,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Gives up the contents, and plans how the replica gets new ones.
+    /// Drops the contents in memory, and chooses between a reload from the files and a catch-up.
     async fn fall_back(&mut self, setback: Setback, stream: &mut Stream) {
         stream.resign(None);
         self.home.group.borrow_mut().condition().is_ready = false;

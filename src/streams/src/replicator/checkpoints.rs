@@ -87,7 +87,7 @@ impl Checkpoints {
         }
     }
 
-    /// Takes the records and the work on the space for a checkpoint, unless there is nothing to do.
+    /// Collects the unwritten records and the jobs that free space for a checkpoint, if any.
     pub(super) fn plan(&self, contents: &mut Contents) -> Option<Commit> {
         let mut commit = contents.take_records(false)?;
         let has_room =

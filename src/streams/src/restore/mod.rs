@@ -116,7 +116,7 @@ impl Restore {
         result
     }
 
-    /// Gives the stream the content of the complete archive.
+    /// Unpacks the complete archive into the stream.
     async fn fill(&self, stream: &mut Stream) -> Result<StreamInfo, Failure> {
         let (unpacked, files) = self.unpack(stream.contents().definition()).await?;
         if let Some((directory, found)) = files {

@@ -161,7 +161,7 @@ impl World {
         self.flood(10, 2 * MILLISECOND);
     }
 
-    /// Takes the leader of a healthy cluster away, and measures the time until the next
+    /// Makes the leader of a healthy cluster fail, and measures the time until the next
     /// acknowledgement.
     fn time_outage(&mut self) {
         self.mend();
