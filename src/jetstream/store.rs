@@ -94,6 +94,7 @@ impl Store {
                 .clone()
                 .unwrap_or_default(),
             limits: own.limits,
+            cluster: None,
             site: Site {
                 server_name: prepared.options.server_name.clone().unwrap_or_default(),
                 run_id: RUN_ID.clone(),

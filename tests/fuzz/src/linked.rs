@@ -41,6 +41,7 @@ impl LinkedServer {
     pub fn new(accounts: Vec<AccountSpec>, piece_bytes: u8) -> Self {
         let names = accounts.iter().map(|account| account.name.to_string());
         let options = Options {
+            cluster: None,
             site: gnatsd_streams::interface::Site {
                 has_leaves: true,
                 ..Default::default()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{
     AccountLimits, Disk, DiskJob, DiskResult, Durability, Frame, Input, LinkCommand, Mutant, Nanos,
-    Options, Output, Phase, Report, ReportRequest, ServerLimits, Setup,
+    Options, Output, Phase, Report, ReportRequest, RouteCommand, ServerLimits, Setup,
 };
 use gnatsd_streams::simulated::{Fault, Random, SimulatedDisk};
 
@@ -68,6 +68,7 @@ impl Default for Settings {
                 durability: Durability::Always,
                 is_strict: true,
                 domain: String::new(),
+                cluster: None,
                 site: Default::default(),
                 limits: ServerLimits::default(),
             },
@@ -468,7 +469,11 @@ impl Server {
                 process.commands.extend(output.links);
                 process.is_last_job_new = !output.jobs.is_empty();
                 process.jobs.extend(output.jobs);
-                self.frames.extend(output.frames);
+                self.frames
+                    .extend(output.routes.into_iter().filter_map(|it| match it {
+                        RouteCommand::Send(frame) => Some(frame),
+                        _ => None,
+                    }));
                 process.wake_at = output.wake_at;
             }
             Turn::Commands => process

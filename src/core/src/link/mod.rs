@@ -12,6 +12,7 @@
 //! message is routed by its published subject, but its receivers see `subject`.
 
 pub mod dead_letter;
+pub mod members;
 pub mod protocol;
 
 /// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be reported at once.

@@ -73,7 +73,10 @@ impl Puppet {
     /// Returns the frames that leave now, and starts a write if one is due.
     pub(super) fn output(&mut self) -> Vec<Frame> {
         let mut frames = Vec::new();
-        self.write = self.group.take_output(&mut frames).or(self.write.take());
+        self.write = self
+            .group
+            .take_output(|it| frames.push(it))
+            .or(self.write.take());
         frames
     }
 
@@ -104,6 +107,7 @@ impl Puppet {
 
     pub(super) fn receive(&mut self, sender: usize, bytes: Bytes) {
         self.group.receive(&Frame {
+            flow: None,
             member: MEMBERS[sender].into(),
             bytes,
         });

@@ -220,6 +220,11 @@ impl Group {
             .as_ref()
             .is_some_and(|it| it.writes().synced_term().is_some())
         {
+            let flow = match &body {
+                Body::Raft(it) if it.msg_type == MessageType::MsgAppend => Some(self.id),
+                Body::Mail(_) => Some(!self.id),
+                _ => None,
+            };
             let bytes = Envelope {
                 group: self.id,
                 to,
@@ -227,7 +232,11 @@ impl Group {
                 body,
             }
             .encode();
-            self.frames.push(Frame { member, bytes });
+            self.frames.push(Frame {
+                member,
+                flow,
+                bytes,
+            });
         }
     }
 
@@ -370,11 +379,11 @@ impl Group {
         }
     }
 
-    /// Moves the frames so far to `frames`. Returns the next write of the log, if one is due. The
+    /// Passes the frames so far to `send`. Returns the next write of the log, if one is due. The
     /// caller must run it, and call [`end_write`](Self::end_write).
-    pub(crate) fn take_output(&mut self, frames: &mut Vec<Frame>) -> Option<(LogFile, Log)> {
+    pub(crate) fn take_output(&mut self, send: impl FnMut(Frame)) -> Option<(LogFile, Log)> {
         self.change(|_| Ok(()));
-        frames.append(&mut self.frames);
+        self.frames.drain(..).for_each(send);
         self.node
             .as_mut()?
             .begin_write()

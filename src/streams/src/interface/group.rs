@@ -1,11 +1,6 @@
 //! What the replicas of streams exchange with their caller.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
-
-/// Name of a server in a cluster. See [`Setup::server_name`](super::Setup::server_name).
-pub type Member = Arc<str>;
+use super::Member;
 
 /// The order to keep a replica of a stream. Each start of the server needs it again.
 #[derive(Clone, Debug)]
@@ -23,21 +18,11 @@ pub struct Assignment {
     pub is_founder: bool,
 }
 
-/// A message between two replicas. It may be lost, late or doubled, but not changed.
-#[derive(Clone, Debug)]
-pub struct Frame {
-    /// The receiver of an output, or the sender of an input.
-    pub member: Member,
-    /// The content, which names its group.
-    pub bytes: Bytes,
-}
-
-/// Input for the replicas.
+/// Orders with which a simulation takes the place of the catalogue.
 pub enum GroupInput {
     /// The member gets a replica, or the members of a group change.
     Assign(Assignment),
-    /// Another member has sent a frame.
-    Frame(Frame),
+
     /// If this member leads the group with this id, another one should: the named one if possible.
     StepDown(u64, Option<Member>),
 }

@@ -9,6 +9,9 @@ mod rules;
 pub use disk::{Disk, DiskJob, DiskResult};
 pub(crate) use disk::{JobOutput, JobValue};
 pub use gnatsd_core::accounts::Narrowing;
+pub use gnatsd_core::link::members::{
+    Frame, Member, RouteCommand, RouteEvent, RouteView, Standing,
+};
 pub use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
@@ -16,11 +19,11 @@ pub(crate) use gnatsd_core::stream_limits::OWN_TIER;
 pub use gnatsd_core::stream_limits::{
     AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,
 };
-pub use group::{Assignment, Frame, GroupInput, Member, Pledge, ReplicaStatus, Seat};
-pub use options::{Mutant, Options, Setup, Site};
+pub use group::{Assignment, GroupInput, Pledge, ReplicaStatus, Seat};
+pub use options::{ClusterOptions, Mutant, Options, Setup, Site};
 pub use report::{
-    AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
-    ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,
+    AccountReport, ClusterReport, ConsumerPosition, ConsumerReport, OriginReport, Report,
+    ReportPlace, ReportRequest, StreamFault, StreamFaults, StreamReport, Usage,
 };
 pub use rules::Rule;
 
@@ -42,6 +45,10 @@ pub enum Input {
     Disk(DiskResult),
     /// Input for the replicas of streams. A new assignment needs [`Phase::Running`].
     Group(Box<GroupInput>),
+    /// An event of the shard for routes.
+    Route(Box<RouteEvent>),
+    /// The member will stop. It passes its leaderships on, and gets no new streams.
+    Leave,
     /// A reload has changed the options. It never deletes stored data.
     Options(Box<Options>),
     /// A resolver gives JetStream to the account with this name, or takes it away. That outlasts
@@ -69,8 +76,10 @@ pub struct Output {
     pub links: Vec<LinkCommand>,
     /// Jobs for the disk threads. They may run in any order and at the same time.
     pub jobs: Vec<DiskJob>,
-    /// Frames for other members.
-    pub frames: Vec<Frame>,
+    /// Commands for the shard that owns the routes, in their order.
+    pub routes: Vec<RouteCommand>,
+    /// Accounts that the resolver should load, because the member has their streams or requests.
+    pub wanted_accounts: Vec<String>,
     /// Time of the next step if no input arrives. It is not after the present if work is left.
     pub wake_at: Option<Nanos>,
 }

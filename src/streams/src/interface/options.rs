@@ -134,6 +134,23 @@ pub struct Options {
     pub site: Site,
     /// Limits for each stream and consumer.
     pub limits: ServerLimits,
+    /// The settings of a member, or `None` on a single server. A reload cannot change which it is.
+    pub cluster: Option<ClusterOptions>,
+}
+
+/// Settings of a member of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterOptions {
+    /// Name of the cluster.
+    pub name: String,
+    /// The `server_tags`.
+    pub tags: Vec<String>,
+    /// Start of the tags in which the holders of a stream must differ, or an empty string.
+    pub unique_tag: String,
+    /// Most replicated streams on this member.
+    pub max_ha_assets: Option<u64>,
+    /// Whether a resolver loads accounts at their first use.
+    pub has_resolver: bool,
 }
 
 /// What tells a server from others whose streams and consumers have the same names.

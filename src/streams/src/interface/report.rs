@@ -74,6 +74,40 @@ pub struct Report {
     pub unserved_accounts: Vec<(String, usize)>,
     /// Whether the subscriptions of all served streams are in effect.
     pub is_subscribed: bool,
+    /// The state of a member, or `None` on a single server.
+    pub cluster: Option<ClusterReport>,
+}
+
+/// State of a member of a cluster. Each text is a part of a sentence, and may contain any
+/// character.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterReport {
+    /// The field `meta_cluster` of `/jsz`.
+    pub meta: Value,
+    /// Whether this member leads the catalogue.
+    pub is_leader: bool,
+    /// Whether another member is connected, or the store belongs to a cluster.
+    pub has_company: bool,
+    /// Whether the member leaves all requests to connected nats-servers.
+    pub is_guest: bool,
+    /// Number of the member's groups, with the catalogue.
+    pub groups: u64,
+    /// Number of groups whose leadership is being passed on.
+    pub handovers: u64,
+    /// What the founding of the cluster waits for.
+    pub founding: Option<String>,
+    /// Mistakes in the configuration or the stores of this member or of others.
+    pub conflicts: Vec<String>,
+    /// Why this member is no current voter in a catalogue that has a leader.
+    pub catalogue: Option<String>,
+    /// The own replicas that have no leader.
+    pub leaderless: StreamFaults,
+    /// The other own streams and replicas that are not current.
+    pub behind: StreamFaults,
+    /// The streams that lack a replica on another member.
+    pub degraded: StreamFaults,
+    /// Directories in the store that the catalogue does not assign to this member.
+    pub strays: Vec<String>,
 }
 
 impl Report {
@@ -200,6 +234,12 @@ pub struct StreamReport {
     pub is_mirror: bool,
     /// The streams from which this one copies.
     pub origins: Vec<OriginReport>,
+    /// In a cluster: the id of the stream's group. A stream with one replica has one, too.
+    pub group: String,
+    /// Whether this is a replica that does not serve.
+    pub is_follower: bool,
+    /// Why this replica has no leader, or is not current.
+    pub lag: Option<String>,
 }
 
 /// Progress of a mirror or source.

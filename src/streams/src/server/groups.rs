@@ -12,7 +12,7 @@ use super::tasks::Tasks;
 use crate::api::SECOND;
 use crate::files::{self, Directory};
 use crate::group::{Group, LogFile, Memory, SharedGroup, TICK};
-use crate::interface::{Frame, Nanos, Rule};
+use crate::interface::{Nanos, RouteCommand, Rule};
 use crate::runtime::{Job, Panic, Runtime, TaskId};
 use crate::services::Services;
 
@@ -36,7 +36,7 @@ struct Slot {
 
 impl Slot {
     /// Passes the end of a write to the group, and carries out its output.
-    fn run(&mut self, runtime: &Runtime, frames: &mut Vec<Frame>) {
+    fn run(&mut self, runtime: &Runtime, frames: &mut Vec<RouteCommand>) {
         let mut group = self.group.borrow_mut();
         let ended = Panic::catch(|| self.job.as_ref()?.take());
         if let Some(result) =
@@ -55,7 +55,8 @@ impl Slot {
             }
             group.end_write(result.ok());
         }
-        if let Some((mut file, part)) = group.take_output(frames) {
+        if let Some((mut file, part)) = group.take_output(|it| frames.push(RouteCommand::Send(it)))
+        {
             let directory = self.directory.clone();
             self.job = Some(runtime.spawn(move |disk| {
                 files::log::write(disk, &directory, &file.write(&part)).map(|()| file)
@@ -146,7 +147,7 @@ impl Groups {
         &mut self,
         services: &Services,
         tasks: &mut Tasks,
-        frames: &mut Vec<Frame>,
+        frames: &mut Vec<RouteCommand>,
     ) -> Nanos {
         let runtime = services.runtime();
         if self.tick_at <= runtime.now() {

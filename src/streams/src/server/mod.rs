@@ -180,6 +180,10 @@ impl Streams {
                 }
             }
             Input::Group(input) => self.handle_group_input(*input),
+            Input::Route(event) => self.handle_route_event(*event),
+            Input::Leave => self
+                .groups
+                .change_all(|it| it.condition().is_draining = true),
             Input::Options(options) => {
                 if self.services.replace_options(*options).system_account
                     != self.services.options().system_account
@@ -257,7 +261,7 @@ impl Streams {
             NEVER
         } else {
             self.groups
-                .run(&self.services, &mut self.tasks, &mut output.frames)
+                .run(&self.services, &mut self.tasks, &mut output.routes)
         }
     }
 

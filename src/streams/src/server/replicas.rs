@@ -7,7 +7,7 @@ use super::worker::{Driver, Worker};
 use crate::api::StreamConfig;
 use crate::files::{Directory, StreamDefinition};
 use crate::group::group_of;
-use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, Rule};
+use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, RouteEvent, Rule};
 use crate::replica::Replica;
 use crate::stream::Stream;
 
@@ -27,14 +27,17 @@ impl Streams {
                 self.groups
                     .change(assignment.group, |it| it.assign(assignment.members));
             }
-            GroupInput::Frame(frame) => {
-                if let Some(id) = group_of(&frame.bytes) {
-                    self.groups.change(id, |it| it.receive(&frame));
-                }
-            }
             GroupInput::StepDown(id, preferred) => self
                 .groups
                 .change(id, |it| it.step_down(preferred.as_deref())),
+        }
+    }
+
+    pub(super) fn handle_route_event(&mut self, event: RouteEvent) {
+        if let RouteEvent::Frame(frame) = event
+            && let Some(id) = group_of(&frame.bytes)
+        {
+            self.groups.change(id, |it| it.receive(&frame));
         }
     }
 

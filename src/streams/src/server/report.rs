@@ -206,6 +206,7 @@ impl Streams {
             consumer_count: state.consumer_count,
             is_mirror: listed.config.mirror.is_some(),
             origins: summary.origins.iter().map(origin_report).collect(),
+            ..StreamReport::default()
         }
     }
 }

@@ -28,6 +28,7 @@ pub(crate) fn account_on(server: &str, size_divisor: usize) -> Rc<Account> {
         durability: Durability::Always,
         is_strict: true,
         domain: String::new(),
+        cluster: None,
         site: crate::interface::Site::default(),
         limits: ServerLimits::default(),
     };

@@ -6,7 +6,7 @@ mod network;
 mod watch;
 
 use gnatsd_streams::interface::{
-    Assignment, Frame, GroupInput, Input, Member, Nanos, ReplicaStatus, Rule,
+    Assignment, Frame, GroupInput, Input, Member, Nanos, ReplicaStatus, RouteEvent, Rule,
 };
 use gnatsd_streams::simulated::{Fault, Random};
 use serde_json::Value;
@@ -333,7 +333,8 @@ impl Cluster {
     /// Lets one thread of one member work. Returns `false` if all are idle.
     pub(crate) fn turn(&mut self) -> bool {
         while let Some((member, frame)) = self.network.receive(self.now) {
-            self.push(member, GroupInput::Frame(frame));
+            self.server(member)
+                .push(Input::Route(RouteEvent::Frame(frame).into()));
         }
         let start = self.random.index(self.machines.len());
         let mut order = (start..self.machines.len()).chain(0..start);

@@ -48,6 +48,7 @@ impl TestServer {
             durability: Durability::Always,
             is_strict: true,
             domain: String::new(),
+            cluster: None,
             site: gnatsd_streams::interface::Site::default(),
             limits: ServerLimits::default(),
         };

@@ -38,6 +38,7 @@ impl Rig {
             durability: Durability::Always,
             is_strict: true,
             domain: String::new(),
+            cluster: None,
             site: crate::interface::Site::default(),
             limits: ServerLimits::default(),
         };

@@ -1,0 +1,77 @@
+//! What the streams exchange with the shard for routes.
+//!
+//! A *member* is a gnatsd that stores streams in a cluster. Two members have two *channels* beside
+//! their route. These connections carry only [`Frame`]s.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+/// The `server_name` of a member.
+pub type Member = Arc<str>;
+
+/// A message between the streams of two members. It may be lost, but not changed.
+#[derive(Clone, Debug)]
+pub struct Frame {
+    /// The receiver of an output, or the sender of an input.
+    pub member: Member,
+    /// The frames of one *flow* keep their order, and the flows take turns on one channel. Frames
+    /// without a flow are short and urgent, and use the other channel.
+    pub flow: Option<u64>,
+    /// The content, which names its group.
+    pub bytes: Bytes,
+}
+
+/// Command for the shard that owns the routes.
+#[derive(Clone, Debug)]
+pub enum RouteCommand {
+    /// Sends a frame, unless its channel is closed or full.
+    Send(Frame),
+    /// Announces the subscriptions that links have seen confirmed, and then pings all routes.
+    /// [`RouteEvent::Fenced`] follows after their PONGs, or after a second.
+    Fence {
+        /// Number of the fence, which rises.
+        number: u64,
+        /// Whether the links of the streams get no message from a route that is late with this
+        /// PONG. An earlier leader may have handled another copy of that message.
+        drops_late_messages: bool,
+    },
+    /// Tells which routes would endanger the streams.
+    Stand(Standing),
+}
+
+/// What a member has stored of its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// Random id of the cluster, or 0. A member with another id gets no route.
+    pub cluster: u64,
+    /// Whether the cluster has streams. A nats-server with JetStream then gets no route.
+    pub has_streams: bool,
+}
+
+/// Event from the shard that owns the routes.
+#[derive(Clone, Debug)]
+pub enum RouteEvent {
+    /// Another member has sent a frame.
+    Frame(Frame),
+    /// All fences up to this number have ended. The messages from before their PONGs are in the
+    /// lanes, so they precede the next SUB or PING of a link.
+    Fenced(u64),
+    /// The routes have started, or their state has changed.
+    View(RouteView),
+}
+
+/// The routes of a member, as far as they concern its streams. Each list is sorted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RouteView {
+    /// The members with a route and both channels.
+    pub members: Vec<Member>,
+    /// The members with a route whose channels are not open yet.
+    pub connecting: Vec<Member>,
+    /// The URLs in `routes` that lead neither to a connected server nor to this one.
+    pub down_routes: Vec<String>,
+    /// Names of the connected nats-servers that have JetStream.
+    pub foreign: Vec<String>,
+    /// Why a connected server cannot be a member, or why a route was refused in the last seconds.
+    pub conflicts: Vec<String>,
+}
