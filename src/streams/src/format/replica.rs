@@ -144,13 +144,6 @@ impl Lineage {
             .any(|end| end.reign == revision.reign && end.count >= revision.count)
     }
 
-    /// Works like [`includes`](Self::includes), but also accepts a revision that is too old to
-    /// tell.
-    pub(crate) fn may_include(&self, revision: Revision) -> bool {
-        self.includes(revision)
-            || (self.ends.len() == REIGNS_MAX && revision.count < self.ends[0].count)
-    }
-
     pub(crate) fn has_erased_since(&self, revision: Revision) -> bool {
         self.erased_at > revision.count
     }

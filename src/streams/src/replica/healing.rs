@@ -56,9 +56,9 @@ impl Healing {
         home: &Home,
     ) -> Result<(), Setback> {
         let own = replicator.ledger().lineage();
-        // In another history, the same sequences can have other messages.
-        if !own.may_include(supply.lineage.revision())
-            && !supply.lineage.may_include(own.revision())
+        // In another history, the same sequences can have other messages. A replica that is older than the whole lineage may have one.
+        if !own.includes(supply.lineage.revision())
+            && !supply.lineage.includes(own.revision())
             && supply.place.index > 0
         {
             self.lacking.insert(member);
