@@ -6,13 +6,14 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   fuzzing, server > replica, restore > stream > replicator > contents >
+//!   fuzzing, server > cluster > replica, restore > stream > replicator > contents >
 //!   consumer, go_format > commit, group, store > services > files > api > links, subjects >
 //!   format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod cluster;
 mod commit;
 mod consumer;
 mod contents;

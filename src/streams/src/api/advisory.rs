@@ -4,6 +4,7 @@
 
 use serde_json::{Value, json};
 
+use super::ClusterInfo;
 use super::json::objects;
 use super::response::StreamState;
 use super::time::Time;
@@ -17,6 +18,13 @@ pub enum Advisory<'a> {
     Stream(&'a str, StreamEvent<'a>),
     /// An event with the names of the stream and the consumer.
     Consumer(&'a str, &'a str, ConsumerEvent<'a>),
+    /// A group has a new leader, or none. Without a stream, it is the catalogue.
+    Leadership {
+        account: &'a str,
+        stream: &'a str,
+        consumer: &'a str,
+        group: &'a ClusterInfo,
+    },
     /// A request was answered.
     Api {
         server: &'a str,
@@ -139,6 +147,12 @@ impl Advisory<'_> {
                 });
                 ("API".into(), "api_audit", body)
             }
+            Self::Leadership {
+                account,
+                stream,
+                consumer,
+                group,
+            } => leadership(account, stream, consumer, group),
             Self::OutOfStorage {
                 server,
                 server_id,
@@ -168,6 +182,39 @@ impl Advisory<'_> {
             body.to_string().into(),
         )
     }
+}
+
+/// Returns the subject, the end of the `type`, and the fields of [`Advisory::Leadership`].
+fn leadership(
+    account: &str,
+    stream: &str,
+    consumer: &str,
+    group: &ClusterInfo,
+) -> (String, &'static str, Value) {
+    let mut body = json!({
+        "account": account, "stream": stream, "consumer": consumer,
+        "leader": group.leader, "replicas": group.replicas,
+    });
+    let (subject, kind) = match (stream, consumer, &*group.leader) {
+        ("", ..) => {
+            body["cluster"] = json!(group.name);
+            ("DOMAIN.LEADER_ELECTED".into(), "domain_leader_elected")
+        }
+        (_, "", "") => (format!("STREAM.QUORUM_LOST.{stream}"), "stream_quorum_lost"),
+        (_, "", _) => (
+            format!("STREAM.LEADER_ELECTED.{stream}"),
+            "stream_leader_elected",
+        ),
+        (_, _, "") => (
+            format!("CONSUMER.QUORUM_LOST.{stream}.{consumer}"),
+            "consumer_quorum_lost",
+        ),
+        _ => (
+            format!("CONSUMER.LEADER_ELECTED.{stream}.{consumer}"),
+            "consumer_leader_elected",
+        ),
+    };
+    (subject, kind, body)
 }
 
 /// Returns the fields of `Nats-Request-Info` that an advisory shows of a client.

@@ -35,6 +35,18 @@ fn fill(value: &mut i64, is_needed: bool, default: i64) {
 }
 
 impl ConsumerConfig {
+    /// Checks `num_replicas`, although a consumer always has the replicas of its stream.
+    pub(crate) fn check_replicas(&self, stream: &StreamConfig) -> Result<(), ApiError> {
+        refuse! {
+            self.num_replicas > stream.num_replicas.max(1) => ApiError::CONSUMER_REPLICAS_EXCEED,
+            stream.retention != Retention::Limits
+                && !self.feeds_copy()
+                && (1..stream.num_replicas).contains(&self.num_replicas) =>
+                ApiError::CONSUMER_REPLICAS_DIFFER,
+        }
+        Ok(())
+    }
+
     /// Applies the defaults and checks the result. The rules of work queues and the number of
     /// consumers are left to the caller.
     pub fn check(

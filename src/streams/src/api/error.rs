@@ -5,6 +5,8 @@ use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
 
+use super::Storage;
+
 /// The object `error` of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -26,6 +28,14 @@ impl ApiError {
     /// Returns the error for a request that a stream refuses after a failed write.
     pub(crate) fn write_failed() -> Self {
         Self::store_failed("the stream cannot write its files")
+    }
+
+    /// Returns the error for a stream that does not fit into its kind of storage.
+    pub(crate) fn exceeded(storage: Storage) -> Self {
+        match storage {
+            Storage::File => Self::STORAGE_EXCEEDED,
+            Storage::Memory => Self::MEMORY_EXCEEDED,
+        }
     }
 
     /// Returns the error 10003 with a reason.
@@ -145,6 +155,10 @@ constants! {
     RESTORE_NAME_IN_USE = 400 10130 "stream name already in use, cannot restore";
     FILTER_MISMATCH = 400 10131 "Consumer create request did not match filtered subject from create subject";
     DURABLE_AND_NAME_DIFFER = 400 10132 "Consumer Durable and Name have to be equal if both are provided";
+    STREAM_DOWN = 500 10118 "stream is offline";
+    UNSUPPORTED_IN_CLUSTER = 503 10036 "not currently supported in clustered mode";
+    CONSUMER_REPLICAS_EXCEED = 400 10126 "consumer config replica count exceeds parent stream";
+    CONSUMER_REPLICAS_DIFFER = 400 10134 "consumer config replicas must match interest retention stream's replicas";
     NEGATIVE_REPLICAS = 400 10133 "replicas count cannot be negative";
     BOTH_FILTER_FIELDS = 400 10136 "consumer cannot have both FilterSubject and FilterSubjects specified";
     FILTERS_IN_SUBJECT = 400 10137 "consumer with multiple subject filters cannot use subject based API";
@@ -244,6 +258,7 @@ constructors! {
     transform_destination(reason) = 400 10156 "stream transform: {}";
     pedantic(reason) = 400 10157 "pedantic mode: {}";
     batch_too_large(limit) = 400 10199 "atomic publish batch is too large: {}";
+    no_peers(causes) = 400 10005 "no suitable peers for placement, {}";
     stream_offline(reason) = 500 10194 "stream is offline: {}";
     invalid_reset(reason) = 400 10204 "invalid reset: {}";
     consumer_offline(reason) = 500 10195 "consumer is offline: {}";

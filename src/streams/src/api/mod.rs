@@ -53,12 +53,12 @@ pub use names::{
 pub(crate) use publish_headers::PublishHeaders;
 pub use request::{
     Action, ConsumerCall, CreateConsumer, DeleteRequest, InfoRequest, ListRequest, PurgeRequest,
-    Request, RestoreRequest, SnapshotRequest, StreamCall, StreamRequest,
+    Request, RestoreRequest, SnapshotRequest, StepDown, StreamCall, StreamRequest,
 };
 pub use response::{
-    AccountInfo, ClusterInfo, ConsumerInfo, LIST_PAGE, Lost, NAMES_PAGE, Page, PauseInfo,
-    PriorityGroupInfo, SUBJECTS_PAGE, SequenceInfo, SourceInfo, StoredMessage, StreamInfo,
-    StreamState, error_response, response,
+    AccountInfo, Alternate, ClusterInfo, ConsumerInfo, LIST_PAGE, Lost, NAMES_PAGE, Page,
+    PauseInfo, PeerInfo, PriorityGroupInfo, SUBJECTS_PAGE, SequenceInfo, SourceInfo, StoredMessage,
+    StreamInfo, StreamState, error_response, response,
 };
 pub use schedule::Schedule;
 pub use stream::{

@@ -3,6 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::Placement;
 use super::bodies::GetRequest;
 use super::consumer::ConsumerConfig;
 use super::error::{ApiError, refuse};
@@ -33,6 +34,19 @@ pub enum Request {
     StreamRestore(Box<RestoreRequest>),
     /// A call that concerns only the stream with this name.
     Stream(String, StreamCall),
+    /// One of the three `LEADER.STEPDOWN` calls of a cluster.
+    StepDown(Box<StepDown>),
+}
+
+/// A request for another leader.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StepDown {
+    /// Name of the stream, or `None` for the catalogue.
+    pub stream: Option<String>,
+    /// Name of a consumer that the stream must have.
+    pub consumer: Option<String>,
+    /// The members that may follow.
+    pub placement: Placement,
 }
 
 /// A call for an existing stream.
@@ -117,6 +131,7 @@ objects! {
     struct Pause { pause_until: Option<Time>, };
     struct Unpin { group: String, };
     struct Reset { seq: u64, };
+    struct Successor { placement: Placement, };
     struct Mode { pedantic: bool, };
 }
 
@@ -127,10 +142,45 @@ impl Request {
     /// Parses a request with the part of its subject after `$JS.API.`. Also returns the kind of the
     /// response, which [`response`](super::response()) takes.
     pub fn parse(subject: &[u8], body: &[u8], is_strict: bool) -> Parsed<Request> {
-        let body = Body {
-            bytes: body,
-            is_strict,
-        };
+        Self::parse_body(
+            subject,
+            Body {
+                bytes: body,
+                is_strict,
+                is_clustered: false,
+            },
+        )
+    }
+
+    /// Works like [`parse`](Self::parse) for a member of a cluster.
+    pub fn parse_in_cluster(subject: &[u8], body: &[u8], is_strict: bool) -> Parsed<Request> {
+        Self::parse_body(
+            subject,
+            Body {
+                bytes: body,
+                is_strict,
+                is_clustered: true,
+            },
+        )
+    }
+
+    /// Returns the stream whose leader answers a call in a cluster. The catalogue answers all
+    /// others.
+    pub(crate) fn addressee(subject: &[u8]) -> Option<&str> {
+        match Vec::from_iter(str::from_utf8(subject).ok()?.splitn(5, '.'))[..] {
+            [
+                "STREAM",
+                "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "PEER",
+                ..,
+            ] => None,
+            ["STREAM", "MSG" | "LEADER", _, name]
+            | ["CONSUMER", "DURABLE" | "LEADER", _, name, _]
+            | ["STREAM" | "CONSUMER", _, name, ..] => Some(name),
+            _ => None,
+        }
+    }
+
+    fn parse_body(subject: &[u8], body: Body) -> Parsed<Request> {
         let subject = str::from_utf8(subject).unwrap_or_default();
         let tokens: Vec<&str> = subject.splitn(5, '.').collect();
         match tokens[..] {
@@ -148,7 +198,7 @@ impl Request {
             ["STREAM", "RESTORE", name] => ("stream_restore", body.restore(name)),
             ["STREAM" | "CONSUMER", "LEADER" | "PEER" | "CANCEL_MOVE", ..]
             | ["META" | "SERVER", _, ..]
-            | ["ACCOUNT", "STREAM", ..] => ("system", Err(ApiError::CLUSTER_REQUIRED)),
+            | ["ACCOUNT", "STREAM", ..] => cluster_call(&tokens, body),
             ["STREAM", "MSG", _, name] | ["CONSUMER", "DURABLE", _, name, _] | [_, _, name, ..] => {
                 let (kind, call) = stream_call(&tokens, body);
                 (kind, call.map(|call| Self::Stream(name.into(), call)))
@@ -163,6 +213,29 @@ fn unknown<T>() -> Parsed<T> {
         "system",
         Err(ApiError::bad_request("the server does not have this call")),
     )
+}
+
+fn cluster_call(tokens: &[&str], body: Body) -> Parsed<Request> {
+    let step_down = |stream: Option<&str>, consumer: Option<&str>| {
+        let Successor { placement } = body.optional()?;
+        Ok(Request::StepDown(Box::new(StepDown {
+            stream: stream.map(str::to_owned),
+            consumer: consumer.map(str::to_owned),
+            placement,
+        })))
+    };
+    match *tokens {
+        _ if !body.is_clustered => ("system", Err(ApiError::CLUSTER_REQUIRED)),
+        ["META", "LEADER", "STEPDOWN"] => ("meta_leader_stepdown", step_down(None, None)),
+        ["STREAM", "LEADER", "STEPDOWN", stream] => {
+            ("stream_leader_stepdown", step_down(Some(stream), None))
+        }
+        ["CONSUMER", "LEADER", "STEPDOWN", stream, name] => (
+            "consumer_leader_stepdown",
+            step_down(Some(stream), Some(name)),
+        ),
+        _ => ("system", Err(ApiError::UNSUPPORTED_IN_CLUSTER)),
+    }
 }
 
 fn stream_call(tokens: &[&str], body: Body) -> Parsed<StreamCall> {
@@ -212,6 +285,7 @@ fn stream_call(tokens: &[&str], body: Body) -> Parsed<StreamCall> {
 struct Body<'a> {
     bytes: &'a [u8],
     is_strict: bool,
+    is_clustered: bool,
 }
 
 impl Body<'_> {
@@ -309,7 +383,7 @@ impl Body<'_> {
             config.is_durable() && config.durable_name != name => ApiError::DURABLE_MISMATCH,
             has_filter && !config.filter_subjects.is_empty() => ApiError::FILTERS_IN_SUBJECT,
             has_filter && config.filter_subject != filter => ApiError::FILTER_MISMATCH,
-            config.num_replicas > 1 => ApiError::REPLICAS_NOT_SUPPORTED,
+            config.num_replicas > 1 && !self.is_clustered => ApiError::REPLICAS_NOT_SUPPORTED,
         }
         Ok(StreamCall::ConsumerCreate(request))
     }

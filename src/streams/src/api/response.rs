@@ -13,6 +13,7 @@ use super::json::objects;
 use super::level::API_LEVEL;
 use super::stream::{External, StreamConfig, TransformConfig};
 use super::time::Time;
+use super::{ListRequest, overlaps};
 use crate::interface::{AccountLimits, Nanos, Usage};
 
 /// Number of names in a page.
@@ -55,15 +56,39 @@ objects! {
         ts: Time,
     } if_set {
         domain: String,
-        /// The server that has the stream. Only the answer to `STREAM.INFO` has this field.
+        /// The servers that have the stream. A single one sets it only for `STREAM.INFO`.
         cluster: Option<ClusterInfo>,
         mirror: Option<SourceInfo>,
         sources: Vec<SourceInfo>,
+        alternates: Vec<Alternate>,
         did_create: bool,
     };
 
-    /// The server that has a stream.
-    pub struct ClusterInfo { leader: String, };
+    /// The servers that have a stream.
+    pub struct ClusterInfo {} if_set {
+        name: String,
+        raft_group: String,
+        leader: String,
+        leader_since: Time,
+        /// The holders other than the leader.
+        replicas: Vec<PeerInfo>,
+    };
+
+    /// A holder that does not lead.
+    pub struct PeerInfo {
+        name: String,
+        current: bool,
+        /// Time since the last contact.
+        active: Nanos,
+        peer: String,
+    } if_set {
+        offline: bool,
+        /// Number of committed entries that its log lacks.
+        lag: u64,
+    };
+
+    /// A stream or one of its mirrors.
+    pub struct Alternate { name: String, cluster: String, } if_set { domain: String, };
 
     /// Counts and sequences of the messages in a stream.
     pub struct StreamState {
@@ -116,6 +141,7 @@ objects! {
         dead_letters: u64,
         ts: Time,
     } if_set {
+        cluster: Option<ClusterInfo>,
         push_bound: bool,
         paused: bool,
         pause_remaining: Nanos,
@@ -186,6 +212,21 @@ impl Page {
         json!({ "total": self.total, "offset": self.offset, "limit": self.limit, field: items })
     }
 
+    /// Returns the answer to `STREAM.LIST`. `offline` has the reason for each stream without an
+    /// info.
+    pub(crate) fn with_streams(
+        self,
+        infos: impl Iterator<Item = StreamInfo>,
+        offline: &BTreeMap<&String, String>,
+    ) -> Value {
+        let mut body = self.with_details("streams", infos);
+        if !offline.is_empty() {
+            body["missing"] = json!(Vec::from_iter(offline.keys()));
+            body["offline"] = json!(offline);
+        }
+        body
+    }
+
     /// Works like [`with`](Self::with) for items that can be large. If the page ends early, its
     /// `limit` is the number of its items.
     pub fn with_details(
@@ -204,6 +245,27 @@ impl Page {
             taken.push(item);
         }
         self.with(field, taken)
+    }
+}
+
+impl ListRequest {
+    /// Returns whether a stream belongs into the list.
+    pub(crate) fn selects(&self, config: &StreamConfig) -> bool {
+        self.subject.is_empty()
+            || config
+                .subjects
+                .iter()
+                .any(|own| overlaps(own, &self.subject))
+    }
+
+    /// Returns the answer to `STREAM.NAMES` for all streams of an account.
+    pub(crate) fn names<'a>(&self, streams: impl Iterator<Item = &'a StreamConfig>) -> Value {
+        let names = Vec::from_iter(streams.filter(|it| self.selects(it)).map(|it| &it.name));
+        let page = Page::new(names.len(), self.offset, NAMES_PAGE);
+        page.with(
+            "streams",
+            Some(&names[page.range()]).filter(|it| !it.is_empty()),
+        )
     }
 }
 

@@ -115,6 +115,11 @@ objects! {
 }
 
 impl StreamConfig {
+    /// Returns the number of replicas, from 1 to 5.
+    pub fn replicas(&self) -> usize {
+        self.num_replicas.clamp(1, 5) as usize
+    }
+
     /// Returns the mirrored stream or the sources.
     pub fn origins(&self) -> impl Iterator<Item = &Source> {
         self.mirror.iter().chain(&self.sources)

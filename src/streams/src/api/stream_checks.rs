@@ -57,7 +57,6 @@ impl StreamConfig {
         refuse! {
             !self.placement.preferred.is_empty() =>
                 invalid("preferred server not permitted in placement"),
-            self.num_replicas > 1 => ApiError::REPLICAS_NOT_SUPPORTED,
         }
         Ok(())
     }
@@ -276,6 +275,21 @@ impl StreamConfig {
             self.deny_purge = true;
             self.allow_rollup_hdrs = false;
         }
+        Ok(())
+    }
+
+    /// Checks that the `consumers` of a stream are within its new limits.
+    pub(crate) fn check_consumers<'a>(
+        &self,
+        consumers: impl Iterator<Item = &'a super::ConsumerConfig>,
+    ) -> Result<(), ApiError> {
+        let limits = &self.consumer_limits;
+        let exceeding = consumers.filter(|it| !it.sourcing).filter(|consumer| {
+            (1..consumer.inactive_threshold).contains(&limits.inactive_threshold)
+                || (1..consumer.max_ack_pending).contains(&limits.max_ack_pending)
+        });
+        let names = Vec::from_iter(exceeding.map(|consumer| consumer.name.as_str())).join(", ");
+        refuse!(!names.is_empty() => ApiError::stream_update(format!("change to limits violates consumers: {names}")));
         Ok(())
     }
 

@@ -128,3 +128,10 @@ pub(crate) fn first_numbers<const N: usize>(is_long: bool, reply: &[u8]) -> Opti
     }
     Some(numbers)
 }
+
+/// Returns whether only the system account may make a call in a cluster.
+pub(crate) fn is_for_operators(call: &[u8]) -> bool {
+    [&b"META."[..], b"SERVER.", b"ACCOUNT."]
+        .iter()
+        .any(|it| call.starts_with(it))
+}

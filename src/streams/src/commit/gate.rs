@@ -116,6 +116,11 @@ impl Gate {
         self.visible_end = 0;
     }
 
+    /// Causes a round in a stream without links, by output that goes nowhere.
+    pub(crate) fn demand_round(&mut self) {
+        self.next.events.extend_from_slice(b"PONG\r\n");
+    }
+
     /// Returns whether the stream is in a group.
     #[inline]
     pub(crate) fn has_rounds(&self) -> bool {

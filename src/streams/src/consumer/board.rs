@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::Consumer;
 use crate::api::{ConsumerInfo, SECOND, SequenceInfo, Time};
 use crate::files::ConsumerDefinition;
-use crate::format::Position;
+use crate::format::{Position, StoredConsumer};
 use crate::interface::Nanos;
 
 /// Start of the names that mirrors and sources give their durable consumers, also in nats-server.
@@ -79,9 +79,37 @@ impl Figures {
             push_bound: config.is_push() && self.is_in_use,
             paused: pause_remaining > 0,
             pause_remaining,
-            priority_groups: Default::default(),
+            ..ConsumerInfo::default()
         }
     }
+}
+
+/// Returns the state of a consumer that a follower has in its ledger.
+pub(crate) fn stored_info(
+    stored: &StoredConsumer,
+    stream: &str,
+    now: Nanos,
+) -> Option<ConsumerInfo> {
+    let open = || stored.unacknowledged.values();
+    let figures = Figures {
+        definition: Rc::new(serde_json::from_slice(&stored.definition).ok()?),
+        position: stored.position,
+        consumer_floor: open()
+            .next()
+            .map_or(stored.position.consumer_sequence, |it| {
+                it.consumer_sequence.saturating_sub(1)
+            }),
+        delivered_at: 0,
+        acknowledged_at: 0,
+        active_at: 0,
+        open: open().count() as u64,
+        redelivered: open().filter(|it| it.deliveries > 1).count() as u64,
+        pending: 0,
+        dead_letters: 0,
+        receivers: 0,
+        is_in_use: false,
+    };
+    Some(figures.info(stream, now))
 }
 
 /// The place of one consumer on a [`Board`].

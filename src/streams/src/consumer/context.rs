@@ -49,7 +49,7 @@ impl<'a> Context<'a> {
         self.gate
     }
 
-    pub(super) fn account(&self) -> &'a Account {
+    pub(crate) fn account(&self) -> &'a Account {
         self.account
     }
 

@@ -11,8 +11,8 @@ use crate::api::dead_letter::{self, Circumstances};
 use crate::api::{ApiError, MILLISECOND, Retention, SECOND};
 use crate::format::Death;
 use crate::interface::{Mutant, Nanos, Narrowing, StreamFault};
-use crate::runtime::{NEVER, TaskId};
-use crate::services::{Letter, Letters, Obstacle, Receipts, Stall, StreamName, Tracking};
+use crate::runtime::NEVER;
+use crate::services::{Letter, Letters, Obstacle, Receipts, Stall, StreamName, Summary, Tracking};
 use crate::store::{Fault, Store};
 
 /// Bytes from which a parcel takes no further letter.
@@ -49,7 +49,9 @@ pub(super) struct Sender {
     /// The last letter that has reached a target, and whose death is therefore synced.
     synced: LetterId,
     /// The target of the last parcel.
-    target: TaskId,
+    target: u64,
+    /// The series whose target has said that it no longer has the subject.
+    moved: Option<u64>,
     /// Whether that target may have written letters that it has not confirmed.
     is_in_doubt: bool,
     retry_at: Nanos,
@@ -179,7 +181,7 @@ impl Consumer {
             self.sender.lacks_storage = false;
             return Ok(false);
         };
-        let Some(subject) = self.config().dead_letter_subject() else {
+        let Some(subject) = self.definition.config.dead_letter_subject() else {
             self.end_without_letter(sequence, &first, context);
             return Ok(false);
         };
@@ -190,15 +192,14 @@ impl Consumer {
         }
         let checked = health.and(self.config().check_dead_letters(context.stream()));
         let checked = checked.map_err(|error| error.description.to_string());
-        let checked = checked.and_then(|()| self.sender.check_doubt(context));
-        let (mut letters, number_max) =
-            match checked.and_then(|()| address(subject, &first, context)) {
-                Ok(found) => found,
-                Err(cause) => {
-                    self.stall(&cause, context);
-                    return Ok(false);
-                }
-            };
+        let checked = checked.and_then(|()| self.sender.address(subject, &first, context));
+        let (mut letters, number_max) = match checked {
+            Ok(found) => found,
+            Err(cause) => {
+                self.stall(&cause, context);
+                return Ok(false);
+            }
+        };
         self.fill(&mut letters, (first.series, number_max), store, context)
             .await?;
         let Some(last) = letters.list.last().map(|it| it.number) else {
@@ -275,6 +276,7 @@ impl Consumer {
             return false;
         };
         self.sender.synced = last;
+        self.sender.moved = matches!(outcome.refusal, Some((Obstacle::Moved, _))).then_some(last.0);
         self.sender.is_in_doubt &= outcome.last == 0;
         self.sender.stored += outcome.stored;
         while let Some((sequence, death)) = self.acks.deaths().next(0)
@@ -285,6 +287,11 @@ impl Consumer {
         }
         match &outcome.refusal {
             Some((Obstacle::Size(numbers), _)) => self.park(numbers, context),
+            Some((Obstacle::Moved, _))
+                if self.sender.stall.is_none()
+                    && self
+                        .owner(context)
+                        .is_some_and(|it| it != self.sender.target) => {}
             Some((obstacle, cause)) => {
                 self.stall(cause, context);
                 self.sender.lacks_storage |= *obstacle == Obstacle::Storage;
@@ -294,15 +301,23 @@ impl Consumer {
         outcome.last > 0
     }
 
+    /// Returns the number of the stream that has the subject of the letters.
+    fn owner(&self, context: &Context) -> Option<u64> {
+        let name = context
+            .account()
+            .owner_of(self.config().dead_letter_subject()?)?;
+        Some(context.account().definitions()[&name].number)
+    }
+
     /// Returns the limits of the target, if there is one.
     fn size_limits(&self, context: &Context) -> Option<SizeLimits> {
         let account = context.account();
         let name = account.owner_of(self.config().dead_letter_subject()?)?;
-        let config = &account.streams()[&name].config;
+        let config = &account.definitions()[&name].config;
         Some((
             config.max_msg_size,
             config.max_bytes,
-            account.limit(config.storage),
+            account.tiers().capacity(config),
         ))
     }
 
@@ -393,28 +408,88 @@ impl Consumer {
     }
 }
 
-/// Returns an empty list for the target of the letter `first`, and the highest number for it.
-///
-/// A stream that has the letter already comes before the owner of the subject, which may have
-/// changed since an attempt whose end is unknown.
-fn address(subject: &str, first: &Death, context: &Context) -> Result<(Letters, u64), String> {
-    let streams = context.account().streams();
-    let key = |target: &str| Receipts::key(&context.stream().name, first.series, target);
-    context.runtime().charge(2 * streams.len());
-    let holder = streams.iter().find_map(|(name, listed)| {
-        let receipts = &listed.summary.borrow().receipts;
-        let last = (!receipts.is_empty()).then(|| receipts.last(&key(name)))?;
-        (last >= first.number).then(|| (name.clone(), last))
-    });
-    let owner = || Some((context.account().owner_of(subject)?, u64::MAX));
-    let (name, number_max) = holder.or_else(owner).ok_or("no stream has this subject")?;
-    let letters = Letters {
-        target: streams[&name].task,
-        storage: context.stream().storage,
-        is_move: context.stream().retention != Retention::Limits,
-        subject: subject.to_owned(),
-        key: key(&name),
-        list: Vec::new(),
-    };
-    Ok((letters, number_max))
+/// The choice of the target. A stream that may have a letter comes before the owner of its subject,
+/// which may have changed since an attempt whose end is unknown.
+impl Sender {
+    /// Returns an empty list for the target of the letter `first`, and the highest number for it.
+    fn address(
+        &mut self,
+        subject: &str,
+        first: &Death,
+        context: &Context,
+    ) -> Result<(Letters, u64), String> {
+        let account = context.account();
+        context.runtime().charge(2 * account.definitions().len());
+        let owner = account.owner_of(subject);
+        let chosen = if account.services().is_clustered() {
+            self.bind(first.series, owner, context)?.zip(Some(u64::MAX))
+        } else {
+            self.check_doubt(context)?;
+            holder_of(first, context).or(owner.zip(Some(u64::MAX)))
+        };
+        let (name, number_max) = chosen.ok_or("no stream has this subject")?;
+        let letters = Letters {
+            target: account.definitions()[&name].number,
+            storage: context.stream().storage,
+            is_move: context.stream().retention != Retention::Limits,
+            subject: subject.to_owned(),
+            key: Receipts::key(&context.stream().name, first.series, &name),
+            list: Vec::new(),
+        };
+        Ok((letters, number_max))
+    }
+
+    /// Returns the target of a series in a cluster, where no sender can see the receipts of others.
+    /// The choice is committed before a letter leaves, and holds until that stream is deleted, or
+    /// says that it has lost the subject.
+    fn bind(
+        &mut self,
+        series: u64,
+        owner: Option<String>,
+        context: &Context,
+    ) -> Result<Option<String>, String> {
+        let account = context.account();
+        let post = account.services().post();
+        let all = account.definitions();
+        let origin = &context.stream().name;
+        let summary = account.streams()[origin].summary.clone();
+        let Summary {
+            receipts, created, ..
+        } = &*summary.borrow();
+        // No stream has a dot in its name, and a restored copy must not inherit the choice.
+        let key = Receipts::key(origin, series, &format!(".{created}"));
+        let bound = receipts.last(&key);
+        if !post.has_known(bound) {
+            return Err("the catalogue of this member is behind".to_owned());
+        } else if !receipts.make_room_after(post.outage_at(), &key, context.now()) {
+            return Err("too many consumers send dead letters".to_owned());
+        }
+        let is_free =
+            self.moved.take() == Some(series) || context.runtime().has_mutant(Mutant::SecondTarget);
+        let kept = all
+            .iter()
+            .find(|(_, it)| it.number == bound && !is_free)
+            .map(|it| it.0.clone());
+        Ok(kept.or(owner).inspect(|name| {
+            receipts.set(&key, all[name].number, context.now());
+            if all[name].number != bound {
+                self.synced = LetterId::default();
+            }
+        }))
+    }
+}
+
+/// Returns the stream of a single server that has the letter `first`, with its last number.
+fn holder_of(first: &Death, context: &Context) -> Option<(String, u64)> {
+    context
+        .account()
+        .streams()
+        .iter()
+        .find_map(|(name, listed)| {
+            let receipts = &listed.summary.borrow().receipts;
+            let last = (!receipts.is_empty()).then(|| {
+                receipts.last(&Receipts::key(&context.stream().name, first.series, name))
+            })?;
+            (last >= first.number).then(|| (name.clone(), last))
+        })
 }

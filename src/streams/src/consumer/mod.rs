@@ -29,8 +29,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use self::acks::AckState;
-pub(crate) use self::board::Board;
 use self::board::Figures;
+pub(crate) use self::board::{Board, stored_info};
 pub(crate) use self::context::Context;
 use self::cursor::Cursor;
 use self::dead_letters::Sender;

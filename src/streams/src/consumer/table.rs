@@ -595,7 +595,12 @@ impl Consumers {
         self.change_all(|_, consumer| consumer.mark_active(context.now()));
         self.await_returns(context.now());
         let configs = self.slots.values().map(|slot| slot.consumer.config());
-        let present = configs.filter(|it| it.feeds_local_copy()).count();
+        let present = configs
+            .filter(|it| {
+                it.feeds_local_copy()
+                    || (it.sourcing && context.account().services().is_clustered())
+            })
+            .count();
         let copies = context.account().copy_count(&context.stream().name);
         self.absent_copies = copies.saturating_sub(present);
     }

@@ -43,7 +43,7 @@ use crate::commit::Gate;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
 use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
 use crate::format::{Entry, Flags, Progress, Record, Version};
-use crate::interface::Nanos;
+use crate::interface::{Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime, Share};
 use crate::services::{Account, Receipts, Services, StreamName};
 use crate::store::{Fault, Store};
@@ -91,6 +91,8 @@ pub(crate) struct Contents {
     name: StreamName,
     created: Nanos,
     is_restored: bool,
+    /// See [`StreamDefinition::revision`].
+    revision: Option<u64>,
     config: Rc<StreamConfig>,
     limits: Limits,
     store: Store,
@@ -127,6 +129,7 @@ impl Contents {
             name: StreamName::new(account.name(), &definition.config.name),
             created: definition.created,
             is_restored: definition.is_restored,
+            revision: definition.revision,
             config: Rc::default(),
             limits: Limits::default(),
             store: Store::new(services, directory),
@@ -182,8 +185,25 @@ impl Contents {
         self.store.directory().cloned()
     }
 
+    /// Raises the revision for the next [`update`](Self::update). Returns whether it is higher.
+    pub(crate) fn raise_revision(&mut self, revision: u64) -> bool {
+        let is_higher = self.revision < Some(revision)
+            || (self.revision != Some(revision)
+                && self.runtime.has_mutant(Mutant::OlderRevisionApplied));
+        if is_higher {
+            self.revision = Some(revision);
+            // An older server must leave the streams of a cluster alone.
+            self.store.require(Version::Three);
+        }
+        is_higher
+    }
+
     pub(crate) fn is_restored(&self) -> bool {
         self.is_restored
+    }
+
+    pub(crate) fn services(&self) -> &Services {
+        &self.services
     }
 
     pub(crate) fn created(&self) -> Nanos {

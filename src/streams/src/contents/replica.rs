@@ -101,7 +101,9 @@ impl Contents {
     /// Applies the stream definition from a committed entry to these contents.
     pub(crate) async fn apply_definition(&mut self, definition: &[u8]) -> Result<(), Fault> {
         let had_lifetimes = self.config.allow_msg_ttl;
-        self.set_config(parse::<StreamDefinition>(definition)?.config);
+        let definition: StreamDefinition = parse(definition)?;
+        self.revision = definition.revision;
+        self.set_config(definition.config);
         if self.config.allow_msg_ttl && !had_lifetimes {
             self.apply_stored_lifetimes(&mut 0).await?;
         }

@@ -15,6 +15,9 @@ pub(crate) struct StreamDefinition {
     /// Whether the stream comes from a backup. Older servers do not record this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_restored: bool,
+    /// In a cluster, the revision of the stream's entry in the catalogue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<u64>,
 }
 
 /// The creation time and configuration of a consumer.

@@ -14,6 +14,9 @@ pub(super) const TEMPORARY: &str = ".tmp";
 /// Ending of the directory of a replica. No server takes such a name for a stream of its own.
 const REPLICA: &str = ".replica";
 
+/// Account of the catalogue. Its directory has the name of its member in place of a stream.
+pub(crate) const CATALOGUE_ACCOUNT: &str = "$CLUSTER";
+
 /// Length after which an escaped name is cut, so that two of them fit into a file name.
 const NAME_BYTES_MAX: usize = 108;
 
@@ -96,6 +99,28 @@ impl Directory {
 
     pub(crate) fn is_replica(&self) -> bool {
         self.path.ends_with(REPLICA)
+    }
+
+    pub(crate) fn is_catalogue(&self) -> bool {
+        self.is_replica()
+            && self.path[ROOT.len() + 1..].split('.').next() == Some(CATALOGUE_ACCOUNT)
+    }
+
+    /// Returns the random id in the name.
+    pub(crate) fn id(&self) -> u64 {
+        self.path
+            .split('.')
+            .nth(2)
+            .and_then(|it| u64::from_str_radix(it, 16).ok())
+            .unwrap_or(0)
+    }
+
+    /// Parses the name of a replica in [`ROOT`].
+    pub(super) fn parse_replica(name: &str) -> Option<Self> {
+        Some(Self {
+            path: format!("{ROOT}/{name}").into(),
+            ..Self::parse(name.strip_suffix(REPLICA)?)?
+        })
     }
 
     /// Parses a name in [`ROOT`].

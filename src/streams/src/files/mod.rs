@@ -28,7 +28,7 @@ pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase};
 pub(crate) use definition::{
     ConsumerDefinition, StreamDefinition, consumer_version, stream_version,
 };
-pub(crate) use directory::{Directory, ROOT, SegmentName};
+pub(crate) use directory::{CATALOGUE_ACCOUNT, Directory, ROOT, SegmentName};
 pub(crate) use read::{
     Found, FoundSegment, Trust, covering, find_streams, list_segment, open, open_until,
 };

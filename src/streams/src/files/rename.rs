@@ -24,6 +24,7 @@ fn refusal(text: &str) -> io::Error {
 /// Fails without a change if `old` has no streams, if one cannot be opened, or if its name or
 /// subjects are in use in `new`. An error of the disk can come later.
 pub fn rename_account(disk: &dyn Disk, old: &str, new: &str) -> io::Result<usize> {
+    super::replica::check_single(disk)?;
     let mut directories = find_streams(disk, Trust::AfterSync)?;
     if let Some((duplicate, winner)) = take_duplicates(disk, &mut directories).pop() {
         let text = format!(

@@ -9,6 +9,28 @@ use super::read::{self, Found, Trust, covering, list_segment};
 use crate::format::{Ending, FileKind, Journal, Record, Records, Runs, Unpacked, Version};
 use crate::interface::Disk;
 
+/// Returns the directories of all replicas.
+pub(crate) fn find(disk: &dyn Disk) -> io::Result<Vec<Directory>> {
+    let mut names = disk.list(ROOT).map_err(read::about(ROOT))?;
+    names.sort();
+    Ok(names
+        .iter()
+        .filter_map(|it| Directory::parse_replica(it))
+        .collect())
+}
+
+/// Checks that the store is not that of a member, whose streams only its cluster may change.
+pub(crate) fn check_single(disk: &dyn Disk) -> io::Result<()> {
+    match find(disk)?.iter().find(|it| it.is_catalogue()) {
+        Some(it) => Err(io::Error::other(format!(
+            "the store belongs to the member {} of a cluster. Use it with its cluster block, or \
+             choose another store_dir",
+            it.names().1
+        ))),
+        None => Ok(()),
+    }
+}
+
 pub(super) fn create_directory(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
     disk.create_directory(directory.path())?;
     disk.sync_directory(ROOT)

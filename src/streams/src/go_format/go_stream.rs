@@ -10,7 +10,7 @@ use super::input::{Input, invalid};
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
-use crate::api::{Storage, StreamConfig, is_valid_name};
+use crate::api::{ApiError, Storage, StreamConfig, is_valid_name};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
 use crate::interface::Disk;
 
@@ -111,11 +111,15 @@ impl GoStream {
         config
             .check(false, &Default::default(), &Default::default(), |_| None)
             .map_err(invalid)?;
+        if config.num_replicas > 1 {
+            return Err(invalid(ApiError::REPLICAS_NOT_SUPPORTED));
+        }
         let definition = StreamDefinition {
             account: self.account.clone(),
             created,
             config,
             is_restored: false,
+            revision: None,
         };
         Ok(Reader {
             disk,

@@ -122,6 +122,14 @@ fn missing_bytes(disk: &dyn Disk, streams: &[GoStream]) -> io::Result<u64> {
     Ok(missing(GoStream::measure))
 }
 
+/// Returns whether the store has a stream of nats-server that was never imported as it is.
+pub(crate) fn has_unimported(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(GoStream::find(disk)
+        .map_err(unreadable)?
+        .iter()
+        .any(|it| !matches!(it.status(disk), Ok(Status::Unchanged))))
+}
+
 /// Imports the streams of nats-server, and adds them to `directories`. Returns those that cannot be
 /// imported, with the reasons. `seed` must be random.
 ///

@@ -36,5 +36,5 @@ mod tree;
 pub(crate) use archive::ArchiveWriter;
 pub(crate) use content::SavedConsumer;
 pub(crate) use go_stream::GoStream;
-pub(crate) use import::import_all;
+pub(crate) use import::{has_unimported, import_all};
 pub(crate) use restore::{Unpacked, Upload};

@@ -51,6 +51,7 @@ enum Phase {
 /// The state of a leader in one term.
 pub(super) struct Leader {
     term: u64,
+    since: Nanos,
     phase: Phase,
     /// Id of the present [reign](crate::format::Revision::reign), or 0.
     reign: u64,
@@ -76,6 +77,7 @@ impl Leader {
     pub(super) fn new(term: u64, now: Nanos) -> Self {
         Self {
             term,
+            since: now,
             phase: Phase::New(now + DOUBT_TIME),
             reign: 0,
             round: Round::Over,
@@ -83,6 +85,20 @@ impl Leader {
             stays_until: 0,
             seating: Seating::default(),
         }
+    }
+
+    /// Returns the time of the election.
+    pub(super) fn since(&self) -> Nanos {
+        self.since
+    }
+
+    pub(super) fn is_stepping_down(&self) -> bool {
+        matches!(self.phase, Phase::Leaving { .. } | Phase::Transferring(_))
+    }
+
+    /// See [`Seating::is_current`].
+    pub(super) fn is_current(&self, seat: &Seat, node: &Node) -> bool {
+        self.seating.is_current(seat, node)
     }
 
     pub(super) fn term(&self) -> u64 {

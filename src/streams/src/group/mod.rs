@@ -4,6 +4,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `mod.rs` | one replica as the server and its owner see it |
+//! | `outlook.rs` | its state for clients and operators |
 //! | `node.rs`, `entries.rs` | the library, and its storage |
 //! | `writes.rs`, `log.rs` | the order of writes and messages, and the layout of the log |
 //! | `leader.rs`, `seating.rs` | rounds and stepdowns, and changes of the membership |
@@ -15,6 +16,7 @@ pub(crate) mod fuzzing;
 mod leader;
 mod log;
 mod node;
+mod outlook;
 mod peers;
 mod seating;
 #[cfg(test)]
@@ -37,6 +39,7 @@ use self::leader::Leader;
 use self::log::Place;
 pub(crate) use self::log::{Log, LogFile};
 use self::node::{Contradiction, Node};
+pub(crate) use self::outlook::group_name;
 use self::peers::Peers;
 use crate::api::{MILLISECOND, SECOND};
 use crate::format::{Checkpoint, Membership};
@@ -81,6 +84,14 @@ pub(crate) struct Condition {
     pub(crate) missing_bytes: u64,
     /// Whether the server is about to stop.
     pub(crate) is_draining: bool,
+    /// Whether the first reign must wait, because the group is still growing.
+    pub(crate) is_held: bool,
+    /// Whether the owner must end.
+    pub(crate) is_dismissed: bool,
+    /// Whether followers learn of each commit at once, and not with the next entry or heartbeat.
+    pub(crate) announces_commits: bool,
+    /// The last index that the owner has applied.
+    pub(crate) applied: u64,
 }
 
 /// One replica of a group. The server passes it frames, ticks and the ends of writes, so it votes
@@ -105,11 +116,13 @@ pub(crate) struct Group {
     leading_member: Option<Member>,
     /// The index that this replica needs before that leader has entries for it.
     needed_index: u64,
+    /// The committed indexes in the last two heartbeats, the older one first.
+    announced: Option<[u64; 2]>,
     invites_at: Nanos,
     mail: BTreeMap<(u8, Member), Bytes>,
     frames: Vec<Frame>,
     /// What the owner could know at the last [`take_news`](Self::take_news).
-    known: ([u64; 4], [bool; 11]),
+    known: ([u64; 4], [bool; 13]),
 }
 
 /// The calls of the server.
@@ -131,6 +144,7 @@ impl Group {
             failure: None,
             leading_member: None,
             needed_index: 0,
+            announced: None,
             invites_at: 0,
             mail: BTreeMap::new(),
             frames: Vec::new(),
@@ -175,6 +189,9 @@ impl Group {
         self.leader
             .take_if(|it| !node.is_leader() || it.term() != term);
         if node.is_leader() {
+            if self.condition.announces_commits {
+                node.announce_commits();
+            }
             self.needed_index = 0;
             self.peers.note(&self.own_member, sender, &self.runtime);
             let leader = self
@@ -272,6 +289,19 @@ impl Group {
             }
             node.tick();
         });
+        self.invite();
+    }
+
+    /// Lets a new group grow without waiting for its ticks.
+    pub(crate) fn hurry(&mut self) {
+        self.change_node(|node, _| node.hurry());
+        self.invites_at = 0;
+        self.invite();
+    }
+
+    /// Asks the wanted members without a seat for their ids, if that is due.
+    fn invite(&mut self) {
+        let now = self.runtime.now();
         if let Some(node) = self
             .node
             .as_ref()
@@ -346,6 +376,10 @@ impl Group {
             (Body::Raft(message), _) => {
                 if message.msg_type == MessageType::MsgHeartbeat && message.term >= node.raft().term
                 {
+                    self.announced = Some([
+                        self.announced.map_or(message.index, |it| it[1]),
+                        message.index,
+                    ]);
                     self.leading_member = Some(member.clone());
                 }
                 match node.step(*message) {
@@ -417,6 +451,8 @@ impl Group {
             self.is_writing && self.is_closed(),
             self.leading_member.is_some(),
             !self.mail.is_empty(),
+            self.condition.is_held,
+            self.condition.is_dismissed,
         ];
         std::mem::replace(&mut self.known, (numbers, flags)) != (numbers, flags)
     }
@@ -684,6 +720,11 @@ impl Group {
     /// Returns whether this replica leads, and is not stepping down.
     pub(crate) fn may_serve(&self) -> bool {
         self.leader.as_ref().is_some_and(Leader::may_serve)
+    }
+
+    /// Returns whether a reign may start. A new stream has had none so far.
+    pub(crate) fn may_begin_reign(&self, is_new: bool) -> bool {
+        self.may_serve() && !self.condition.is_draining && !(is_new && self.condition.is_held)
     }
 
     /// Returns whether the disks of this leader and of a majority have room for further messages.

@@ -248,15 +248,7 @@ impl Node {
             *ticks < PROBE_TICKS
         });
         self.trim();
-        for replica in self.entries().take_behind() {
-            let body = Body::Behind {
-                term: self.raft().term,
-                index: self.entries().start().index,
-            };
-            if self.is_leader() && self.is_term_synced() {
-                self.outbox.push((replica, body));
-            }
-        }
+        self.tell_those_behind();
         if self.raft().leader_id != 0 {
             self.campaign_ticks = 0;
         } else if self.campaign_ticks > 0 || self.raft().state != StateRole::Follower {
@@ -269,8 +261,7 @@ impl Node {
         if self.raft().election_elapsed == 0 {
             self.timeout = ELECTION_TICKS + self.runtime.random() as usize % ELECTION_TICKS;
         }
-        let is_alone =
-            self.members.voters().map(|it| it.replica).eq([self.id()]) && !self.is_leader();
+        let is_alone = self.is_only_voter() && !self.is_leader();
         let raft = &mut self.raw.raft;
         if is_alone {
             raft.election_elapsed = self.timeout;
@@ -279,6 +270,38 @@ impl Node {
         }
         raft.set_randomized_election_timeout(self.timeout);
         raft.tick();
+    }
+
+    fn tell_those_behind(&mut self) {
+        for replica in self.entries().take_behind() {
+            let body = Body::Behind {
+                term: self.raft().term,
+                index: self.entries().start().index,
+            };
+            if self.is_leader() && self.is_term_synced() {
+                self.outbox.push((replica, body));
+            }
+        }
+    }
+
+    /// Does at once what a new group would otherwise do at its next heartbeat.
+    pub(super) fn hurry(&mut self) {
+        if self.is_leader() {
+            self.probes.clear();
+            self.tell_those_behind();
+            self.raw.ping();
+        } else if self.is_only_voter() {
+            self.tick();
+        }
+    }
+
+    fn is_only_voter(&self) -> bool {
+        self.members.voters().map(|it| it.replica).eq([self.id()])
+    }
+
+    /// Lets a leader tell its followers of each commit at once.
+    pub(super) fn announce_commits(&mut self) {
+        self.raw.skip_bcast_commit(false);
     }
 
     fn is_term_synced(&self) -> bool {
@@ -457,7 +480,8 @@ impl Node {
     fn send(&mut self, messages: Vec<Message>) {
         for mut message in messages {
             if message.msg_type == MessageType::MsgHeartbeat {
-                // The library does not use this field of a heartbeat.
+                // The library does not use these fields of a heartbeat.
+                message.index = self.settled();
                 message.reject_hint = self.fingerprint(message.commit);
             }
             // Each answer to a read lets the library repeat its probe, with all of its entries.

@@ -20,11 +20,15 @@ struct Peer {
 
 /// The members that have been heard recently.
 #[derive(Default)]
-pub(super) struct Peers(BTreeMap<Member, Peer>);
+pub(super) struct Peers {
+    heard: BTreeMap<Member, Peer>,
+    /// When the others were last heard.
+    silent: BTreeMap<Member, Nanos>,
+}
 
 impl Peers {
     pub(super) fn note(&mut self, member: &Member, sender: Sender, runtime: &Runtime) {
-        self.0.insert(
+        self.heard.insert(
             member.clone(),
             Peer {
                 sender,
@@ -35,22 +39,33 @@ impl Peers {
     }
 
     pub(super) fn forget_silent(&mut self, now: Nanos) {
-        self.0.retain(|_, it| now - it.heard_at <= HEARD_FOR);
+        let silent = self
+            .heard
+            .extract_if(.., |_, it| now - it.heard_at > HEARD_FOR);
+        self.silent
+            .extend(silent.map(|(member, it)| (member, it.heard_at)));
+    }
+
+    pub(super) fn heard_at(&self, member: &str) -> Option<Nanos> {
+        self.heard
+            .get(member)
+            .map(|it| it.heard_at)
+            .or(self.silent.get(member).copied())
     }
 
     pub(super) fn of_member(&self, member: &str) -> Option<Sender> {
-        self.0.get(member).map(|it| it.sender)
+        self.heard.get(member).map(|it| it.sender)
     }
 
     pub(super) fn member_with(&self, replica: u64) -> Option<&Member> {
-        self.0
+        self.heard
             .iter()
             .find(|it| it.1.sender.replica == replica)
             .map(|it| it.0)
     }
 
     fn at(&self, seat: &Seat) -> Option<&Peer> {
-        self.0
+        self.heard
             .get(&seat.member)
             .filter(|it| it.sender.replica == seat.replica)
     }

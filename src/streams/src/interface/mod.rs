@@ -15,7 +15,6 @@ pub use gnatsd_core::link::members::{
 pub use gnatsd_core::link::{
     LinkCommand, LinkEvent, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
-pub(crate) use gnatsd_core::stream_limits::OWN_TIER;
 pub use gnatsd_core::stream_limits::{
     AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,
 };

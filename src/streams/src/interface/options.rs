@@ -111,6 +111,18 @@ pub enum Mutant {
     CatchUpMissesErasure,
     /// A catch-up keeps the records of another history.
     CatchUpKeepsDifferingRecords,
+    /// A new leader takes the requests that its routes have sent before its election.
+    LateRequestRepeated,
+    /// Members found a cluster while one of their routes is down.
+    FoundingByMajority,
+    /// A first holder without files founds the group of a stream again.
+    SecondFirstVoter,
+    /// A stream applies a revision that is older than its own.
+    OlderRevisionApplied,
+    /// The name of a deleted stream is free before its holders have stopped.
+    NameFreedEarly,
+    /// Dead letters in doubt go to the new owner of their subject.
+    SecondTarget,
 }
 
 /// Settings that a reload may change.

@@ -145,6 +145,22 @@ pub struct StreamFaults {
     pub first: Vec<StreamFault>,
 }
 
+/// Number of streams that a report names for each kind of fault.
+const NAMED_FAULTS_MAX: usize = 16;
+
+impl StreamFaults {
+    pub(crate) fn add(&mut self, account: &str, stream: &str, reason: &str) {
+        self.count += 1;
+        if self.first.len() < NAMED_FAULTS_MAX {
+            self.first.push(StreamFault {
+                account: account.to_owned(),
+                stream: stream.to_owned(),
+                reason: reason.to_owned(),
+            });
+        }
+    }
+}
+
 /// A stream with a fault.
 #[derive(Clone, Debug)]
 pub struct StreamFault {

@@ -1,13 +1,15 @@
 //! Output to the links, with its limits, and questions about interest.
 
+mod fences;
 pub(crate) mod protocol;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use self::fences::Fences;
 use crate::interface::{
-    LinkCommand, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
+    LinkCommand, LinkId, Pacing, Question, Receivers, RouteCommand, TAKEN_BYTES_UNREPORTED_MAX,
 };
 use crate::runtime::{Guarded, IdMap, Runtime, TaskId};
 
@@ -73,6 +75,12 @@ pub(crate) struct Address {
 }
 
 impl Address {
+    pub(crate) const API: Self = Self {
+        purpose: Purpose::Api,
+        task: 0,
+        id: 0,
+    };
+
     fn sid(self) -> String {
         format!(
             "{}{}.{}",
@@ -153,11 +161,14 @@ pub(crate) struct Links {
     runtime: Rc<Runtime>,
     state: Guarded<State>,
     interest_version: Cell<u64>,
+    /// Only a member has fences.
+    fences: Option<RefCell<Fences>>,
 }
 
 impl Links {
-    pub(crate) fn new(runtime: Rc<Runtime>) -> Self {
+    pub(crate) fn new(runtime: Rc<Runtime>, is_clustered: bool) -> Self {
         Self {
+            fences: is_clustered.then(RefCell::default),
             runtime,
             state: Guarded::default(),
             interest_version: Cell::new(0),
@@ -314,7 +325,7 @@ impl Links {
         !is_congested
     }
 
-    /// Lets the current task be woken when any link has more room.
+    /// Lets the current task be woken when any link has more room, or a fence ends.
     pub(crate) fn wake_on_room(&self) {
         self.state.change(|state| {
             state.waiting_for_room.insert(self.runtime.task());
@@ -380,6 +391,42 @@ impl Links {
     }
 
     pub(crate) fn note_pong(&self, link: LinkId) {
+        match &self.fences {
+            Some(fences) => fences.borrow_mut().hold_pong(link),
+            None => self.count_pong(link),
+        }
+    }
+
+    /// Plans the fence of a new leader and returns its number, if the server has routes.
+    pub(crate) fn plan_fence(&self) -> Option<u64> {
+        Some(self.fences.as_ref()?.borrow_mut().plan_for_leader())
+    }
+
+    pub(crate) fn is_fenced(&self, number: u64) -> bool {
+        self.fences.iter().all(|it| it.borrow().has_ended(number))
+    }
+
+    /// Returns the command for the next fence, if that is due.
+    pub(crate) fn start_fence(&self) -> Option<RouteCommand> {
+        self.fences.as_ref()?.borrow_mut().start()
+    }
+
+    /// Counts the PONGs that have waited for a fence, and sends what they confirm.
+    pub(crate) fn end_fence(&self, number: u64) {
+        if let Some(fence) = self
+            .fences
+            .as_ref()
+            .and_then(|it| it.borrow_mut().end(number))
+        {
+            fence
+                .pongs
+                .into_iter()
+                .for_each(|link| self.count_pong(link));
+            self.send_confirmed();
+        }
+    }
+
+    fn count_pong(&self, link: LinkId) {
         self.state.change(|state| {
             state.links.entry(link).and_modify(|link| link.pongs += 1);
         });

@@ -56,7 +56,8 @@ impl Healing {
         home: &Home,
     ) -> Result<(), Setback> {
         let own = replicator.ledger().lineage();
-        // In another history, the same sequences can have other messages. A replica that is older than the whole lineage may have one.
+        // In another history, the same sequences can have other messages. A replica that is older
+        // than the whole lineage may have one.
         if !own.includes(supply.lineage.revision())
             && !supply.lineage.includes(own.revision())
             && supply.place.index > 0

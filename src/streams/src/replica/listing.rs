@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::api::Storage;
+use crate::api::StreamConfig;
 use crate::contents::Contents;
 use crate::runtime::Share;
 use crate::services::{Account, Scopes};
@@ -14,9 +14,9 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub(super) fn new(account: &Account, storage: Storage) -> Self {
+    pub(super) fn new(account: &Account, config: &StreamConfig) -> Self {
         Self {
-            used: account.used_shares(storage),
+            used: account.used_shares(config),
         }
     }
 
@@ -25,8 +25,10 @@ impl Listing {
         &self,
         contents: &mut Contents,
         account: &Account,
+        consumers: usize,
     ) -> Result<(), Fault> {
-        let state = contents.state().await?;
+        let mut state = contents.state().await?;
+        state.consumer_count = consumers as u64;
         self.used.set(state.bytes);
         contents.count_state();
         let config = contents.config();

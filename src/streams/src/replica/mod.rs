@@ -9,6 +9,7 @@
 //! | `loading.rs` | founding and recovery |
 //! | `catch_up.rs`, `healing.rs` | getting a snapshot, and getting single records |
 //! | `fetcher.rs`, `supplier.rs`, `mail.rs` | the requests and answers for both |
+//! | `threshold.rs` | the waits for the routes before and after a reign |
 //! | `listing.rs` | a follower in its account |
 
 mod catch_up;
@@ -20,8 +21,10 @@ mod listing;
 mod loading;
 mod mail;
 mod supplier;
+mod threshold;
 
 use std::pin::pin;
+use std::rc::Rc;
 
 use self::catch_up::CatchUp;
 use self::healing::Healing;
@@ -29,13 +32,14 @@ use self::home::Home;
 use self::listing::Listing;
 use self::loading::Loading;
 use self::mail::{Fetch, Mail, Purpose};
+use self::threshold::Threshold;
 use crate::api::SECOND;
 use crate::files::{Directory, staging};
 use crate::format::Journal;
 use crate::group::SharedGroup;
 use crate::interface::{Member, Nanos, Rule};
 use crate::replicator::{Replicator, Setback};
-use crate::runtime::{NEVER, catch_panic};
+use crate::runtime::{NEVER, catch_panic, until};
 use crate::stream::{Command, Item, Stream, Timers};
 
 /// Longest time for which a leader takes no input while it waits for a catch-up that loses ground.
@@ -63,6 +67,7 @@ pub(crate) struct Replica {
     state: State,
     loading: Loading,
     listing: Listing,
+    threshold: Threshold,
     healing: Option<Healing>,
     catch_up: Option<CatchUp>,
     /// Whether the directory may have staged segments.
@@ -84,13 +89,19 @@ impl Replica {
         is_founder: bool,
     ) -> Self {
         let account = stream.account().clone();
+        let described = group.clone();
+        account.streams()[&stream.contents().config().name]
+            .summary
+            .borrow_mut()
+            .group = Some(Rc::new(move || described.borrow().describe()));
         stream.replicate(Replicator::new(
             account.services().clone(),
             group.clone(),
             directory.salt(),
         ));
         Self {
-            listing: Listing::new(&account, stream.contents().config().storage),
+            listing: Listing::new(&account, stream.contents().config()),
+            threshold: Threshold::default(),
             home: Home {
                 account,
                 group,
@@ -130,7 +141,11 @@ impl Replica {
         let replicator = stream.replicator();
         group.condition().is_ready = self.state == State::Loaded
             && replicator.holes().is_empty()
-            && self.home.account.is_enabled();
+            && (self.home.account.is_enabled() || self.home.directory.is_catalogue());
+        group.condition().applied = replicator
+            .applied()
+            .filter(|_| replicator.holes().is_empty())
+            .unwrap_or(0);
         if stream.has_ended() {
             group.close();
         }
@@ -144,7 +159,12 @@ impl Replica {
     }
 
     async fn work(&mut self, stream: &mut Stream) -> Result<(), Setback> {
-        if stream.replicator().leads() {
+        if self.home.group.borrow_mut().condition().is_dismissed {
+            stream.dismiss().await;
+            self.home.close_log().await;
+            until(|| (!self.home.runtime().has_running_jobs()).then_some(())).await;
+            return Ok(());
+        } else if stream.replicator().leads() {
             return self.lead(stream).await;
         }
         if !drop_input(stream) || self.home.group.borrow().failure().is_some() {
@@ -183,7 +203,10 @@ impl Replica {
             // The stream has contained a panic.
             self.home.group.borrow_mut().fail(reason.to_owned());
             return Ok(());
-        } else if !may_serve {
+        } else if !may_serve
+            && stream.replicator().leads()
+            && self.threshold.may_exit(stream, &self.home)
+        {
             stream.commit_everything().await;
             stream.resign(None);
         }
@@ -214,7 +237,13 @@ impl Replica {
         }
         contents.forget_old_ids();
         contents.free_space(&self.home.account).await;
-        self.listing.show(contents, &self.home.account).await?;
+        self.listing
+            .show(
+                contents,
+                &self.home.account,
+                replicator.ledger().journal().consumers.len(),
+            )
+            .await?;
         self.timer = replicator
             .next_checkpoint(contents)
             .min(contents.next_id_timer())
@@ -238,8 +267,13 @@ impl Replica {
                 .healing
                 .as_ref()
                 .is_some_and(|it| it.is_hopeless(&self.home));
-        let is_draining = self.home.group.borrow_mut().condition().is_draining;
-        if is_whole && !is_draining && replicator.begin_reign(contents).await? && drop_input(stream)
+        let is_new = replicator.ledger().lineage().revision().count <= 1;
+        let may_serve = self.home.group.borrow().may_begin_reign(is_new);
+        if is_whole
+            && may_serve
+            && self.threshold.may_enter(&self.home)
+            && replicator.begin_reign(contents).await?
+            && drop_input(stream)
         {
             self.healing = None;
             self.catch_up = None;
@@ -340,7 +374,7 @@ impl Replica {
     }
 
     /// Drops the contents in memory, and chooses between a reload from the files and a catch-up.
-    async fn fall_back(&mut self, setback: Setback, stream: &mut Stream) {
+    pub(crate) async fn fall_back(&mut self, setback: Setback, stream: &mut Stream) {
         stream.resign(None);
         self.home.group.borrow_mut().condition().is_ready = false;
         let (contents, replicator) = stream.replica_parts();

@@ -66,7 +66,7 @@ impl Restore {
             client: caller.client.clone(),
             started: runtime.now(),
             upload: Upload::new(runtime.random()),
-            received: account.used_shares(config.storage),
+            received: account.used_shares(config),
             last_reply: None,
             timer: runtime.now() + PATIENCE,
             account,
@@ -82,20 +82,15 @@ impl Restore {
         let storage = self.config.storage;
         let in_server = self.account.services().limit(storage);
         let in_server = in_server.saturating_sub(self.received.server.others());
-        let in_account = self.account.limit(storage);
+        let in_account = self.account.tiers().room(&self.config);
         in_server.min(in_account.saturating_sub(self.received.account.others()))
-    }
-
-    fn lack_of_room(&self) -> ApiError {
-        match self.config.storage {
-            Storage::File => ApiError::STORAGE_EXCEEDED,
-            Storage::Memory => ApiError::MEMORY_EXCEEDED,
-        }
     }
 
     fn api_error(&self, error: io::Error) -> ApiError {
         match error.kind() {
-            ErrorKind::QuotaExceeded | ErrorKind::StorageFull => self.lack_of_room(),
+            ErrorKind::QuotaExceeded | ErrorKind::StorageFull => {
+                ApiError::exceeded(self.config.storage)
+            }
             ErrorKind::InvalidData => ApiError::restore_failed(error),
             kind => ApiError::restore_failed(kind),
         }
@@ -103,7 +98,7 @@ impl Restore {
 
     /// Subscribes to the chunks if `bytes` of messages fit. Returns the body of the response.
     pub(super) fn invite(&self, bytes: u64, gate: &mut Gate) -> Result<Value, ApiError> {
-        refuse_if(bytes > self.room(), self.lack_of_room())?;
+        refuse_if(bytes > self.room(), ApiError::exceeded(self.config.storage))?;
         let token = self.account.runtime().random_name(22);
         let subject = subjects::restore_chunks(&self.config.name, &token);
         let link = self.account.control();
@@ -145,7 +140,7 @@ impl Restore {
             message.reply.is_empty(),
             ApiError::restore_failed("each chunk needs a reply subject"),
         )?;
-        refuse_if(end > self.room(), self.lack_of_room())?;
+        refuse_if(end > self.room(), ApiError::exceeded(self.config.storage))?;
         self.received.set(end);
         let upload = self.upload.clone();
         let chunk = message.payload.to_vec();
@@ -255,7 +250,7 @@ impl Restore {
         // Other streams may have grown meanwhile.
         Ok(refuse_if(
             contents.store().bytes() > self.room(),
-            self.lack_of_room(),
+            ApiError::exceeded(self.config.storage),
         )?)
     }
 

@@ -1,7 +1,7 @@
 //! The groups of a member. They tick, vote and write their logs here, outside of the tasks, so that
 //! no busy stream loses its leadership.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
@@ -109,6 +109,21 @@ impl Groups {
             },
         );
         group
+    }
+
+    /// Forgets the group with this id, whose replica has ended.
+    pub(super) fn remove(&mut self, id: u64) {
+        if let Some(task) = self.tasks.remove(&id) {
+            self.slots.remove(&task);
+        }
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<Ref<'_, Group>> {
+        Some(self.find(id)?.1.borrow())
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
+        self.slots.values().map(|it| it.group.borrow())
     }
 
     pub(super) fn find(&self, id: u64) -> Option<(TaskId, &SharedGroup)> {

@@ -1,8 +1,11 @@
 //! All streams of a server: their start, their input and their stop.
 
+mod agent;
 mod deferred;
+mod first_turn;
 mod groups;
 mod input;
+mod local;
 mod replicas;
 mod report;
 mod requests;
@@ -14,9 +17,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use self::agent::Agent;
 use self::deferred::Deferred;
 use self::groups::Groups;
 use self::input::Refusals;
+use self::local::Local;
 use self::start::Start;
 use self::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND, subjects};
@@ -25,7 +30,7 @@ use crate::group::Group;
 use crate::interface::{
     Input, LinkCommand, LinkId, Nanos, Narrowing, Options, Output, Pacing, Phase, Setup,
 };
-use crate::links::{Address, Purpose};
+use crate::links::Address;
 use crate::runtime::{IdMap, Job, NEVER};
 use crate::services::Account;
 use crate::services::Services;
@@ -71,6 +76,8 @@ pub struct Streams {
     accounts: Accounts,
     tasks: Tasks,
     groups: Groups,
+    /// A member has an agent as soon as its store is listed.
+    agent: Option<Box<Agent>>,
     /// The incomplete operation at the end of the bytes of each link.
     partial: IdMap<LinkId, Vec<u8>>,
     paused: BTreeSet<LinkId>,
@@ -96,6 +103,7 @@ impl Streams {
             accounts: Accounts::default(),
             tasks: Tasks::default(),
             groups: Groups::default(),
+            agent: None,
             partial: IdMap::default(),
             paused: BTreeSet::new(),
             refusals: Refusals::default(),
@@ -124,7 +132,7 @@ impl Streams {
         }
         self.run_groups(output);
         self.run_tasks();
-        let next_tick = self.run_groups(output);
+        let next_tick = self.run_agent(output).min(self.run_groups(output));
         match self.phase {
             Phase::Loading => self.continue_start(),
             Phase::Draining if self.tasks.are_quiet() => self.phase = Phase::Drained,
@@ -181,9 +189,7 @@ impl Streams {
             }
             Input::Group(input) => self.handle_group_input(*input),
             Input::Route(event) => self.handle_route_event(*event),
-            Input::Leave => self
-                .groups
-                .change_all(|it| it.condition().is_draining = true),
+            Input::Leave => self.leave(),
             Input::Options(options) => {
                 if self.services.replace_options(*options).system_account
                     != self.services.options().system_account
@@ -210,8 +216,7 @@ impl Streams {
             Input::Connected => self.retry_external_origins(),
             Input::Drain => {
                 self.phase = Phase::Draining;
-                self.groups
-                    .change_all(|it| it.condition().is_draining = true);
+                self.leave();
                 self.tasks.send_to_all(|| Command::Drain);
             }
             Input::Stop => {
@@ -254,6 +259,53 @@ impl Streams {
         }
     }
 
+    fn local(&mut self) -> Local<'_> {
+        Local {
+            services: &self.services,
+            accounts: &self.accounts,
+            tasks: &mut self.tasks,
+            groups: &mut self.groups,
+        }
+    }
+
+    /// Calls `work` with the agent, unless the server has none or has stopped serving.
+    fn with_agent<T>(&mut self, work: impl FnOnce(&mut Agent, &mut Local) -> T) -> Option<T> {
+        let mut agent = self.agent.take_if(|_| self.phase < Phase::Stopping)?;
+        let result = work(&mut agent, &mut self.local());
+        self.agent = Some(agent);
+        Some(result)
+    }
+
+    fn leave(&mut self) {
+        self.groups
+            .change_all(|it| it.condition().is_draining = true);
+        self.with_agent(|agent, _| agent.leave());
+    }
+
+    /// Lets the agent of a member work, and returns the time of its next turn.
+    #[inline]
+    fn run_agent(&mut self, output: &mut Output) -> Nanos {
+        if self.agent.is_some() {
+            self.run_member(output)
+        } else {
+            NEVER
+        }
+    }
+
+    #[inline(never)]
+    fn run_member(&mut self, output: &mut Output) -> Nanos {
+        for (account, request) in self
+            .with_agent(|agent, local| agent.take_due_requests(local.groups))
+            .unwrap_or_default()
+        {
+            self.accept_request(&account, request);
+        }
+        let timer = self.with_agent(|agent, local| agent.run(local, output));
+        self.pass_parcels();
+        output.routes.extend(self.services.links().start_fence());
+        timer.unwrap_or(NEVER)
+    }
+
     /// Lets the groups work, and returns the time of their next tick.
     #[inline]
     fn run_groups(&mut self, output: &mut Output) -> Nanos {
@@ -278,10 +330,16 @@ impl Streams {
                 }
             }
         }
+        self.pass_parcels();
+    }
+
+    #[inline]
+    fn pass_parcels(&mut self) {
         while let Some((task, parcel)) = self.services.post().next_event() {
-            match parcel {
-                Some(parcel) => self.tasks.send(task, Command::DeadLetters(parcel)),
-                None => self.tasks.wake(task),
+            match (parcel, &mut self.agent) {
+                (Some(parcel), Some(agent)) => agent.send_parcel(parcel),
+                (Some(parcel), None) => self.tasks.send(task, Command::DeadLetters(parcel)),
+                (None, _) => self.tasks.wake(task),
             }
         }
     }
@@ -295,16 +353,10 @@ impl Streams {
         let links = self.services.links();
         if !links.is_open(self.services.api_link()) {
             let link = links.open(&self.services.options().system_account, Pacing::Never);
-            links.subscribe(
-                link,
-                subjects::ALL_OF_API,
-                "",
-                Address {
-                    purpose: Purpose::Api,
-                    task: 0,
-                    id: 0,
-                },
-            );
+            // An agent decides by itself when it listens.
+            if self.agent.is_none() {
+                links.subscribe(link, subjects::ALL_OF_API, "", Address::API);
+            }
             links.ping(link);
             self.services.set_api_link(link);
         }

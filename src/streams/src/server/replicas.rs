@@ -3,12 +3,11 @@
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
-use super::worker::{Driver, Worker};
+use super::worker::Driver;
 use crate::api::StreamConfig;
-use crate::files::{Directory, StreamDefinition};
+use crate::files::Directory;
 use crate::group::group_of;
 use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, RouteEvent, Rule};
-use crate::replica::Replica;
 use crate::stream::Stream;
 
 impl Streams {
@@ -34,10 +33,20 @@ impl Streams {
     }
 
     pub(super) fn handle_route_event(&mut self, event: RouteEvent) {
-        if let RouteEvent::Frame(frame) = event
-            && let Some(id) = group_of(&frame.bytes)
-        {
-            self.groups.change(id, |it| it.receive(&frame));
+        match event {
+            RouteEvent::Frame(frame) => match group_of(&frame.bytes) {
+                Some(id @ 1..) => self.groups.change(id, |it| it.receive(&frame)),
+                _ => drop(self.with_agent(|agent, local| agent.receive(frame, local))),
+            },
+            RouteEvent::Fenced(number) => {
+                let links = self.services.links();
+                links.end_fence(number);
+                links
+                    .take_waiting_tasks()
+                    .into_iter()
+                    .for_each(|task| self.tasks.wake(task));
+            }
+            RouteEvent::View(view) => drop(self.with_agent(|agent, _| agent.set_view(view))),
         }
     }
 
@@ -53,24 +62,15 @@ impl Streams {
         if account.streams().contains_key(&config.name) {
             return Err(format!("another stream has the name {}", config.name));
         }
-        let runtime = self.services.runtime();
-        let task = runtime.next_id();
         let directory = Directory::of_replica(account.name(), &config.name, assignment.group);
-        let group = self
-            .groups
-            .add(assignment.group, task, directory.clone(), runtime);
-        let definition = StreamDefinition {
-            account: account.name().to_owned(),
-            created: runtime.time_of_day(),
-            is_restored: false,
-            config,
-        };
-        self.tasks.spawn(task, |mailbox| {
-            let mut stream = Stream::new(mailbox, account, definition, Some(directory.clone()));
-            let replica = Replica::new(&mut stream, group, directory, assignment.is_founder);
-            Worker::new(stream, Some(Driver::Replica(replica.into()))).turn()
-        });
-        self.tasks.mark_replica(task);
+        let definition = account.new_definition(config);
+        self.local().spawn_replica(
+            account,
+            definition,
+            directory,
+            assignment.is_founder,
+            |it, _| Driver::Replica(it.into()),
+        );
         Ok(())
     }
 

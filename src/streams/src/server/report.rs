@@ -7,14 +7,12 @@ use serde_json::{Value, json};
 
 use super::{Streams, Tasks};
 use crate::api::{ConsumerInfo, SequenceInfo, SourceInfo, Storage};
+use crate::consumer::stored_info;
 use crate::interface::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
-    ReportRequest, StreamFault, StreamFaults, StreamReport,
+    ReportRequest, StreamFaults, StreamReport,
 };
 use crate::services::{Account, Listed};
-
-/// Number of streams that a report names for each kind of fault.
-const NAMED_FAULTS_MAX: usize = 16;
 
 impl Streams {
     /// Returns the state for monitoring. The totals cost a look at each stream, and
@@ -38,6 +36,7 @@ impl Streams {
             failed_streams: self.start.has_failed().into(),
             lost_messages: self.services.lost_messages(),
             refused_messages: self.refusals.count(),
+            cluster: self.agent.as_ref().map(|it| it.report(&self.groups)),
             ..Report::default()
         };
         for account in self.accounts.all() {
@@ -59,11 +58,12 @@ impl Streams {
         post.visit_stalls(|fault, waiting| {
             report.waiting_dead_letters += waiting;
             let is_new = streams.insert((fault.account.clone(), fault.stream.clone()));
-            if is_new && streams.len() <= NAMED_FAULTS_MAX {
-                report.dead_letter_errors.first.push(fault.clone());
+            if is_new {
+                report
+                    .dead_letter_errors
+                    .add(&fault.account, &fault.stream, &fault.reason);
             }
         });
-        report.dead_letter_errors.count = streams.len();
     }
 
     /// Lists the selected accounts. The error is the place at which the list is full.
@@ -137,7 +137,10 @@ impl Streams {
             } else if *room == 0 {
                 return Err(place(name, String::new()));
             }
-            let mut stream = self.stream_report(listed, request.with_infos);
+            let mut stream = self.stream_report(account, listed, request.with_infos);
+            if let Some(agent) = &self.agent {
+                agent.describe(account.name(), &self.groups, &mut stream);
+            }
             let mut rest = None;
             let first = if *name == from.stream {
                 &*from.consumer
@@ -145,7 +148,8 @@ impl Streams {
                 ""
             };
             if request.with_consumers
-                && let Some(infos) = self.consumer_infos(listed, first, room.saturating_add(1))
+                && let Some(infos) =
+                    consumer_infos(&self.tasks, account, listed, first, room.saturating_add(1))
             {
                 let mut infos = infos.into_iter();
                 let taken = infos.by_ref().take(*room);
@@ -164,30 +168,13 @@ impl Streams {
         Ok(())
     }
 
-    /// Returns the state of up to `most` consumers from the name `first` on, unless their stream is
-    /// still loading.
-    fn consumer_infos(
-        &self,
-        listed: &Listed,
-        first: &str,
-        most: usize,
-    ) -> Option<Vec<ConsumerInfo>> {
-        let name = &listed.config.name;
-        let now = self.services.runtime().time_of_day();
-        let Some(idle) = self.tasks.stream(listed.task) else {
-            return Some(self.tasks.board(listed.task)?.infos(name, first, most, now));
-        };
-        let consumers = idle.consumer_table().visible_from(first).take(most);
-        Some(consumers.map(|it| it.info(name, now)).collect())
-    }
-
-    fn stream_report(&self, listed: &Listed, with_info: bool) -> StreamReport {
+    fn stream_report(&self, account: &Account, listed: &Listed, with_info: bool) -> StreamReport {
         let summary = listed.summary.borrow();
         let state = &summary.state;
         StreamReport {
             name: listed.config.name.clone(),
             info: match with_info && !summary.is_offline {
-                true => json!(summary.clone().into_info(&listed.config, &self.services)),
+                true => json!(summary.clone().into_info(&listed.config, account)),
                 false => Value::Null,
             },
             consumers: None,
@@ -211,6 +198,47 @@ impl Streams {
     }
 }
 
+/// Returns the state of up to `most` consumers from the name `first` on, unless their stream is
+/// loading, or is a follower in the middle of a turn.
+pub(super) fn consumer_infos(
+    tasks: &Tasks,
+    account: &Account,
+    listed: &Listed,
+    first: &str,
+    most: usize,
+) -> Option<Vec<ConsumerInfo>> {
+    let name = &listed.config.name;
+    let now = account.runtime().time_of_day();
+    let cluster = account.cluster_info(name);
+    let is_replica = listed.summary.borrow().group.is_some();
+    let mut infos: Vec<_> = match tasks.stream(listed.task) {
+        Some(idle) if is_replica && !idle.replicator().leads() => {
+            let stored = idle
+                .replicator()
+                .ledger()
+                .journal()
+                .consumers
+                .range(first.to_owned()..);
+            stored
+                .take(most)
+                .filter_map(|it| stored_info(it.1, name, now))
+                .collect()
+        }
+        Some(idle) => idle
+            .consumer_table()
+            .visible_from(first)
+            .take(most)
+            .map(|it| it.info(name, now))
+            .collect(),
+        None if is_replica && listed.summary.borrow().revision == 0 => return None,
+        None => tasks.board(listed.task)?.infos(name, first, most, now),
+    };
+    infos
+        .iter_mut()
+        .for_each(|it| it.cluster.clone_from(&cluster));
+    Some(infos)
+}
+
 /// Adds what is wrong with the streams of an account to `report`.
 fn add_faults(account: &Account, tasks: &Tasks, report: &mut Report) {
     let streams = account.streams();
@@ -221,16 +249,8 @@ fn add_faults(account: &Account, tasks: &Tasks, report: &mut Report) {
     }
     for (name, listed) in streams.iter() {
         let summary = listed.summary.borrow();
-        let add = |faults: &mut StreamFaults, reason: &str| {
-            faults.count += 1;
-            if faults.first.len() < NAMED_FAULTS_MAX {
-                faults.first.push(StreamFault {
-                    account: account.name().to_owned(),
-                    stream: name.clone(),
-                    reason: reason.to_owned(),
-                });
-            }
-        };
+        let add =
+            |faults: &mut StreamFaults, reason: &str| faults.add(account.name(), name, reason);
         report.failed_streams += u64::from(summary.failure.is_some());
         if !account.is_enabled() {
             continue;

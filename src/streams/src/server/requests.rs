@@ -1,6 +1,5 @@
 //! Requests of the API: those about an account are answered here, and the others by their stream.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde::Deserialize;
@@ -11,15 +10,14 @@ use super::deferred::Unparsed;
 use super::worker::{Driver, Worker};
 use crate::api::PublishHeaders;
 use crate::api::{
-    self, AccountInfo, ApiError, LIST_PAGE, ListRequest, NAMES_PAGE, Page, Request, Storage,
-    StreamCall, StreamConfig,
+    self, ApiError, LIST_PAGE, ListRequest, Page, Request, Storage, StreamCall, StreamConfig,
 };
 use crate::files::{Directory, StreamDefinition};
-use crate::interface::{OWN_TIER, Phase, Quota, Usage};
+use crate::interface::{Phase, Usage};
 use crate::links::protocol::{Message, nats_field};
 use crate::restore::Restore;
 use crate::runtime::TaskId;
-use crate::services::{Account, Caller, Listed};
+use crate::services::{Account, Caller};
 use crate::stream::{Command, Stream};
 
 /// Length up to which the body of a request or an answer does not count as work.
@@ -82,12 +80,22 @@ impl Streams {
             ..Caller::default()
         };
         let request = (caller, fields.required_level.into());
+        let own = match &mut self.agent {
+            Some(agent) => agent.sort_request(&account, request, &self.groups),
+            None => Some(request),
+        };
+        if let Some(request) = own {
+            self.accept_request(&account, request);
+        }
+    }
+
+    /// Handles a request that this server must answer, now or in a later step.
+    pub(super) fn accept_request(&mut self, account: &Rc<Account>, request: Unparsed) {
         if !self.deferred.must_wait(account.name()) {
-            self.parse_request(&account, request);
-        } else if let Some((mut caller, _)) = self.deferred.push(account.name(), request) {
+            self.parse_request(account, request);
+        } else if let Some((caller, _)) = self.deferred.push(account.name(), request) {
             self.refusals.add();
-            caller.kind = Request::parse(call, b"", false).0;
-            caller.answer(&account, Err(ApiError::TOO_MANY_REQUESTS), Vec::new());
+            caller.refuse_unparsed(account, ApiError::TOO_MANY_REQUESTS);
         }
     }
 
@@ -107,7 +115,12 @@ impl Streams {
 
     fn parse_request(&mut self, account: &Rc<Account>, (mut caller, level): Unparsed) {
         let call = api::subjects::api_call(&caller.subject).unwrap_or_default();
-        let (kind, request) = Request::parse(call, &caller.body, self.services.options().is_strict);
+        let parse = if self.agent.is_some() {
+            Request::parse_in_cluster
+        } else {
+            Request::parse
+        };
+        let (kind, request) = parse(call, &caller.body, self.services.options().is_strict);
         caller.kind = kind;
         let work = request
             .as_ref()
@@ -130,7 +143,11 @@ impl Streams {
             Ok(request @ Request::AccountPurge(_)) => {
                 return self.dispatch(account, caller, request);
             }
-            _ if !account.is_enabled() => ApiError::NOT_ENABLED_FOR_ACCOUNT,
+            _ if !(account.is_enabled()
+                || self.agent.is_some() && api::subjects::is_for_operators(call)) =>
+            {
+                ApiError::NOT_ENABLED_FOR_ACCOUNT
+            }
             Ok(request) => return self.dispatch(account, caller, request),
             Err(error) => error,
         };
@@ -138,6 +155,12 @@ impl Streams {
     }
 
     pub(super) fn dispatch(&mut self, account: &Rc<Account>, caller: Caller, mut request: Request) {
+        if caller.is_for_catalogue
+            && !matches!(&request, Request::StepDown(it) if it.stream.is_none())
+            && let Some(agent) = &mut self.agent
+        {
+            return agent.register(account, caller, request);
+        }
         let answer = match self.handler(account, &mut request) {
             Ok(Handler::Server(body)) => caller.success(&body).inspect(|answer| {
                 let work = 4 * answer.len().saturating_sub(SMALL_BODY_BYTES);
@@ -175,9 +198,10 @@ impl Streams {
         caller.answer(account, answer, Vec::new());
     }
 
-    /// Frees the memory of an account that loses JetStream, which other accounts may need.
+    /// Frees the memory of an account that loses JetStream, which other accounts may need. In a
+    /// cluster, one member does not decide that.
     pub(super) fn delete_memory_streams(&mut self, account: &str) {
-        let Some(account) = self.accounts.find(account) else {
+        let Some(account) = self.accounts.find(account).filter(|_| self.agent.is_none()) else {
             return;
         };
         for (name, listed) in account.streams().iter() {
@@ -219,9 +243,19 @@ impl Streams {
                 self.check_cut_name(account, &request.config.name)?;
                 check_restore(account, request)
             }
-            Request::StreamNames(request) => Ok(Handler::Server(list(account, request, false))),
-            Request::StreamList(request) => Ok(Handler::Server(list(account, request, true))),
-            Request::AccountInfo => Ok(Handler::Server(account_info(account))),
+            Request::StreamNames(request) => Ok(Handler::Server(
+                request.names(account.streams().values().map(|it| &*it.config)),
+            )),
+            Request::StreamList(request) => Ok(Handler::Server(list(account, request))),
+            Request::AccountInfo => {
+                let mut usage = Usage::default();
+                account.add_usage(&mut usage);
+                Ok(Handler::Server(account.info(&usage, &[usage])))
+            }
+            Request::StepDown(request) => self
+                .with_agent(|agent, local| agent.step_down(account, request, local))
+                .unwrap_or(Err(ApiError::CLUSTER_REQUIRED))
+                .map(|()| Handler::Server(json!({ "success": true }))),
             Request::AccountPurge(name)
                 if account.name() == self.services.options().system_account =>
             {
@@ -264,18 +298,14 @@ impl Streams {
         config: StreamConfig,
         prepare: impl FnOnce(&mut Stream) -> Option<Driver>,
     ) {
-        let task = self.services.runtime().next_id();
         let definition = StreamDefinition {
-            account: account.name().to_owned(),
-            created: self.services.runtime().time_of_day(),
             is_restored: true,
-            config,
+            ..account.new_definition(config)
         };
-        self.tasks.spawn(task, |mailbox| {
-            let mut stream = Stream::new(mailbox, account.clone(), definition, None);
-            let driver = prepare(&mut stream);
-            Worker::new(stream, driver).turn()
-        });
+        self.local()
+            .spawn(account.clone(), definition, None, |stream, _| {
+                prepare(stream)
+            });
     }
 
     fn create(&mut self, account: &Rc<Account>, caller: Caller, config: StreamConfig) {
@@ -283,47 +313,15 @@ impl Streams {
         let directory = (config.storage == Storage::File)
             .then(|| Directory::new(account.name(), &config.name, runtime.random()));
         let task = runtime.next_id();
-        let definition = StreamDefinition {
-            account: account.name().to_owned(),
-            created: runtime.time_of_day(),
-            is_restored: false,
-            config,
-        };
+        let definition = account.new_definition(config);
         self.tasks.spawn(task, |mailbox| {
             let mut stream = Stream::new(mailbox, account.clone(), definition, directory);
             Box::pin(async move {
-                stream.create(caller).await;
+                super::first_turn::create(&mut stream, caller).await;
                 Worker::new(stream, None).turn().await
             })
         });
     }
-}
-
-/// Returns the answer to `INFO`.
-fn account_info(account: &Account) -> Value {
-    let services = account.services();
-    let mut usage = Usage::default();
-    account.add_usage(&mut usage);
-    let mut body = json!(AccountInfo::new(
-        &usage,
-        &account.limits(),
-        &services.options().domain
-    ));
-    if let Some(Quota::Tiered(tiers)) = services.quotas().get(account.name()) {
-        for (name, limits) in tiers {
-            let used = if name == OWN_TIER {
-                &usage
-            } else {
-                &Usage::default()
-            };
-            let mut tier = json!(AccountInfo::new(used, limits, ""));
-            if let Value::Object(fields) = &mut tier {
-                fields.remove("api");
-            }
-            body["tiers"][name] = tier;
-        }
-    }
-    body
 }
 
 /// Returns an estimate of the work that a request causes outside of a task.
@@ -360,52 +358,27 @@ fn check_restore(account: &Account, request: &api::RestoreRequest) -> Result<Han
     Ok(Handler::Restore(Box::new(new.config), request.state.bytes))
 }
 
-/// Returns a page of the names of an account's streams, or of their details.
-fn list(account: &Account, request: &ListRequest, has_details: bool) -> Value {
+/// Returns a page of the infos of an account's streams.
+fn list(account: &Account, request: &ListRequest) -> Value {
     let streams = account.streams();
-    let is_selected = |listed: &&Listed| {
-        request.subject.is_empty()
-            || listed
-                .config
-                .subjects
-                .iter()
-                .any(|own| api::overlaps(own, &request.subject))
-    };
-    let (offline, selected): (Vec<_>, Vec<_>) = streams
+    let (offline, online): (Vec<_>, Vec<_>) = streams
         .values()
-        .filter(is_selected)
-        .partition(|listed| has_details && listed.summary.borrow().is_offline);
-    let page = Page::new(
-        selected.len(),
-        request.offset,
-        if has_details { LIST_PAGE } else { NAMES_PAGE },
-    );
-    let selected = selected[page.range()].iter();
-    if !has_details {
-        return page.with(
-            "streams",
-            Some(Vec::from_iter(selected.map(|listed| &listed.config.name)))
-                .filter(|names| !names.is_empty()),
-        );
-    }
-    let mut body = page.with_details(
-        "streams",
-        selected.map(|listed| {
-            listed
-                .summary
-                .borrow()
-                .clone()
-                .into_info(&listed.config, account.services())
-        }),
-    );
-    if !offline.is_empty() {
-        let reasons = BTreeMap::from_iter(
-            offline
-                .iter()
-                .map(|listed| (&listed.config.name, listed.summary.borrow().failure.clone())),
-        );
-        body["missing"] = json!(Vec::from_iter(reasons.keys()));
-        body["offline"] = json!(reasons);
-    }
-    body
+        .filter(|it| request.selects(&it.config))
+        .partition(|it| it.summary.borrow().is_offline);
+    let page = Page::new(online.len(), request.offset, LIST_PAGE);
+    let infos = online[page.range()]
+        .iter()
+        .map(|it| it.summary.borrow().clone().into_info(&it.config, account));
+    page.with_streams(
+        infos,
+        &offline
+            .iter()
+            .map(|it| {
+                (
+                    &it.config.name,
+                    it.summary.borrow().failure.clone().unwrap_or_default(),
+                )
+            })
+            .collect(),
+    )
 }

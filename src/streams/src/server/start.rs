@@ -2,24 +2,21 @@
 
 use std::cell::Cell;
 use std::io;
-use std::pin::pin;
 use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
-use super::worker::Worker;
+use super::agent::Agent;
+use super::local::LOADING_MAX;
 use crate::api::{SECOND, StreamConfig};
-use crate::files::{self, Directory, RESERVE_BYTES, StreamDefinition, Trust};
+use crate::cluster;
+use crate::files::{self, Directory, RESERVE_BYTES, Trust};
 use crate::go_format::{self, GoStream};
 use crate::interface::{Disk, Mutant, Nanos, Phase, Usage};
-use crate::runtime::{Job, catch_panic};
+use crate::runtime::Job;
 use crate::services::Services;
-use crate::stream::{Command, Stream};
-
-/// Most streams that are loaded at the same time. This bounds the memory for the indexes of their
-/// segments.
-const LOADING_MAX: usize = 32;
+use crate::stream::Command;
 
 /// Time between two log lines about the progress.
 const PROGRESS_PERIOD: Nanos = 5 * SECOND;
@@ -32,6 +29,8 @@ type Inventory = Option<(Vec<Directory>, Vec<(GoStream, String)>)>;
 pub(super) enum Start {
     /// A job lists the directories, imports streams, and finds out whether the disk has space.
     Finding(Job<(io::Result<Inventory>, bool)>),
+    /// A job lists the store of a member, and finds out whether the disk has space.
+    Joining(Job<(io::Result<cluster::Inventory>, bool)>),
     Loading {
         waiting: Vec<Directory>,
         running: Rc<Cell<usize>>,
@@ -48,15 +47,26 @@ impl Start {
         let bytes = services.runtime().scaled(RESERVE_BYTES);
         let seed = services.runtime().random();
         let mutant = services.runtime().mutant();
+        if services.is_clustered() {
+            let member = services.runtime().server_name().to_owned();
+            return Self::Joining(services.runtime().spawn(move |disk| {
+                (
+                    find_as_member(disk, &member),
+                    files::restore_reserve(disk, bytes),
+                )
+            }));
+        }
         Self::Finding(services.runtime().spawn(move |disk| {
-            let found = files::find_streams(disk, Trust::AfterSync).map(|mut directories| {
-                if mutant != Some(Mutant::FirstDirectoryWins) {
-                    set_duplicates_aside(disk, &mut directories);
-                }
-                let refused = go_format::import_all(disk, &mut directories, seed)
-                    .inspect_err(|error| log::error!("{error}"));
-                Some((directories, refused.ok()?))
-            });
+            let found = files::replica::check_single(disk)
+                .and_then(|()| files::find_streams(disk, Trust::AfterSync))
+                .map(|mut directories| {
+                    if mutant != Some(Mutant::FirstDirectoryWins) {
+                        set_duplicates_aside(disk, &mut directories);
+                    }
+                    let refused = go_format::import_all(disk, &mut directories, seed)
+                        .inspect_err(|error| log::error!("{error}"));
+                    Some((directories, refused.ok()?))
+                });
             (found, files::restore_reserve(disk, bytes))
         }))
     }
@@ -68,6 +78,15 @@ impl Start {
     pub(super) fn has_failed(&self) -> bool {
         matches!(self, Self::Failed)
     }
+}
+
+fn find_as_member(disk: &dyn Disk, member: &str) -> io::Result<cluster::Inventory> {
+    let mut streams = files::find_streams(disk, Trust::AfterSync)?;
+    // Once there is a catalogue, it tells which directory is the right one.
+    if files::replica::check_single(disk).is_ok() {
+        set_duplicates_aside(disk, &mut streams);
+    }
+    cluster::Inventory::take(disk, member, streams)
 }
 
 /// Leaves one directory for each stream. The others are renamed before any client is served, so
@@ -90,6 +109,13 @@ fn set_duplicates_aside(disk: &dyn Disk, directories: &mut Vec<Directory>) {
 impl Streams {
     pub(super) fn continue_start(&mut self) {
         let now = self.services.runtime().now();
+        if let Start::Joining(job) = &self.start
+            && let Some((inventory, has_space)) = job.take()
+        {
+            self.services.set_disk_full(!has_space, "");
+            self.agent = Some(Agent::new(inventory, &mut self.local()).into());
+            return self.finish_loading();
+        }
         if let Start::Finding(job) = &self.start
             && let Some((found, has_space)) = job.take()
         {
@@ -127,7 +153,7 @@ impl Streams {
             for directory in
                 waiting.split_off(waiting.len().saturating_sub(LOADING_MAX - running.get()))
             {
-                self.load(directory, running.clone());
+                self.local().load(directory, None, running.clone());
             }
             if left == 0 {
                 self.finish_loading();
@@ -158,56 +184,6 @@ impl Streams {
                 None
             });
         }
-    }
-
-    /// Starts the task of a stored stream.
-    fn load(&mut self, directory: Directory, running: Rc<Cell<usize>>) {
-        let services = self.services.clone();
-        let accounts = self.accounts.clone();
-        let task = self.services.runtime().next_id();
-        let load = async move |mailbox| {
-            let opened = directory.clone();
-            let job = services
-                .runtime()
-                .spawn(move |disk| files::open(disk, &opened, Trust::AfterSync));
-            let found = catch_panic(pin!(job.wait())).await;
-            let definition = found
-                .as_ref()
-                .ok()
-                .and_then(|found| found.as_ref().ok())
-                .map(|found| found.definition.clone())
-                .unwrap_or_else(|| {
-                    let (account, name) = directory.names();
-                    StreamDefinition {
-                        account,
-                        created: 0,
-                        is_restored: false,
-                        config: StreamConfig {
-                            name,
-                            ..StreamConfig::default()
-                        },
-                    }
-                });
-            let account = accounts.find_or_add(&definition.account, &services);
-            if account.streams().contains_key(&definition.config.name) {
-                log::error!(
-                    "JetStream ignores {}, because another directory has the same stream",
-                    Printable(directory.path().as_bytes())
-                );
-                return None;
-            }
-            let mut stream = Stream::new(mailbox, account, definition, Some(directory.clone()));
-            stream.load(directory, found).await;
-            Worker::new(stream, None).turn().await
-        };
-        running.set(running.get() + 1);
-        self.tasks.spawn(task, |mailbox| {
-            Box::pin(async move {
-                let stream = load(mailbox).await;
-                running.set(running.get() - 1);
-                stream
-            })
-        });
     }
 
     fn finish_loading(&mut self) {

@@ -96,6 +96,10 @@ impl Tasks {
             .is_some_and(|it| !std::mem::replace(&mut it.is_stalled, is_stalled) && is_stalled)
     }
 
+    pub(super) fn contains(&self, id: TaskId) -> bool {
+        self.tasks.contains_key(&id)
+    }
+
     pub(super) fn count(&self) -> usize {
         self.tasks.len()
     }

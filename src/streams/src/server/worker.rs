@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use crate::cluster::Keeper;
 use crate::interface::Nanos;
 use crate::replica::Replica;
 use crate::restore::Restore;
@@ -14,6 +15,7 @@ pub(super) type Turn = Pin<Box<dyn Future<Output = Option<Worker>>>>;
 pub(super) enum Driver {
     Restore(Box<Restore>),
     Replica(Box<Replica>),
+    Catalogue(Box<Keeper>),
 }
 
 /// A stream, and its driver if it has one.
@@ -39,6 +41,7 @@ impl Worker {
             None => self.stream.next_timer(),
             Some(Driver::Restore(restore)) => restore.timer(),
             Some(Driver::Replica(replica)) => replica.next_timer(),
+            Some(Driver::Catalogue(keeper)) => keeper.next_timer(),
         }
     }
 
@@ -66,6 +69,10 @@ impl Driver {
             Self::Replica(mut replica) => Box::pin(async move {
                 replica.turn(&mut stream).await;
                 Some(Worker::new(stream, Some(Self::Replica(replica))))
+            }),
+            Self::Catalogue(mut keeper) => Box::pin(async move {
+                keeper.turn(&mut stream).await;
+                Some(Worker::new(stream, Some(Self::Catalogue(keeper))))
             }),
             Self::Restore(restore) => Box::pin(async move {
                 let rest = restore.turn(&mut stream).await;

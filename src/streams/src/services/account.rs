@@ -1,18 +1,22 @@
-//! An account: its links, its limits, and the catalogue of its streams.
+//! An account: its links, its limits, and its streams.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::api::{
-    ApiError, SourceInfo, Storage, StreamConfig, StreamInfo, StreamRequest, StreamState, Time,
-    covers, subjects,
-};
-use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Pacing, Usage};
+use serde_json::{Value, json};
 
-use super::{Allowance, Demand, Receipts, Scopes, Services, Totals};
+use super::definitions::{Definition, Definitions};
+use super::tiers::Tiers;
+use crate::api::{
+    AccountInfo, Alternate, ApiError, ClusterInfo, SourceInfo, Storage, StreamConfig, StreamInfo,
+    StreamRequest, StreamState, Time, covers, subjects,
+};
+use crate::files::StreamDefinition;
+use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Pacing, Quota, Usage};
+
+use super::{Allowance, Demand, Receipts, Scopes, Services};
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
-use crate::subjects::Prefixes;
 
 /// The two links of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +38,17 @@ pub(crate) struct Summary {
     pub(crate) is_offline: bool,
     /// Unlike the other fields, this one also has uncommitted changes.
     pub(crate) receipts: Rc<Receipts>,
+    /// The committed revision of the catalogue's entry. It is 0 until the stream has confirmed one.
+    pub(crate) revision: u64,
+    /// Describes the group of a replica.
+    pub(crate) group: Option<Rc<dyn Fn() -> ClusterInfo>>,
 }
 
 impl Summary {
-    pub(crate) fn into_info(mut self, config: &StreamConfig, services: &Services) -> StreamInfo {
+    pub(crate) fn into_info(mut self, config: &StreamConfig, account: &Account) -> StreamInfo {
+        let services = account.services();
         StreamInfo {
+            cluster: account.cluster_info(&config.name),
             config: config.for_response(),
             created: Time(self.created),
             state: self.state,
@@ -51,50 +61,13 @@ impl Summary {
     }
 }
 
-/// Entry of a stream in the catalogue of its account.
+/// A stream or replica that has a task on this server.
 pub(crate) struct Listed {
     pub(crate) task: TaskId,
     pub(crate) config: Rc<StreamConfig>,
     pub(crate) summary: Rc<RefCell<Summary>>,
-    /// The stream's `max_bytes`, in the totals of the server and of the account.
-    reserved: Scopes<Share>,
-    /// The stream and its configuration in the [state](Allowance) of the account.
-    state: Share,
-}
-
-/// The streams of an account.
-#[derive(Default)]
-struct Catalogue {
-    streams: BTreeMap<String, Listed>,
-    prefixes: Prefixes,
-    /// Number of mirrors and sources for the name of each origin in this account.
-    copies: BTreeMap<String, usize>,
-}
-
-impl Catalogue {
-    fn insert(&mut self, listed: Listed) {
-        let config = &listed.config;
-        self.remove(&config.name);
-        self.prefixes.add(&config.name, &config.subjects);
-        self.count_copies(config, 1);
-        self.streams.insert(config.name.clone(), listed);
-    }
-
-    fn count_copies(&mut self, config: &StreamConfig, change: isize) {
-        for origin in config.origins().filter(|it| it.external.is_none()) {
-            let old = self.copies.remove(&origin.name).unwrap_or(0);
-            if let count @ 1.. = old.saturating_add_signed(change) {
-                self.copies.insert(origin.name.clone(), count);
-            }
-        }
-    }
-
-    fn remove(&mut self, name: &str) {
-        if let Some(old) = self.streams.remove(name) {
-            self.prefixes.remove(name, &old.config.subjects);
-            self.count_copies(&old.config, -1);
-        }
-    }
+    /// The stream's `max_bytes`, in the total of the server.
+    reserved: Share,
 }
 
 /// An account that has streams or has sent a request.
@@ -106,8 +79,9 @@ pub(crate) struct Account {
     /// The limits of the account, or `None` if it does not have JetStream.
     limits: Cell<Option<AccountLimits>>,
     links: Cell<Option<AccountLinks>>,
-    catalogue: Guarded<Catalogue>,
-    totals: [Totals; 2],
+    streams: Guarded<BTreeMap<String, Listed>>,
+    definitions: Guarded<Definitions>,
+    tiers: Tiers,
     /// Bytes of the [state](Allowance) for each kind of storage.
     state_bytes: [Rc<Cell<u64>>; 2],
     /// Bytes of removed messages that the streams free only late, for each kind of storage.
@@ -116,8 +90,8 @@ pub(crate) struct Account {
     batch_bytes: Rc<Cell<u64>>,
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
-    /// Time, storage and size of the last message that a limit of the account has refused.
-    refusal: Cell<Option<(Nanos, Storage, u64)>>,
+    /// Time, stream and size of the last message that a limit of the account has refused.
+    refusal: RefCell<Option<(Nanos, Rc<StreamConfig>, u64)>>,
     /// Time, storage and size of the last state that the allowance has refused.
     state_refusal: Cell<Option<(Nanos, Storage, u64)>>,
 }
@@ -134,15 +108,16 @@ impl Account {
             services,
             limits: Cell::new(None),
             links: Cell::new(None),
-            catalogue: Guarded::default(),
-            totals: Default::default(),
+            streams: Guarded::default(),
+            definitions: Guarded::default(),
+            tiers: Tiers::default(),
             state_bytes: Default::default(),
             waste_bytes: Default::default(),
             open_batches: Rc::default(),
             batch_bytes: Rc::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
-            refusal: Cell::new(None),
+            refusal: RefCell::default(),
             state_refusal: Cell::new(None),
         };
         account.apply_options();
@@ -156,6 +131,11 @@ impl Account {
         let before = self.links();
         self.limits
             .set(self.services.options().accounts.get(&self.name).copied());
+        self.tiers.configure(
+            self.limits(),
+            self.services.quotas().get(&self.name),
+            self.services.is_clustered(),
+        );
         if let Some(old) = before.filter(|old| {
             !self.is_enabled() || !links.is_open(old.files) || !links.is_open(old.control)
         }) {
@@ -200,7 +180,8 @@ impl Account {
     /// Returns whether no panic has interrupted a change of what the streams of this account share
     /// with each other or with the server.
     pub(crate) fn is_intact(&self) -> bool {
-        self.catalogue.is_intact()
+        self.streams.is_intact()
+            && self.definitions.is_intact()
             && self.services.links().is_intact()
             && self.runtime().is_intact()
     }
@@ -213,19 +194,15 @@ impl Account {
         self.limits.get().unwrap_or_default()
     }
 
-    /// Returns the account's limit for a kind of storage, in bytes.
-    pub(crate) fn limit(&self, storage: Storage) -> u64 {
-        match storage {
-            Storage::File => self.limits().max_storage,
-            Storage::Memory => self.limits().max_memory,
-        }
-        .unwrap_or(u64::MAX)
+    #[inline]
+    pub(crate) fn tiers(&self) -> &Tiers {
+        &self.tiers
     }
 
     /// Returns the limit for the state of the account, if it has a quota for this storage.
     #[inline]
     pub(crate) fn allowance(&self, storage: Storage) -> Option<Allowance> {
-        let quota = self.limit(storage);
+        let quota = self.tiers.quota(storage);
         let is_limited =
             quota != u64::MAX && self.runtime().mutant() != Some(Mutant::UnlimitedState);
         is_limited.then(|| {
@@ -290,36 +267,76 @@ impl Account {
         self.links().map_or(LinkId(0), |links| links.control)
     }
 
-    /// Returns the catalogue. The borrow must end before a task waits.
+    /// Returns the streams on this server. The borrow must end before a task waits.
     pub(crate) fn streams(&self) -> Ref<'_, BTreeMap<String, Listed>> {
-        Ref::map(self.catalogue.get(), |it| &it.streams)
+        self.streams.get()
+    }
+
+    /// Returns the streams on all members. The borrow must end before a task waits.
+    pub(crate) fn definitions(&self) -> Ref<'_, BTreeMap<String, Definition>> {
+        Ref::map(self.definitions.get(), Definitions::by_name)
     }
 
     /// Returns the name of the stream that stores a literal subject.
     pub(crate) fn owner_of(&self, subject: &str) -> Option<String> {
-        let catalogue = self.catalogue.get();
-        let names = catalogue.prefixes.candidates(&[subject.to_owned()]);
-        let is_owner = |name: &&str| {
-            let subjects = &catalogue.streams[*name].config.subjects;
-            self.runtime().charge(2 * subjects.len());
-            subjects.iter().any(|own| covers(own, subject))
+        let is_owner = |config: &&StreamConfig| {
+            self.runtime().charge(2 * config.subjects.len());
+            config.subjects.iter().any(|own| covers(own, subject))
         };
-        names.into_iter().find(is_owner).map(str::to_owned)
+        self.definitions
+            .get()
+            .candidates(&[subject.to_owned()])
+            .into_iter()
+            .find(is_owner)
+            .map(|it| it.name.clone())
     }
 
-    fn totals(&self, storage: Storage) -> Scopes<&Totals> {
-        Scopes {
-            server: self.services.totals(storage),
-            account: &self.totals[storage as usize],
-        }
+    /// Returns the holders of a stream on this server, if that is a member.
+    pub(crate) fn cluster_info(&self, stream: &str) -> Option<ClusterInfo> {
+        let name = self.services.options().cluster.as_ref()?.name.clone();
+        Some(match &self.streams().get(stream)?.summary.borrow().group {
+            Some(describe) => ClusterInfo { name, ..describe() },
+            None => ClusterInfo {
+                name,
+                leader: self.runtime().server_name().to_owned(),
+                ..ClusterInfo::default()
+            },
+        })
     }
 
-    /// Returns empty parts of the bytes that the server and the account use.
-    pub(crate) fn used_shares(&self, storage: Storage) -> Scopes<Share> {
-        let totals = self.totals(storage);
+    /// Returns a stream and its mirrors, if it has any in a cluster.
+    pub(crate) fn alternates(&self, config: &StreamConfig) -> Vec<Alternate> {
+        let options = self.services.options();
+        let Some(cluster) = options
+            .cluster
+            .as_ref()
+            .filter(|_| self.copy_count(&config.name) > 0)
+        else {
+            return Vec::new();
+        };
+        let is_mirror = |it: &Definition| {
+            it.config
+                .mirror
+                .as_ref()
+                .is_some_and(|it| it.name == config.name && it.external.is_none())
+        };
+        let all = self.definitions();
+        let names = all
+            .iter()
+            .filter(|(name, it)| **name == config.name || is_mirror(it));
+        let list = Vec::from_iter(names.map(|(name, _)| Alternate {
+            name: name.clone(),
+            cluster: cluster.name.clone(),
+            domain: options.domain.clone(),
+        }));
+        if list.len() > 1 { list } else { Vec::new() }
+    }
+
+    /// Returns empty parts of the bytes that the server and the tier of a stream use.
+    pub(crate) fn used_shares(&self, config: &StreamConfig) -> Scopes<Share> {
         Scopes {
-            server: Share::new(&totals.server.used),
-            account: Share::new(&totals.account.used),
+            server: Share::new(&self.services.totals(config.storage).used),
+            account: Share::new(&self.tiers.totals(config).used),
         }
     }
 
@@ -331,87 +348,124 @@ impl Account {
         }
     }
 
-    /// Adds a stream to the catalogue or updates it, and reserves its `max_bytes`.
+    /// Adds a stream of this server, or updates it. In a cluster, only the catalogue defines it.
     pub(crate) fn list(
         &self,
         task: TaskId,
         config: Rc<StreamConfig>,
         summary: Rc<RefCell<Summary>>,
     ) {
-        let totals = self.totals(config.storage);
-        let reserved = Scopes {
-            server: Share::new(&totals.server.reserved),
-            account: Share::new(&totals.account.reserved),
-        };
+        if !self.services.is_clustered() {
+            self.define(task, config.clone());
+        }
+        let reserved = Share::new(&self.services.totals(config.storage).reserved);
+        reserved.set(config.max_bytes.max(0) as u64);
+        self.streams.change(|it| {
+            it.insert(
+                config.name.clone(),
+                Listed {
+                    task,
+                    config,
+                    summary,
+                    reserved,
+                },
+            )
+        });
+    }
+
+    pub(crate) fn unlist(&self, name: &str) {
+        self.streams.change(|it| it.remove(name));
+        if !self.services.is_clustered() {
+            self.undefine(name);
+        }
+    }
+
+    /// Returns the definition of a stream that is created now.
+    pub(crate) fn new_definition(&self, config: StreamConfig) -> StreamDefinition {
+        StreamDefinition {
+            account: self.name.clone(),
+            created: self.runtime().time_of_day(),
+            config,
+            ..StreamDefinition::default()
+        }
+    }
+
+    /// Takes the name and the subjects of a stream, and reserves its `max_bytes`.
+    pub(crate) fn define(&self, number: u64, config: Rc<StreamConfig>) {
+        let reserved = Share::new(&self.tiers.totals(&config).reserved);
         reserved.set(config.max_bytes.max(0) as u64);
         let state = self.state_share(config.storage);
         state.set(Allowance::stream_bytes(&config));
-        let listed = Listed {
-            state,
-            task,
-            config: config.clone(),
-            summary,
-            reserved,
-        };
-        self.catalogue.change(|catalogue| catalogue.insert(listed));
+        self.definitions.change(|it| {
+            it.insert(Definition {
+                number,
+                config,
+                reserved,
+                state,
+            })
+        });
+    }
+
+    pub(crate) fn undefine(&self, name: &str) {
+        self.definitions.change(|it| it.remove(name));
     }
 
     /// Returns the number of mirrors and sources that a stream has in this account.
     pub(crate) fn copy_count(&self, origin: &str) -> usize {
-        self.catalogue.get().copies.get(origin).map_or(0, |it| *it)
-    }
-
-    pub(crate) fn unlist(&self, name: &str) {
-        self.catalogue.change(|catalogue| catalogue.remove(name));
+        self.definitions.get().copy_count(origin)
     }
 
     /// Applies the defaults to the configuration of a request, and checks it by itself.
     pub(crate) fn check_config(&self, request: &mut StreamRequest) -> Result<(), ApiError> {
-        if self
-            .services
-            .quotas()
-            .get(&self.name)
-            .is_some_and(|it| it.limits().is_none())
-        {
-            return Err(ApiError::NO_TIER);
-        }
-        let streams = self.streams();
-        let lookup = |name: &str| streams.get(name).map(|listed| &*listed.config);
+        let limits = self
+            .tiers
+            .limits(&request.config)
+            .ok_or(ApiError::NO_TIER)?;
+        let streams = self.definitions();
+        let lookup = |name: &str| streams.get(name).map(|it| &*it.config);
         request.config.check(
             request.pedantic,
             &self.services.options().limits,
-            &self.limits(),
+            &limits,
             lookup,
-        )
+        )?;
+        if request.config.num_replicas > 1 && !self.services.is_clustered() {
+            return Err(ApiError::REPLICAS_NOT_SUPPORTED);
+        }
+        Ok(())
     }
 
-    /// Checks that a new or updated stream fits beside the others.
+    /// Checks that a new or updated stream fits beside the others. In a cluster, the placement
+    /// checks the limits of the members.
     pub(crate) fn check_room(&self, config: &StreamConfig) -> Result<(), ApiError> {
-        let streams = self.streams();
-        let before = streams
-            .get(&config.name)
-            .map(|listed| listed.reserved.server.own());
+        let streams = self.definitions();
+        let before = streams.get(&config.name).map(|it| it.reserved.own());
+        let count = || {
+            streams
+                .values()
+                .filter(|it| self.tiers.are_shared(&it.config, config))
+                .count() as u64
+        };
         if before.is_none()
             && self
-                .limits()
-                .max_streams
-                .is_some_and(|max| max > 0 && streams.len() as u64 >= max)
+                .tiers
+                .limits(config)
+                .and_then(|it| it.max_streams)
+                .is_some_and(|max| max > 0 && count() >= max)
         {
             return Err(ApiError::MAX_STREAMS);
         }
         // A new stream without `max_bytes` needs at least one byte.
         let more = (config.max_bytes.max(before.is_none().into()) as u64)
             .saturating_sub(before.unwrap_or(0));
-        let totals = self.totals(config.storage);
-        let exceeds =
-            |limit: u64, totals: &Totals| more > limit.saturating_sub(totals.reserved.get());
-        if exceeds(self.services.limit(config.storage), totals.server)
-            || exceeds(self.limit(config.storage), totals.account)
+        let in_server = self
+            .services
+            .limit(config.storage)
+            .saturating_sub(self.services.totals(config.storage).reserved.get());
+        if more > self.tiers.unreserved(config)
+            || (more > in_server && !self.services.is_clustered())
         {
-            return Err(match config.storage {
-                Storage::File => ApiError::STORAGE_EXCEEDED,
-                Storage::Memory => ApiError::MEMORY_EXCEEDED,
-            });
+            return Err(ApiError::exceeded(config.storage));
         }
         let state = Allowance::stream_bytes(config);
         let old_state = streams.get(&config.name).map_or(0, |it| it.state.own());
@@ -419,15 +473,18 @@ impl Account {
         if state > old_state.next_multiple_of(4096) {
             self.check_allowance(config.storage, Demand::Definition, state - old_state)?;
         }
-        let prefixes = &self.catalogue.get().prefixes;
-        let names = prefixes.candidates(&config.subjects).into_iter();
-        config.check_overlap(names.map(|name| &*streams[name].config))
+        self.check_overlap(config)
+    }
+
+    /// Checks that no stream with another name has one of the subjects.
+    pub(crate) fn check_overlap(&self, config: &StreamConfig) -> Result<(), ApiError> {
+        config.check_overlap(self.definitions.get().candidates(&config.subjects))
     }
 
     /// Records that a message of `size` bytes exceeds the account's limit. Returns the error.
-    pub(crate) fn refuse_message(&self, storage: Storage, size: u64) -> ApiError {
+    pub(crate) fn refuse_message(&self, config: &Rc<StreamConfig>, size: u64) -> ApiError {
         self.refusal
-            .set(Some((self.services.runtime().now(), storage, size)));
+            .replace(Some((self.runtime().now(), config.clone(), size)));
         ApiError::ACCOUNT_RESOURCES_EXCEEDED
     }
 
@@ -440,8 +497,8 @@ impl Account {
         {
             return Some(time);
         }
-        let (time, storage, size) = self.refusal.get()?;
-        (self.totals[storage as usize].used.get() + size > self.limit(storage)).then_some(time)
+        let (time, config, size) = self.refusal.borrow().clone()?;
+        (self.tiers.totals(&config).used.get() + size > self.tiers.room(&config)).then_some(time)
     }
 
     /// Adds what the account uses to `usage`.
@@ -457,14 +514,40 @@ impl Account {
 
     /// Adds the bytes and requests, which also count while the account has no JetStream.
     pub(crate) fn add_resources(&self, usage: &mut Usage) {
-        let [files, memory] =
-            [Storage::File, Storage::Memory].map(|storage| &self.totals[storage as usize]);
-        usage.storage += files.used.get();
-        usage.memory += memory.used.get();
-        usage.reserved_storage = usage.reserved_storage.saturating_add(files.reserved.get());
-        usage.reserved_memory = usage.reserved_memory.saturating_add(memory.reserved.get());
+        usage.storage += self.tiers.used(Storage::File);
+        usage.memory += self.tiers.used(Storage::Memory);
+        for listed in self.streams().values() {
+            let sum = match listed.config.storage {
+                Storage::File => &mut usage.reserved_storage,
+                Storage::Memory => &mut usage.reserved_memory,
+            };
+            *sum = sum.saturating_add(listed.reserved.own());
+        }
         usage.api_requests += self.api_requests.get();
         usage.api_errors += self.api_errors.get();
+    }
+
+    /// Returns the answer to `INFO`, from the `total` usage and that of each tier.
+    pub(crate) fn info(&self, total: &Usage, tiers: &[Usage]) -> Value {
+        let mut body = json!(AccountInfo::new(
+            total,
+            &self.limits(),
+            &self.services.options().domain
+        ));
+        if let Some(Quota::Tiered(quotas)) = self.services.quotas().get(&self.name) {
+            for (name, limits) in quotas {
+                let used = (1..)
+                    .zip(tiers)
+                    .find(|(replicas, _)| *name == format!("R{replicas}"))
+                    .map(|it| *it.1);
+                let mut tier = json!(AccountInfo::new(&used.unwrap_or_default(), limits, ""));
+                if let Value::Object(fields) = &mut tier {
+                    fields.remove("api");
+                }
+                body["tiers"][name] = tier;
+            }
+        }
+        body
     }
 
     /// Counts an answered request of the API.

@@ -25,6 +25,8 @@ pub(crate) struct Caller {
     pub(crate) known_identity: Box<[u8]>,
     /// The value of that header in the answer.
     pub(crate) identity: String,
+    /// Whether this member has got the request as the leader of the catalogue.
+    pub(crate) is_for_catalogue: bool,
     /// For the deletion of a stream, the request to purge its account, and the asking account.
     pub(crate) purge: Option<Rc<(Rc<Account>, Caller)>>,
 }
@@ -39,6 +41,17 @@ impl Caller {
     /// Returns the successful answer with a body.
     pub(crate) fn success(&self, body: &impl serde::Serialize) -> Answer {
         Ok(api::response(self.kind, body))
+    }
+
+    /// Answers with an error before the body is read.
+    pub(crate) fn refuse_unparsed(mut self, account: &Account, error: ApiError) {
+        self.kind = api::Request::parse(self.call(), b"", false).0;
+        self.answer(account, Err(error), Vec::new());
+    }
+
+    /// Returns the subject without `$JS.API.`.
+    pub(crate) fn call(&self) -> &[u8] {
+        api::subjects::api_call(&self.subject).unwrap_or_default()
     }
 
     /// Sends the answer as soon as `pings` are confirmed, and publishes its audit in `account`.

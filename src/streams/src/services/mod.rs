@@ -3,11 +3,13 @@
 mod account;
 mod allowance;
 mod caller;
+mod definitions;
 mod name;
 mod post;
 mod quotas;
 mod receipts;
 pub(crate) mod test_support;
+mod tiers;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
@@ -19,6 +21,7 @@ pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
 use self::quotas::Quotas;
 pub(crate) use self::receipts::Receipts;
+pub(crate) use self::tiers::RemoteBytes;
 use crate::api::{Advisory, Storage};
 use crate::interface::{LinkId, Options, Quota, Setup};
 use crate::links::Links;
@@ -72,7 +75,7 @@ impl Services {
     pub(crate) fn new(setup: Setup, options: Options) -> Self {
         let runtime = Rc::new(Runtime::new(setup));
         Self {
-            links: Links::new(runtime.clone()),
+            links: Links::new(runtime.clone(), options.cluster.is_some()),
             runtime,
             post: Rc::default(),
             options: RefCell::new(options),
@@ -107,6 +110,11 @@ impl Services {
     /// Returns the options. The borrow must end before a task waits.
     pub(crate) fn options(&self) -> Ref<'_, Options> {
         self.options.borrow()
+    }
+
+    /// Returns whether the server is a member of a cluster.
+    pub(crate) fn is_clustered(&self) -> bool {
+        self.options().cluster.is_some()
     }
 
     /// Sets new options and returns the old ones.

@@ -8,22 +8,44 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::api::Storage;
-use crate::interface::StreamFault;
+use crate::interface::{Nanos, StreamFault};
 use crate::runtime::{Share, TaskId};
+use serde::{Deserialize, Serialize};
 
 /// Bytes in all parcels from which no further one is packed.
 const TRAVELLING_BYTES_MAX: u64 = 16 << 20;
 
+/// Bytes in the JSON between members.
+mod base64 {
+    use data_encoding::BASE64;
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&BASE64.encode(bytes))
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<u8>, D::Error> {
+        BASE64
+            .decode(String::deserialize(from)?.as_bytes())
+            .map_err(de::Error::custom)
+    }
+}
+
 /// A dead letter on its way.
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Letter {
     pub(crate) number: u64,
+    #[serde(with = "base64")]
     pub(crate) headers: Vec<u8>,
+    #[serde(with = "base64")]
     pub(crate) payload: Vec<u8>,
 }
 
 /// Dead letters of one series, in the order of their numbers.
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Letters {
-    pub(crate) target: TaskId,
+    /// The number of the target among the definitions of its account.
+    pub(crate) target: u64,
     /// The storage of the originals.
     pub(crate) storage: Storage,
     /// Whether the originals leave their stream when they are acknowledged.
@@ -35,7 +57,7 @@ pub(crate) struct Letters {
 }
 
 /// What a target has done with a parcel.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     /// Number of the last letter that it has, or 0.
     pub(crate) last: u64,
@@ -46,12 +68,14 @@ pub(crate) struct Outcome {
 }
 
 /// What a refused letter waits for.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Obstacle {
     /// A higher limit. The letters with these numbers would not even fit into an empty target.
     Size(Vec<u64>),
     /// Free storage, which the stream of the sender may be using.
     Storage,
+    /// Another target, because this one in a cluster no longer has the subject.
+    Moved,
     /// Any other change of the target.
     Target,
 }
@@ -83,6 +107,16 @@ pub(crate) struct Parcel {
 impl Parcel {
     pub(crate) fn letters(&self) -> &Letters {
         &self.letters
+    }
+
+    /// Takes the letters out, for a target in a cluster.
+    pub(crate) fn take_letters(&mut self) -> Letters {
+        std::mem::take(&mut self.letters)
+    }
+
+    /// Returns the parcel to its sender, with an outcome that the member of the target has counted.
+    pub(crate) fn complete(self, outcome: Outcome) {
+        self.tracking.0.set(Some(outcome));
     }
 
     /// Turns the parcel round.
@@ -141,10 +175,32 @@ pub(crate) struct Post {
     events: RefCell<Vec<(TaskId, Option<Parcel>)>>,
     bytes: Rc<Cell<u64>>,
     stored: Cell<u64>,
+    /// In a cluster, the highest number of a target that the catalogue of this member can have.
+    horizon: Cell<u64>,
+    /// In a cluster, the last time at which some stream had no leader.
+    outage_at: Cell<Option<Nanos>>,
     stalls: RefCell<BTreeMap<u64, (StreamFault, u64)>>,
 }
 
 impl Post {
+    /// Returns whether the catalogue knows of the creation of the stream with this number.
+    pub(crate) fn has_known(&self, target: u64) -> bool {
+        target <= self.horizon.get()
+    }
+
+    pub(crate) fn set_horizon(&self, number: u64) {
+        self.horizon.set(number);
+    }
+
+    pub(crate) fn note_outage(&self, now: Nanos) {
+        self.outage_at.set(Some(now));
+    }
+
+    /// Returns the last time at which a sender may have been unable to repeat its letters.
+    pub(crate) fn outage_at(&self) -> Option<Nanos> {
+        self.outage_at.get()
+    }
+
     pub(crate) fn has_room(&self) -> bool {
         self.bytes.get() < TRAVELLING_BYTES_MAX
     }

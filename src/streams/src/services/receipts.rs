@@ -92,11 +92,29 @@ impl Receipts {
         all.len() < RECEIPTS_MAX
     }
 
+    /// Works like [`make_room`](Self::make_room), but forgets nothing soon after an `outage`.
+    pub(crate) fn make_room_after(&self, outage: Option<Nanos>, key: &str, now: Nanos) -> bool {
+        self.make_room(
+            key,
+            if outage.is_some_and(|it| now < it + KEPT_FOR) {
+                0
+            } else {
+                now
+            },
+        )
+    }
+
     /// Notes that the stream has a letter.
     pub(crate) fn advance(&self, key: &str, number: u64, now: Nanos) {
+        self.set(key, number.max(self.last(key)), now);
+    }
+
+    /// Sets the number for a key. A sender in a cluster keeps the target of each series in this
+    /// way.
+    pub(crate) fn set(&self, key: &str, number: u64, now: Nanos) {
         let receipt = Receipt {
             used_at: now,
-            number: number.max(self.last(key)),
+            number,
         };
         self.by_key.borrow_mut().insert(key.to_owned(), receipt);
         self.changed.borrow_mut().insert(key.to_owned());

@@ -68,6 +68,7 @@ pub(super) async fn answer(
         StreamCall::Info(request) => {
             let mut info = info(account, contents, sources).await?;
             add_details(&mut info, contents, &request).await;
+            info.alternates = account.alternates(contents.config());
             return Ok(Reply::new(caller, &info));
         }
         StreamCall::ConsumerCreate(request) => {
@@ -115,15 +116,16 @@ pub(super) async fn info(
         created: contents.created(),
         ..Summary::default()
     };
-    Ok(summary.into_info(contents.config(), account.services()))
+    Ok(summary.into_info(contents.config(), account))
 }
 
 /// Adds to the state of a stream what only `STREAM.INFO` reports.
 async fn add_details(info: &mut StreamInfo, contents: &mut Contents, request: &InfoRequest) {
     let store = contents.store();
     info.page = Some(Page::default());
-    info.cluster = Some(ClusterInfo {
+    info.cluster.get_or_insert_with(|| ClusterInfo {
         leader: contents.runtime().server_name().to_owned(),
+        ..ClusterInfo::default()
     });
     let state = &mut info.state;
     if request.deleted_details && state.num_deleted > 0 {
@@ -162,17 +164,10 @@ pub(super) fn check_update(
     let old = contents.config();
     config.check_update(old)?;
     account.check_room(config)?;
-    let limits = &config.consumer_limits;
-    let consumers = contents.consumers().visible().map(|it| it.config());
-    let exceeding = consumers.filter(|it| !it.sourcing).filter(|consumer| {
-        (1..consumer.inactive_threshold).contains(&limits.inactive_threshold)
-            || (1..consumer.max_ack_pending).contains(&limits.max_ack_pending)
-    });
-    let names = Vec::from_iter(exceeding.map(|consumer| consumer.name.as_str())).join(", ");
-    refuse_if(
-        *limits != old.consumer_limits && !names.is_empty(),
-        ApiError::stream_update(format!("change to limits violates consumers: {names}")),
-    )
+    if config.consumer_limits == old.consumer_limits {
+        return Ok(());
+    }
+    config.check_consumers(contents.consumers().visible().map(|it| it.config()))
 }
 
 /// Handles `STREAM.PURGE`, and returns the number of removed messages.

@@ -82,10 +82,15 @@ impl ConsumerCalls<'_> {
         config.check(
             pedantic,
             &server,
-            &self.account.limits(),
+            &self
+                .account
+                .tiers()
+                .limits(self.contents.config())
+                .unwrap_or_default(),
             self.contents.config(),
         )?;
         config.check_dead_letters(self.contents.config())?;
+        config.check_replicas(self.contents.config())?;
         if config.sourcing {
             self.check_continuity(&config).await?;
             config.set_origin_created(self.contents.created());
@@ -301,7 +306,11 @@ impl ConsumerCalls<'_> {
         let server = self.account.services().options().limits;
         let limits = [
             stream.max_consumers.try_into().ok(),
-            self.account.limits().max_consumers,
+            self.account
+                .tiers()
+                .limits(self.contents.config())
+                .unwrap_or_default()
+                .max_consumers,
         ];
         let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
         let limit = limits.min().or(server.default_max_consumers);
@@ -434,9 +443,7 @@ impl ConsumerCalls<'_> {
         if let Some(consumer) = consumers.wake(id) {
             consumer.refresh_interest(store, &context).await;
         }
-        consumers
-            .get(id)
-            .info(&context.stream().name, context.runtime().time_of_day())
+        describe(consumers.get(id), &context)
     }
 
     /// Returns the body of the answer to `CONSUMER.NAMES`.
@@ -461,11 +468,7 @@ impl ConsumerCalls<'_> {
                 consumer.refresh_interest(store, &context).await;
             }
         }
-        let info = |id| {
-            consumers
-                .get(id)
-                .info(&context.stream().name, context.runtime().time_of_day())
-        };
+        let info = |id| describe(consumers.get(id), &context);
         page.with_details("consumers", ids.into_iter().map(info))
     }
 
@@ -772,5 +775,14 @@ impl ConsumerCalls<'_> {
         }
         runtime.pace(100).await;
         Ok(())
+    }
+}
+
+/// Returns the state of a consumer with the members that hold it.
+fn describe(consumer: &Consumer, context: &Context) -> ConsumerInfo {
+    let stream = &context.stream().name;
+    ConsumerInfo {
+        cluster: context.account().cluster_info(stream),
+        ..consumer.info(stream, context.runtime().time_of_day())
     }
 }

@@ -4,7 +4,7 @@ use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
 
 use super::failure::{Failure, refuse_if};
 use super::publish::Intake;
-use crate::api::{ApiError, ConsumerConfig};
+use crate::api::{ApiError, ConsumerConfig, covers};
 use crate::commit::Committer;
 use crate::contents::Contents;
 use crate::interface::Mutant;
@@ -38,7 +38,7 @@ pub(super) fn check_right(
     let current = existing.and_then(|it| it.config().dead_letter_subject());
     let name = &origin.config().name;
     let consents = |target: String| {
-        let streams = account.streams();
+        let streams = account.definitions();
         let names = streams[&target].config.metadata.get(CONSENT_KEY);
         names.is_some_and(|names| names.split(' ').any(|it| it == name))
     };
@@ -62,7 +62,19 @@ pub(super) async fn take(
     committer: &mut Committer,
 ) -> Result<(), Fault> {
     let mut outcome = Outcome::default();
+    let letters = parcel.letters();
+    let has_moved = contents.services().is_clustered()
+        && !contents
+            .config()
+            .subjects
+            .iter()
+            .any(|it| covers(it, &letters.subject));
     let stored = match intake {
+        Some(_) if has_moved && committer.health().check_changeable().is_ok() => {
+            outcome.last = contents.receipts().last(&letters.key);
+            outcome.refusal = Some((Obstacle::Moved, "their subject has moved".to_owned()));
+            Ok(())
+        }
         Some(intake) => store(parcel.letters(), intake, contents, committer, &mut outcome).await,
         None => Err(ApiError::TEMPORARILY_UNAVAILABLE.into()),
     };
@@ -131,7 +143,9 @@ async fn store(
         refusal("it stores only counters"),
     )?;
     refuse_if(
-        !contents.receipts().make_room(key, now),
+        !contents
+            .receipts()
+            .make_room_after(contents.services().post().outage_at(), key, now),
         refusal("too many consumers send dead letters"),
     )?;
     if contents.receipts().last(key) == 0 {

@@ -91,7 +91,7 @@ pub(super) fn is_for_origin(account: &Account, config: &StreamConfig, message: M
         mirror.external.is_none()
             && mirror.name != config.name
             && name == Some(mirror.name.as_bytes())
-            && account.streams().contains_key(&mirror.name)
+            && account.definitions().contains_key(&mirror.name)
     })
 }
 

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::api::Request;
+use crate::api::{Request, StreamConfig};
 use crate::interface::Narrowing;
 use crate::links::Address;
 use crate::links::protocol::Message;
@@ -24,6 +24,10 @@ pub(crate) enum Command {
     EndPulls(Rc<[Narrowing]>),
     /// The system's clock has been set.
     FollowClock,
+    /// The catalogue has this revision of the configuration.
+    Revise(Rc<(u64, Rc<StreamConfig>)>),
+    /// The catalogue no longer assigns the stream to this member. It ends, and leaves its files.
+    Dismiss,
     Stop,
 }
 

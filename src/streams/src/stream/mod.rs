@@ -61,7 +61,7 @@ use crate::files::{Directory, Found, StreamDefinition, Trust};
 use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
-use crate::links::{Address, Purpose};
+use crate::links::{Address, Ping, Purpose};
 use crate::replicator::Replicator;
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
 use crate::services::{Account, Caller};
@@ -93,8 +93,7 @@ pub(crate) struct Stream {
 impl Stream {
     /// Lists an empty stream in its account.
     ///
-    /// [`create`](Self::create), [`load`](Self::load) or [`reserve`](Self::reserve) must follow,
-    /// unless a restore or a replica fills it.
+    /// The caller then fills it from files, a backup or a group, or calls [`reserve`](Self::reserve).
     pub(crate) fn new(
         mailbox: Rc<Mailbox>,
         account: Rc<Account>,
@@ -120,51 +119,6 @@ impl Stream {
         });
         stream.apply_config();
         stream
-    }
-
-    /// Writes the directory of a new stream, and answers the request for it.
-    pub(crate) async fn create(&mut self, caller: Caller) {
-        let created = catch_panic(pin!(self.try_to_create())).await;
-        let answer = match created {
-            Ok(Ok(info)) => caller.success(&info),
-            Ok(Err(failure)) => {
-                self.end();
-                Err(failure.split().0)
-            }
-            Err(panic) => Err(self.contain(panic)),
-        };
-        self.committer.gate().answer(caller, answer);
-    }
-
-    async fn try_to_create(&mut self) -> Result<StreamInfo, Failure> {
-        let last = self.contents.config().first_seq.saturating_sub(1);
-        if let Some(directory) = self.contents.directory() {
-            let found = reading::create(&self.contents, directory.clone(), last).await?;
-            self.recover(directory, Ok(found), Trust::AsTheyAre).await;
-        }
-        self.contents.skip_to(last, 0);
-        self.attach();
-        self.committer.gate().advise(StreamEvent::Created);
-        Ok(StreamInfo {
-            did_create: true,
-            ..self.info().await?
-        })
-    }
-
-    /// Reads the files of a stream at the start of the server. `opened` is the result of the job
-    /// that has read its journal.
-    pub(crate) async fn load(
-        &mut self,
-        directory: Directory,
-        opened: Result<io::Result<Found>, Panic>,
-    ) {
-        let loaded = match opened {
-            Ok(found) => catch_panic(pin!(self.recover(directory, found, Trust::AfterSync))).await,
-            Err(panic) => Err(panic),
-        };
-        if let Err(panic) = loaded {
-            self.contain(panic);
-        }
     }
 
     /// Keeps the name of a stream that could not be imported, until a client deletes it.
@@ -531,6 +485,8 @@ impl Stream {
                 }
             }
             Command::EndPulls(changes) => self.consumers().end_denied_pulls(&changes).await,
+            Command::Revise(revision) => return self.revise(revision.0, &revision.1).await,
+            Command::Dismiss => self.dismiss().await,
             Command::Drain => {
                 self.stage = Stage::Draining;
                 self.backups.abort(&self.contents, self.committer.gate());
@@ -640,8 +596,12 @@ impl Stream {
         }
         let body = match request {
             Request::StreamDelete(_) => self.delete().await.map(|()| json!({ "success": true }))?,
-            Request::StreamUpdate(request) => {
-                return Ok(Reply::new(caller, &self.update(request.config).await?));
+            Request::StreamUpdate(mut request) => {
+                calls::check_update(&self.account, &self.contents, &mut request.config)?;
+                self.committer.health().check_changeable()?;
+                self.update(request.config).await?;
+                self.committer.gate().advise(StreamEvent::Updated);
+                return Ok(Reply::new(caller, &self.info().await?));
             }
             Request::Stream(_, StreamCall::Get(request)) => loop {
                 match get::get(self.contents.search(), &request).await {
@@ -674,9 +634,7 @@ impl Stream {
         calls::info(&self.account, &mut self.contents, &self.sources).await
     }
 
-    async fn update(&mut self, mut config: StreamConfig) -> Result<StreamInfo, Failure> {
-        calls::check_update(&self.account, &self.contents, &mut config)?;
-        self.committer.health().check_changeable()?;
+    async fn update(&mut self, config: StreamConfig) -> Result<(), Failure> {
         let old = self.contents.config().clone();
         self.contents.update(config);
         self.committer.demand_journal();
@@ -701,22 +659,14 @@ impl Stream {
             self.lose(fault).await?;
         }
         self.consumers().advise_of_removals();
-        self.committer.gate().advise(StreamEvent::Updated);
-        Ok(self.info().await?)
+        Ok(())
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
-        refuse_if(
-            self.is_replica(),
-            ApiError::stream_delete("it has replicas"),
-        )?;
         if let Some(stream) = self.unimported.clone() {
             reading::release(&self.contents, stream).await?;
         }
-        // The earlier clients get their answers, and no job may write into a removed directory.
-        self.commit_or_recover().await;
-        self.await_disk_or_recover().await;
-        until(|| (!self.runtime().has_running_jobs()).then_some(())).await;
+        self.come_to_rest().await;
         if let Some(directory) = self.contents.directory() {
             let job = self.runtime().spawn(move |disk| directory.delete(disk));
             if let Err(error) = job.wait().await {
@@ -728,6 +678,13 @@ impl Stream {
         self.end();
         self.committer.gate().advise(StreamEvent::Deleted);
         Ok(())
+    }
+
+    /// Answers the earlier clients, and waits until no job can write into the directory.
+    async fn come_to_rest(&mut self) {
+        self.commit_or_recover().await;
+        self.await_disk_or_recover().await;
+        until(|| (!self.runtime().has_running_jobs()).then_some(())).await;
     }
 
     /// Ends the consumers and subscriptions, and frees the name.
@@ -809,7 +766,50 @@ impl Stream {
         until(|| links.has_room_or_wakes().then_some(())).await;
     }
 
-    // Replicas
+    // Clusters
+
+    /// Applies a configuration unless the stream has a later one, and confirms it after its commit.
+    async fn revise(&mut self, revision: u64, config: &StreamConfig) -> Result<(), Fault> {
+        if !self.is_serving() || self.health().check_changeable().is_err() {
+            return Ok(());
+        }
+        if self.contents.raise_revision(revision) {
+            self.update(config.clone())
+                .await
+                .or_else(|it| it.split().1)?;
+            if revision > 1 {
+                self.committer.gate().advise(StreamEvent::Updated);
+            }
+        }
+        self.commit_now().await?;
+        self.committer.summary().borrow_mut().revision = revision;
+        Ok(())
+    }
+
+    /// Ends the stream as a deletion does, but leaves its files. A replica needs no round for that.
+    pub(crate) async fn dismiss(&mut self) {
+        if self.is_replica() {
+            self.writer.replicator_mut().end_reign(None);
+            self.committer.resign();
+        } else {
+            self.come_to_rest().await;
+        }
+        self.sources.leave(self.committer.gate());
+        self.end();
+        self.committer.send_farewells();
+    }
+
+    /// Ends the subscriptions of a leader that steps down. No message follows the PONG.
+    pub(crate) fn stop_listening(&mut self) -> Option<Ping> {
+        self.subscriptions
+            .update(None, &self.account, self.committer.gate());
+        Some(
+            self.account
+                .services()
+                .links()
+                .ping(self.account.links()?.files),
+        )
+    }
 
     /// Makes a new stream a follower, which has no turns until it [leads](Self::lead).
     pub(crate) fn replicate(&mut self, replicator: Replicator) {
@@ -857,6 +857,7 @@ impl Stream {
         self.writer.replicator_mut().end_reign(fault);
         self.backups.abort(&self.contents, self.committer.gate());
         self.consumers().resign();
+        self.committer.summary().borrow_mut().revision = 0;
         std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
         self.intake = Intake::new(self.account.clone(), self.contents.config());
         self.subscriptions

@@ -67,7 +67,7 @@ pub(super) fn reply_subject<'a>(config: &StreamConfig, message: Message<'a>) -> 
 impl Intake {
     pub(super) fn new(account: Rc<Account>, config: &StreamConfig) -> Self {
         Self {
-            used: account.used_shares(config.storage),
+            used: account.used_shares(config),
             account,
             transform: None,
             republish: None,
@@ -368,7 +368,8 @@ impl Intake {
     pub(super) fn capacity(&self, contents: &Contents, others: u64) -> u64 {
         contents.limits().bytes.min(
             self.account
-                .limit(contents.config().storage)
+                .tiers()
+                .capacity(contents.config())
                 .saturating_sub(others),
         )
     }
@@ -391,18 +392,18 @@ impl Intake {
     /// Checks that the server is within its limit, and takes `size` bytes of the account's room.
     #[inline(always)]
     fn check_storage(&self, contents: &Contents, size: u64) -> Result<(), ApiError> {
-        let storage = contents.config().storage;
         let bytes = contents.store().bytes();
         self.check_server_limit(contents, bytes)?;
         let needed = contents.limits().bytes.min(bytes + size);
         if self.used.account.others() + needed
             > self
                 .account
-                .limit(storage)
+                .tiers()
+                .room(contents.config())
                 .saturating_add(self.credit.get())
             && size > 0
         {
-            return Err(self.account.refuse_message(storage, size));
+            return Err(self.account.refuse_message(contents.config(), size));
         }
         // Other streams can run before the end of this turn.
         self.used.set(needed);

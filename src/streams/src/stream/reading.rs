@@ -7,7 +7,7 @@ use crate::api::{ApiError, SECOND};
 use crate::commit::Health;
 use crate::consumer::Consumers;
 use crate::contents::Contents;
-use crate::files::{self, Builder, Directory, Found, Trust};
+use crate::files::{self, Directory, Found, Trust};
 use crate::go_format::GoStream;
 use crate::interface::Nanos;
 use crate::services::Account;
@@ -46,24 +46,6 @@ impl Outage {
     pub(super) fn end(self) -> (Consumers, u32) {
         (self.consumers, self.attempts)
     }
-}
-
-/// Writes and opens the files of an empty stream whose last sequence is `last`.
-pub(super) async fn create(
-    contents: &Contents,
-    directory: Directory,
-    last: u64,
-) -> Result<Found, ApiError> {
-    let definition = contents.definition();
-    let job = contents.runtime().spawn(move |disk| {
-        Builder::new(disk, directory.clone(), definition)?.finish(last, 0)?;
-        files::open(disk, &directory, Trust::AsTheyAre)
-            .inspect_err(|_| drop(directory.delete(disk)))
-    });
-    job.wait().await.map_err(|error| {
-        log::error!("{} cannot be created: {error}", contents.name());
-        ApiError::stream_create(error.kind())
-    })
 }
 
 /// Opens the files of a running stream. Also returns how far recovery may believe them.

@@ -31,7 +31,7 @@ fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSe
     // An origin in the same account answers by itself, and is never behind.
     let mirrored = config.mirror.iter().filter(|mirror| {
         config.mirror_direct
-            && (mirror.external.is_some() || !account.streams().contains_key(&mirror.name))
+            && (mirror.external.is_some() || !account.definitions().contains_key(&mirror.name))
     });
     let own = config.allow_direct.then_some(&config.name);
     for name in mirrored.map(|mirror| &mirror.name).chain(own) {

@@ -99,7 +99,11 @@ impl Sources {
         let mut old = BTreeMap::from_iter(old);
         for source in config.origins() {
             let mut reader = old.remove(&source_key(source)).unwrap_or_default();
-            reader.configure(source, config.mirror.is_some());
+            reader.configure(
+                source,
+                config.mirror.is_some(),
+                self.account.services().is_clustered(),
+            );
             self.readers.push(reader);
         }
         for reader in old.values_mut() {

@@ -79,6 +79,7 @@ struct Attempt {
 pub(super) struct SourceReader {
     source: Source,
     is_mirror: bool,
+    is_clustered: bool,
     /// See [`source_key`].
     key: String,
     transforms: Vec<SubjectTransform>,
@@ -139,12 +140,13 @@ impl Attempt {
 }
 
 impl SourceReader {
-    pub(super) fn configure(&mut self, source: &Source, is_mirror: bool) {
+    pub(super) fn configure(&mut self, source: &Source, is_mirror: bool, is_clustered: bool) {
         let rules = source.subject_transforms.iter();
         self.transforms = rules.filter_map(|rule| rule.compile().ok()).collect();
         self.key = source_key(source);
         self.source = source.clone();
         self.is_mirror = is_mirror;
+        self.is_clustered = is_clustered;
         if !self.is_external() {
             self.confirmation = Confirmation::FlowControl;
         }
@@ -158,8 +160,9 @@ impl SourceReader {
         self.is_mirror
     }
 
+    /// Returns whether the origin can be on another server, which may fail by itself.
     fn is_external(&self) -> bool {
-        self.source.external.is_some()
+        self.source.external.is_some() || self.is_clustered
     }
 
     /// Returns when [`start`](Self::start) must be called.
@@ -203,9 +206,8 @@ impl SourceReader {
 
     /// Asks an external origin once to delete a consumer, which would hold its messages.
     fn delete(&self, consumer: &str, account: &Account, gate: &mut Gate) {
-        if let Some(external) = &self.source.external
-            && !consumer.is_empty()
-        {
+        if self.is_external() && !consumer.is_empty() {
+            let external = self.source.external.clone().unwrap_or_default();
             let subject = subjects::consumer_delete(&external.api, &self.source.name, consumer);
             let reply = subjects::server_reply(&account.runtime().random_name(12));
             Message {
@@ -383,7 +385,7 @@ impl SourceReader {
     /// Starts a wait for the origin. An external one has the time `external`.
     fn wait_from(&mut self, now: Nanos, external: Nanos) {
         self.due = now
-            + if self.is_external() {
+            + if self.source.external.is_some() {
                 external
             } else {
                 SILENCE_MAX

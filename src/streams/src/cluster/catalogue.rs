@@ -1,0 +1,154 @@
+//! The *catalogue* in memory. It has only committed items, but on a follower they can be old.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::entry::{Entry, Item, Key, Profile, Stage};
+use crate::format::Runs;
+use crate::interface::Member;
+use crate::services::Account;
+
+/// The streams and members of a cluster.
+#[derive(Default)]
+pub(crate) struct Catalogue {
+    founders: Vec<Member>,
+    members: BTreeMap<Member, Profile>,
+    streams: BTreeMap<u64, Rc<Entry>>,
+    /// The streams that hold their names, by account and name.
+    names: BTreeMap<String, BTreeMap<String, Rc<Entry>>>,
+    /// The streams that are not [settled](Entry::is_settled).
+    unsettled: BTreeSet<u64>,
+    /// The key of each message by its sequence.
+    keys: BTreeMap<u64, Key>,
+    last: u64,
+    /// A version of each entry that has changed since [`take_changes`](Self::take_changes).
+    changes: BTreeMap<u64, Rc<Entry>>,
+}
+
+impl Catalogue {
+    pub(crate) fn founders(&self) -> &[Member] {
+        &self.founders
+    }
+
+    /// Returns whether each founder is listed, and so are the streams that it had before.
+    pub(crate) fn is_complete(&self) -> bool {
+        !self.founders.is_empty() && self.founders.iter().all(|it| self.members.contains_key(it))
+    }
+
+    pub(crate) fn members(&self) -> &BTreeMap<Member, Profile> {
+        &self.members
+    }
+
+    /// Returns all entries, also those of deleted streams.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Rc<Entry>> {
+        self.streams.values()
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<Rc<Entry>> {
+        self.streams.get(&id).cloned()
+    }
+
+    /// Returns the stream that holds a name.
+    pub(crate) fn find(&self, account: &str, name: &str) -> Option<Rc<Entry>> {
+        self.names.get(account)?.get(name).cloned()
+    }
+
+    /// Returns the live streams of an account in the order of their names.
+    pub(crate) fn live(&self, account: &str) -> Vec<Rc<Entry>> {
+        self.names
+            .get(account)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .filter(|it| it.stage == Stage::Live)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns whether the id, the name and the subjects of an offered stream in `account` are
+    /// free.
+    pub(crate) fn can_adopt(&self, offer: &Entry, account: &Account) -> bool {
+        self.get(offer.id).is_none()
+            && self.find(&offer.account, &offer.config.name).is_none()
+            && account.check_overlap(&offer.config).is_ok()
+    }
+
+    pub(super) fn unsettled(&self) -> Vec<Rc<Entry>> {
+        self.unsettled
+            .iter()
+            .filter_map(|id| self.get(*id))
+            .collect()
+    }
+
+    /// Returns the last sequence of the hidden stream.
+    pub(crate) fn last(&self) -> u64 {
+        self.last
+    }
+
+    /// Returns the sequences of the messages with these keys.
+    pub(super) fn sequences(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<u64> {
+        self.keys
+            .iter()
+            .filter(|it| is_wanted(it.1))
+            .map(|it| *it.0)
+            .collect()
+    }
+
+    pub(crate) fn take_changes(&mut self) -> impl Iterator<Item = Rc<Entry>> + use<> {
+        std::mem::take(&mut self.changes).into_values()
+    }
+
+    /// Removes the items whose sequences are not `kept`, and adds the `new` ones up to `last`.
+    pub(super) fn update(
+        &mut self,
+        founders: Vec<Member>,
+        kept: &Runs,
+        new: Vec<(u64, Item)>,
+        last: u64,
+    ) {
+        self.founders = founders;
+        self.last = last;
+        let mut is_kept = kept.tester();
+        for (_, key) in Vec::from_iter(self.keys.extract_if(.., |sequence, _| !is_kept(*sequence)))
+        {
+            match key {
+                Key::Member(name) => drop(self.members.remove(&name)),
+                Key::Stream(id) => self.remove(id),
+            }
+        }
+        for (sequence, item) in new {
+            self.keys.insert(sequence, item.key());
+            match item {
+                Item::Member(it) => drop(self.members.insert(it.name.clone(), it)),
+                Item::Stream(it) => self.insert(it.into()),
+            }
+        }
+    }
+
+    fn insert(&mut self, entry: Rc<Entry>) {
+        if entry.stage != Stage::Deleted {
+            self.names
+                .entry(entry.account.clone())
+                .or_default()
+                .insert(entry.config.name.clone(), entry.clone());
+        }
+        self.unsettled
+            .extend((!entry.is_settled()).then_some(entry.id));
+        self.changes.insert(entry.id, entry.clone());
+        self.streams.insert(entry.id, entry);
+    }
+
+    fn remove(&mut self, id: u64) {
+        let Some(entry) = self.streams.remove(&id) else {
+            return;
+        };
+        if let Some(names) = self
+            .names
+            .get_mut(&entry.account)
+            .filter(|_| entry.stage != Stage::Deleted)
+        {
+            names.remove(&entry.config.name);
+        }
+        self.unsettled.remove(&id);
+        self.changes.insert(id, entry);
+    }
+}

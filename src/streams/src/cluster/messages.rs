@@ -1,0 +1,111 @@
+//! What members tell each other outside of groups: JSON in the frames of the group 0.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::entry::{Entry, Profile};
+use crate::api::{ApiError, StreamConfig, StreamInfo};
+use crate::interface::Member;
+use crate::services::{Letters, Outcome};
+
+/// A message between members. A number tells its answer from others.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Message {
+    /// The state of the sender, each second and after a change.
+    Pulse(Pulse),
+    /// All holdings of the sender, each second.
+    Holdings(Vec<Holding>),
+    /// The holdings that have changed since.
+    Changes(Vec<Holding>),
+    Survey(u64, Survey),
+    Findings(u64, Findings),
+    /// Dead letters for the stream with an id.
+    Letters {
+        number: u64,
+        stream: u64,
+        letters: Letters,
+    },
+    Outcome(u64, Outcome),
+}
+
+impl Message {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut bytes = vec![0];
+        serde_json::to_writer(&mut bytes, self).expect("all keys are strings");
+        bytes.into()
+    }
+
+    pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
+        serde_json::from_slice(frame.strip_prefix(&[0])?).ok()
+    }
+}
+
+/// The state of a member.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Pulse {
+    pub(crate) profile: Profile,
+    /// Id of its catalogue, or 0 without one.
+    pub(crate) cluster: u64,
+    /// The members with which it would found a cluster. It is empty while something is missing.
+    pub(crate) founders: Vec<Member>,
+    /// The leader of the catalogue that it hears. It names itself only while it answers.
+    pub(crate) leader: Option<Member>,
+    /// Whether it answers requests at all.
+    pub(crate) is_listening: bool,
+    /// Whether it stops, or has a full disk.
+    pub(crate) refuses_streams: bool,
+    /// Some streams from its time as a single server that the catalogue lacks.
+    pub(crate) offers: Vec<Entry>,
+}
+
+/// How far a holder has come with a stream.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Progress {
+    #[default]
+    Waiting,
+    /// The files exist. A group has these voters, and this member leads it.
+    Prepared(Vec<Member>),
+    /// The replica hears this leader.
+    Following(Member),
+    /// This member answers for the stream, which has committed this revision or a later one.
+    Serving(u64),
+    /// The stream is deleted, and its files are gone.
+    Gone,
+}
+
+/// A stream on one member.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Holding {
+    pub(crate) id: u64,
+    pub(crate) progress: Progress,
+    /// Why its files cannot be created, read or changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<String>,
+    pub(crate) bytes: u64,
+    pub(crate) consumers: u64,
+}
+
+/// A question of the catalogue's leader about streams of one account.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Survey {
+    pub(crate) account: String,
+    /// The streams whose infos are wanted. Without any, the answer has the account's holdings.
+    pub(crate) streams: Vec<u64>,
+    /// An update that their consumers must allow.
+    pub(crate) update: Option<Rc<StreamConfig>>,
+    /// Whether the answer waits until all routes know the account's subscriptions.
+    pub(crate) confirms_subscriptions: bool,
+}
+
+/// The answer to a [`Survey`], about the streams that the sender serves.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The infos by the ids of their streams, without the configurations.
+    pub(crate) infos: Vec<(u64, StreamInfo)>,
+    pub(crate) holdings: Vec<Holding>,
+    pub(crate) refusal: Option<ApiError>,
+    pub(crate) api_requests: u64,
+    pub(crate) api_errors: u64,
+}

@@ -1,0 +1,33 @@
+//! What the members of a cluster agree on, and what they tell each other. CLUSTER.md in this crate
+//! explains it. Nothing here starts or stops a stream.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `entry.rs`, `catalogue.rs` | the committed streams and members |
+//! | `proposals.rs`, `keeper.rs` | the way of changes into the hidden stream, and out of it |
+//! | `messages.rs`, `roster.rs` | what members say, and what each has said last |
+//! | `inventory.rs`, `founding.rs` | the store at a start, and the first catalogue |
+//! | `registrar/`, `placement.rs` | the work of the catalogue's leader |
+//! | `courier.rs` | dead letters between members |
+
+mod catalogue;
+mod courier;
+mod entry;
+mod founding;
+mod inventory;
+mod keeper;
+mod messages;
+pub(crate) mod placement;
+mod proposals;
+mod registrar;
+mod roster;
+mod shared;
+
+pub(crate) use self::courier::Courier;
+pub(crate) use self::entry::{Entry, Profile, Stage};
+pub(crate) use self::founding::Founding;
+pub(crate) use self::inventory::Inventory;
+pub(crate) use self::keeper::Keeper;
+pub(crate) use self::messages::{Findings, Holding, Message, Progress, Pulse, Survey};
+pub(crate) use self::registrar::Registrar;
+pub(crate) use self::shared::Cluster;

@@ -1,0 +1,107 @@
+//! What a request to the catalogue can wait for: rounds, holders and surveys.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use crate::api::{ApiError, SECOND};
+use crate::cluster::entry::{Entry, Item};
+use crate::cluster::messages::{Findings, Message, Survey};
+use crate::cluster::shared::Cluster;
+use crate::interface::{Member, Nanos};
+use crate::runtime::until;
+use crate::services::Account;
+
+/// Longest wait for the holders of a stream. It spans an election.
+pub(super) const PATIENCE: Nanos = 10 * SECOND;
+
+/// Longest wait for the answers to a survey. It spans a fence with a silent route.
+const SURVEY_TIME: Nanos = 2 * SECOND;
+
+/// The answers to the open surveys, by their numbers.
+#[derive(Default)]
+pub(super) struct Surveys(RefCell<BTreeMap<u64, BTreeMap<Member, Findings>>>);
+
+impl Surveys {
+    pub(super) fn note(&self, member: Member, number: u64, findings: Findings) {
+        if let Some(answers) = self.0.borrow_mut().get_mut(&number) {
+            answers.insert(member, findings);
+        }
+    }
+}
+
+/// The surroundings of one request.
+pub(super) struct Desk {
+    cluster: Rc<Cluster>,
+    account: Rc<Account>,
+    surveys: Rc<Surveys>,
+}
+
+impl Desk {
+    pub(super) fn new(cluster: Rc<Cluster>, account: Rc<Account>, surveys: Rc<Surveys>) -> Self {
+        Self {
+            cluster,
+            account,
+            surveys,
+        }
+    }
+
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    pub(super) fn account(&self) -> &Account {
+        &self.account
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<Rc<Entry>> {
+        self.cluster.catalogue().find(self.account.name(), name)
+    }
+
+    /// Waits until a majority has confirmed this leader, and all that it has proposed.
+    pub(super) async fn round(&self) {
+        let round = self.cluster.proposals().plan_round();
+        until(|| self.cluster.proposals().has_ended(round).then_some(())).await;
+    }
+
+    /// Commits an entry. No wait may lie between its checks against a quiet catalogue and this
+    /// call.
+    pub(super) async fn commit(&self, entry: Entry) {
+        self.cluster.proposals().put(Item::Stream(entry));
+        self.round().await;
+    }
+
+    /// Waits until `check` has a result, or gives 10008 after [`PATIENCE`].
+    pub(super) async fn wait<T>(
+        &self,
+        mut check: impl FnMut() -> Option<Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let deadline = self.cluster.now() + PATIENCE;
+        until(|| {
+            check()
+                .or((deadline <= self.cluster.now())
+                    .then_some(Err(ApiError::TEMPORARILY_UNAVAILABLE)))
+        })
+        .await
+    }
+
+    /// Asks members about streams of the account, and returns the answers that come in time.
+    pub(super) async fn survey(&self, members: Vec<Member>, mut survey: Survey) -> Vec<Findings> {
+        let number = self.cluster.runtime().random();
+        let deadline = self.cluster.now() + SURVEY_TIME;
+        self.account.name().clone_into(&mut survey.account);
+        self.cluster
+            .send(members.clone(), &Message::Survey(number, survey));
+        until(|| {
+            let mut open = self.surveys.0.borrow_mut();
+            let answers = open.entry(number).or_default();
+            let is_complete = members
+                .iter()
+                .all(|it| answers.contains_key(it) || !self.cluster.roster().is_present(it));
+            let answers =
+                (is_complete || deadline <= self.cluster.now()).then(|| open.remove(&number))??;
+            Some(answers.into_values().collect())
+        })
+        .await
+    }
+}

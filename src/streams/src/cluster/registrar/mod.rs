@@ -1,0 +1,160 @@
+//! The *registrar*: what a member does while it leads the catalogue.
+//!
+//! Each request is a future that starts with a round. All are dropped without an answer when the
+//! reign ends, because the next leader may commit their changes.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `desk.rs` | the waits of a request |
+//! | `changes.rs`, `lists.rs` | the requests |
+//! | `stages.rs` | the changes that follow from what the members report |
+
+mod changes;
+mod desk;
+mod lists;
+mod stages;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Waker};
+
+use serde_json::Value;
+
+use self::desk::{Desk, Surveys};
+use self::stages::Stages;
+use super::messages::Findings;
+use super::shared::Cluster;
+use crate::api::{ApiError, Request};
+use crate::interface::Member;
+use crate::services::{Account, Caller};
+
+/// Most requests of one account that run at the same time.
+const RUNNING_MAX: usize = 32;
+
+/// Bytes of the requests of one account from which further ones are refused.
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+
+type Work = Pin<Box<dyn Future<Output = ()>>>;
+
+/// The requests of one account in their order, each with its bytes. The first ones run.
+#[derive(Default)]
+struct Queue {
+    requests: VecDeque<(usize, Work)>,
+    bytes: usize,
+}
+
+impl Queue {
+    fn poll(&mut self) {
+        let mut next = 0;
+        while let Some((bytes, work)) = self.requests.get_mut(next).filter(|_| next < RUNNING_MAX) {
+            if work
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready()
+            {
+                self.bytes -= *bytes;
+                self.requests.remove(next);
+            } else {
+                next += 1;
+            }
+        }
+    }
+}
+
+/// The work of one reign.
+#[derive(Default)]
+pub(crate) struct Registrar {
+    reign: u64,
+    queues: BTreeMap<String, Queue>,
+    /// The account that has proposed the last change. The others come before it.
+    last_writer: String,
+    surveys: Rc<Surveys>,
+    stages: Stages,
+}
+
+impl Registrar {
+    fn follow_reign(&mut self, cluster: &Cluster) {
+        let reign = cluster.proposals().reign();
+        if self.reign != reign {
+            *self = Self {
+                reign,
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Queues a request for the next [`run`](Self::run).
+    pub(crate) fn push(
+        &mut self,
+        cluster: &Rc<Cluster>,
+        account: &Rc<Account>,
+        caller: Caller,
+        request: Request,
+    ) {
+        self.follow_reign(cluster);
+        if !cluster.is_leader() {
+            return;
+        }
+        let queue = self.queues.entry(account.name().to_owned()).or_default();
+        if queue.bytes > QUEUED_BYTES_MAX {
+            return caller.answer(account, Err(ApiError::TOO_MANY_REQUESTS), Vec::new());
+        }
+        let desk = Desk::new(cluster.clone(), account.clone(), self.surveys.clone());
+        queue.bytes += caller.weight();
+        queue.requests.push_back((
+            caller.weight(),
+            Box::pin(async move {
+                let answer = Box::pin(answer(&desk, request)).await;
+                caller.answer(
+                    desk.account(),
+                    answer.and_then(|body| caller.success(&body)),
+                    Vec::new(),
+                );
+            }),
+        ));
+    }
+
+    pub(crate) fn note_findings(&self, member: Member, number: u64, findings: Findings) {
+        self.surveys.note(member, number, findings);
+    }
+
+    /// Lets all requests and streams go on as far as they can. `account` finds one by its name.
+    pub(crate) fn run(&mut self, cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
+        self.follow_reign(cluster);
+        if self.reign == 0 {
+            return;
+        }
+        stages::enrol(cluster, account);
+        let mut queues = Vec::from_iter(&mut self.queues);
+        queues.sort_by_key(|(name, _)| **name <= self.last_writer);
+        for (name, queue) in queues {
+            let was_quiet = cluster.proposals().is_quiet();
+            queue.poll();
+            if was_quiet && !cluster.proposals().is_quiet() {
+                self.last_writer.clone_from(name);
+            }
+        }
+        self.queues.retain(|_, it| !it.requests.is_empty());
+        self.stages.advance(cluster);
+    }
+}
+
+async fn answer(desk: &Desk, request: Request) -> Result<Value, ApiError> {
+    desk.round().await;
+    match request {
+        Request::StreamCreate(request) => changes::create(desk, *request).await,
+        Request::StreamUpdate(request) => changes::update(desk, *request).await,
+        Request::StreamDelete(name) => changes::delete(desk, &name).await,
+        Request::StreamNames(request) => Ok(lists::names(desk, &request)),
+        Request::StreamList(request) => Ok(lists::infos(desk, &request).await),
+        Request::AccountInfo => Ok(lists::usage(desk).await),
+        Request::Stream(name, _) => changes::await_end(desk, &name)
+            .await
+            .and(Err(ApiError::STREAM_NOT_FOUND)),
+        Request::StepDown(_) => Err(ApiError::STREAM_NOT_FOUND),
+        Request::StreamRestore(_) | Request::AccountPurge(_) => {
+            Err(ApiError::UNSUPPORTED_IN_CLUSTER)
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The state that the parts of a member share. No borrow of it may last across a wait.
+
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
+
+use super::catalogue::Catalogue;
+use super::messages::Message;
+use super::proposals::Proposals;
+use super::roster::Roster;
+use crate::interface::{Frame, Member, Nanos};
+use crate::runtime::Runtime;
+use crate::services::Services;
+
+/// A cluster as one member knows it.
+pub(crate) struct Cluster {
+    services: Rc<Services>,
+    own: Member,
+    catalogue: RefCell<Catalogue>,
+    proposals: RefCell<Proposals>,
+    roster: RefCell<Roster>,
+    frames: RefCell<Vec<Frame>>,
+}
+
+impl Cluster {
+    pub(crate) fn new(services: Rc<Services>) -> Self {
+        let own = Member::from(services.runtime().server_name());
+        Self {
+            roster: Roster::new(own.clone()).into(),
+            own,
+            services,
+            catalogue: RefCell::default(),
+            proposals: RefCell::default(),
+            frames: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn services(&self) -> &Rc<Services> {
+        &self.services
+    }
+
+    pub(crate) fn runtime(&self) -> &Rc<Runtime> {
+        self.services.runtime()
+    }
+
+    pub(crate) fn now(&self) -> Nanos {
+        self.runtime().now()
+    }
+
+    /// Returns the name of this member.
+    pub(crate) fn own(&self) -> &Member {
+        &self.own
+    }
+
+    /// Returns the name of the cluster.
+    pub(crate) fn name(&self) -> String {
+        self.services
+            .options()
+            .cluster
+            .as_ref()
+            .map(|it| it.name.clone())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn catalogue(&self) -> std::cell::Ref<'_, Catalogue> {
+        self.catalogue.borrow()
+    }
+
+    pub(crate) fn catalogue_mut(&self) -> RefMut<'_, Catalogue> {
+        self.catalogue.borrow_mut()
+    }
+
+    pub(crate) fn proposals(&self) -> RefMut<'_, Proposals> {
+        self.proposals.borrow_mut()
+    }
+
+    pub(crate) fn roster(&self) -> std::cell::Ref<'_, Roster> {
+        self.roster.borrow()
+    }
+
+    pub(crate) fn roster_mut(&self) -> RefMut<'_, Roster> {
+        self.roster.borrow_mut()
+    }
+
+    /// Returns whether this member answers for the catalogue, which lists the streams of all
+    /// founders by then.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.proposals().reign() != 0 && self.catalogue().is_complete()
+    }
+
+    /// Sends a message to members, which may include this one. All messages to a member keep their
+    /// order.
+    pub(crate) fn send(&self, members: impl IntoIterator<Item = Member>, message: &Message) {
+        let bytes = message.encode();
+        self.frames
+            .borrow_mut()
+            .extend(members.into_iter().map(|member| Frame {
+                member,
+                flow: Some(0),
+                bytes: bytes.clone(),
+            }));
+    }
+
+    pub(crate) fn broadcast(&self, message: &Message) {
+        self.send(self.roster().connected(), message);
+    }
+
+    pub(crate) fn take_frames(&self) -> Vec<Frame> {
+        self.frames.take()
+    }
+}

@@ -1,0 +1,94 @@
+//! What a replica can tell clients and operators about its group.
+
+use super::Group;
+use crate::api::{ClusterInfo, PeerInfo, Time, short_hash};
+use crate::interface::Member;
+
+impl Group {
+    /// Returns the member that leads, if this one hears it.
+    pub(crate) fn heard_leader(&self) -> Option<&Member> {
+        let node = self.node.as_ref()?;
+        let seat = node.members().seat(node.raft().leader_id)?;
+        self.peers.is_heard(seat).then_some(&seat.member)
+    }
+
+    /// Returns the members whose votes are committed.
+    pub(crate) fn voters(&self) -> Vec<Member> {
+        self.node
+            .iter()
+            .flat_map(|it| it.members().voters())
+            .map(|it| it.member.clone())
+            .collect()
+    }
+
+    pub(crate) fn is_stepping_down(&self) -> bool {
+        self.leader.as_ref().is_some_and(|it| it.is_stepping_down())
+    }
+
+    /// Returns why this replica could not take the place of another one in a majority.
+    pub(crate) fn lag(&self) -> Option<&'static str> {
+        let Some(node) = &self.node else {
+            return Some("its log is not open");
+        };
+        let is_current = self
+            .announced
+            .is_some_and(|it| it[0] <= self.condition.applied);
+        Some(match node.members().seat(node.id()) {
+            _ if self.condition.missing_bytes > 0 => "its disk is nearly full",
+            _ if node.writes().has_failed() || self.is_disk_slow() => "it cannot write its files",
+            None => "it has not joined its group yet",
+            Some(seat) if !seat.is_voter => "it has no vote yet",
+            _ if self.heard_leader().is_none() => "it hears no leader",
+            _ if self.is_leader() && self.reign() == 0 => "it does not serve yet",
+            _ if !self.is_leader() && !is_current => "it is catching up",
+            _ => return None,
+        })
+    }
+
+    /// Returns the field `cluster` without its name. Only a leader knows the state of the others.
+    pub(crate) fn describe(&self) -> ClusterInfo {
+        let leader = self.heard_leader();
+        let mut members = self.other_members();
+        members.push(self.own_member.clone());
+        members.retain(|it| Some(it) != leader);
+        members.sort();
+        ClusterInfo {
+            name: String::new(),
+            raft_group: group_name(self.id),
+            leader: leader.map(|it| it.to_string()).unwrap_or_default(),
+            leader_since: Time(
+                self.leader
+                    .as_ref()
+                    .map_or(0, |it| it.since() - self.runtime.clock_lead()),
+            ),
+            replicas: members.iter().map(|it| self.describe_peer(it)).collect(),
+        }
+    }
+
+    fn describe_peer(&self, member: &Member) -> PeerInfo {
+        let mut info = PeerInfo {
+            name: member.to_string(),
+            peer: short_hash(member),
+            current: *member == self.own_member && self.lag().is_none(),
+            ..PeerInfo::default()
+        };
+        if let (Some(node), Some(leader)) = (&self.node, &self.leader) {
+            let seat = node.members().seat_of(member);
+            info.active =
+                (self.runtime.now() - self.peers.heard_at(member).unwrap_or(leader.since())).max(1);
+            info.offline = self.peers.of_member(member).is_none();
+            info.current = seat.is_some_and(|it| {
+                it.is_voter && self.peers.is_heard(it) && leader.is_current(it, node)
+            });
+            info.lag = node
+                .settled()
+                .saturating_sub(seat.map_or(0, |it| node.matched(it.replica)));
+        }
+        info
+    }
+}
+
+/// Returns the id of a group as clients see it.
+pub(crate) fn group_name(id: u64) -> String {
+    format!("S-{id:016x}")
+}

@@ -1,0 +1,54 @@
+//! *Fences*, by which a member knows that all its routes have caught up.
+//!
+//! On a member, the PONG of a link counts only after a further fence, so it confirms subscriptions
+//! for the whole cluster. One fence runs at a time.
+
+use crate::interface::{LinkId, RouteCommand};
+
+/// What waits for one fence.
+#[derive(Default)]
+pub(super) struct Fence {
+    /// The link of each PONG.
+    pub(super) pongs: Vec<LinkId>,
+    is_for_leader: bool,
+}
+
+/// The running fence and the next one.
+#[derive(Default)]
+pub(super) struct Fences {
+    /// Number of the last fence that has ended.
+    ended: u64,
+    running: Option<Fence>,
+    next: Option<Fence>,
+}
+
+impl Fences {
+    pub(super) fn hold_pong(&mut self, link: LinkId) {
+        self.next.get_or_insert_default().pongs.push(link);
+    }
+
+    /// Plans a fence for a new leader, and returns its number.
+    pub(super) fn plan_for_leader(&mut self) -> u64 {
+        self.next.get_or_insert_default().is_for_leader = true;
+        self.ended + 1 + u64::from(self.running.is_some())
+    }
+
+    pub(super) fn has_ended(&self, number: u64) -> bool {
+        number <= self.ended
+    }
+
+    /// Returns the command for the next fence, if that is due.
+    pub(super) fn start(&mut self) -> Option<RouteCommand> {
+        let next = self.next.take_if(|_| self.running.is_none())?;
+        Some(RouteCommand::Fence {
+            number: self.ended + 1,
+            drops_late_messages: self.running.insert(next).is_for_leader,
+        })
+    }
+
+    pub(super) fn end(&mut self, number: u64) -> Option<Fence> {
+        self.running
+            .take_if(|_| number > self.ended)
+            .inspect(|_| self.ended += 1)
+    }
+}

@@ -1,0 +1,61 @@
+//! The waits for the routes at both ends of a reign.
+//!
+//! A message can reach several members. A new leader must not handle a late copy of one that its
+//! predecessor has handled, so it lets all input pass that the routes have sent before its
+//! election.
+
+use super::home::Home;
+use crate::interface::Mutant;
+use crate::links::Ping;
+use crate::stream::Stream;
+
+/// How far a leader has come with these waits in one term.
+#[derive(Default)]
+pub(super) struct Threshold {
+    term: u64,
+    fence: Option<u64>,
+    /// The PING behind the last late request.
+    entry: Option<Ping>,
+    /// The PING behind the last message of a reign.
+    exit: Option<Ping>,
+}
+
+impl Threshold {
+    /// Returns whether an elected replica gets no more input from before its term.
+    pub(super) fn may_enter(&mut self, home: &Home) -> bool {
+        let services = home.account.services();
+        let links = services.links();
+        let term = home.group.borrow().term();
+        if self.term != term {
+            *self = Self {
+                term,
+                fence: links.plan_fence(),
+                ..Self::default()
+            };
+        }
+        self.exit = None;
+        let has_passed = self.fence.is_none_or(|fence| {
+            links.is_fenced(fence)
+                && links.is_confirmed(
+                    *self
+                        .entry
+                        .get_or_insert_with(|| links.ping(services.api_link())),
+                )
+        });
+        if !has_passed {
+            links.wake_on_room();
+        }
+        has_passed || home.runtime().has_mutant(Mutant::LateRequestRepeated)
+    }
+
+    /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.
+    pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
+        let links = home.account.services().links();
+        if self.fence.is_some() && self.exit.is_none() {
+            self.exit = stream.stop_listening();
+        }
+        links.wake_on_room();
+        self.exit
+            .is_none_or(|it| links.is_confirmed(it) && stream.mailbox().is_empty())
+    }
+}

@@ -1,0 +1,247 @@
+//! The *agent* of a member. It makes this server what the catalogue says, and tells the others.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `seat.rs` | founding or joining, and the own replica of the catalogue |
+//! | `holdings.rs` | the streams of this member, from their creation to their deletion |
+//! | `reception.rs` | which member answers a request |
+//! | `watch.rs` | streams without leaders, and the bytes on other members |
+//! | `answers.rs` | surveys, stepdowns and advisories |
+//! | `report.rs` | the state for monitoring |
+
+mod answers;
+mod holdings;
+mod reception;
+mod report;
+mod seat;
+mod watch;
+
+use std::io;
+use std::rc::Rc;
+
+use self::holdings::Holdings;
+use self::reception::Reception;
+use self::seat::Seat;
+use self::watch::Watch;
+use super::deferred::Unparsed;
+use super::groups::Groups;
+use super::local::Local;
+use crate::api::{ApiError, MILLISECOND, Request, StepDown};
+use crate::cluster::{Cluster, Courier, Inventory, Message, Registrar};
+use crate::group::TICK;
+use crate::interface::{Frame, Member, Nanos, Output, RouteCommand, RouteView};
+use crate::links::Ping;
+use crate::services::{Account, Caller, Parcel};
+use crate::stream::Command;
+
+/// Ticks between two complete reports to the other members.
+const REPORT_TICKS: u64 = 10;
+
+/// Time between two pushes for the streams that a client waits for.
+const HURRY_PERIOD: Nanos = 5 * MILLISECOND;
+
+/// The part of a server that belongs to its cluster.
+pub(super) struct Agent {
+    cluster: Rc<Cluster>,
+    seat: Seat,
+    holdings: Holdings,
+    reception: Reception,
+    watch: Watch,
+    registrar: Registrar,
+    courier: Courier,
+    /// Answers to surveys that wait for a fence.
+    unconfirmed: Vec<(Vec<Ping>, Member, Message)>,
+    /// Whether the registrar or the pulse may have work.
+    has_news: bool,
+    /// Ticks until the next complete report.
+    report_in: u64,
+    tick_at: Nanos,
+    hurry_at: Nanos,
+}
+
+impl Agent {
+    pub(super) fn new(inventory: io::Result<Inventory>, local: &mut Local) -> Self {
+        let cluster = Rc::new(Cluster::new(local.services.clone()));
+        let directories = inventory.iter().flat_map(|it| it.directories.clone());
+        Self {
+            holdings: Holdings::new(cluster.clone(), directories),
+            seat: Seat::new(cluster.clone(), inventory, local),
+            reception: Reception::new(cluster.clone()),
+            cluster,
+            watch: Watch::default(),
+            registrar: Registrar::default(),
+            courier: Courier::default(),
+            unconfirmed: Vec::new(),
+            has_news: true,
+            report_in: 0,
+            tick_at: 0,
+            hurry_at: 0,
+        }
+    }
+
+    pub(super) fn set_view(&mut self, view: RouteView) {
+        self.cluster.roster_mut().set_view(view);
+        self.report_in = 0;
+        self.has_news = true;
+    }
+
+    pub(super) fn leave(&mut self) {
+        self.seat.leave();
+        self.has_news = true;
+    }
+
+    /// Returns a request if this member must answer it now.
+    pub(super) fn sort_request(
+        &mut self,
+        account: &Rc<Account>,
+        request: Unparsed,
+        groups: &Groups,
+    ) -> Option<Unparsed> {
+        self.reception
+            .sort(account, request, (&self.holdings, &self.watch, groups))
+    }
+
+    /// Returns the requests that have waited, and that this member must answer now.
+    pub(super) fn take_due_requests(&mut self, groups: &Groups) -> Vec<(Rc<Account>, Unparsed)> {
+        self.reception
+            .take_due((&self.holdings, &self.watch, groups))
+    }
+
+    /// Passes a request to the registrar.
+    pub(super) fn register(&mut self, account: &Rc<Account>, caller: Caller, request: Request) {
+        self.registrar.push(&self.cluster, account, caller, request);
+        self.has_news = true;
+    }
+
+    pub(super) fn step_down(
+        &self,
+        account: &Account,
+        request: &StepDown,
+        local: &mut Local,
+    ) -> Result<(), ApiError> {
+        answers::step_down(&self.cluster, self.seat.id(), account, request, local)
+    }
+
+    pub(super) fn send_parcel(&mut self, parcel: Parcel) {
+        self.courier.send(&self.cluster, parcel);
+    }
+
+    /// Handles a frame that belongs to no group. One that is not understood is ignored.
+    pub(super) fn receive(&mut self, Frame { member, bytes, .. }: Frame, local: &mut Local) {
+        let cluster = &self.cluster;
+        self.has_news = true;
+        match Message::decode(&bytes) {
+            Some(Message::Pulse(pulse)) => cluster.roster_mut().note_pulse(member, pulse),
+            Some(Message::Holdings(all)) => cluster.roster_mut().note_holdings(&member, all, true),
+            Some(Message::Changes(some)) => {
+                cluster.roster_mut().note_holdings(&member, some, false)
+            }
+            Some(Message::Survey(number, survey)) => {
+                // The asking member must learn first if a stream is no longer served here.
+                survey
+                    .streams
+                    .iter()
+                    .for_each(|id| self.holdings.touch(*id));
+                let (findings, pings) = answers::survey(cluster, &self.holdings, &survey, local);
+                self.unconfirmed
+                    .push((pings, member, Message::Findings(number, findings)));
+            }
+            Some(Message::Findings(number, findings)) => {
+                self.registrar.note_findings(member, number, findings)
+            }
+            Some(Message::Letters {
+                number,
+                stream,
+                letters,
+            }) => {
+                if let Some(task) = self.holdings.serving_task(stream, local.groups)
+                    && let Some(parcel) = self.courier.receive(cluster, member, number, letters)
+                {
+                    local.tasks.send(task, Command::DeadLetters(parcel));
+                }
+            }
+            Some(Message::Outcome(number, outcome)) => self.courier.complete(number, outcome),
+            None => {}
+        }
+    }
+
+    /// Does what is due after the tasks have run, and returns the time of the next call.
+    pub(super) fn run(&mut self, local: &mut Local, output: &mut Output) -> Nanos {
+        let cluster = self.cluster.clone();
+        let now = cluster.now();
+        self.define_changed(local);
+        let is_tick = self.tick_at <= now;
+        if is_tick {
+            self.tick_at = now + TICK;
+            self.report_in = self.report_in.saturating_sub(1);
+            cluster.roster_mut().tick();
+            self.seat.tick(local);
+            self.watch.tick(&cluster, local);
+        }
+        let is_hurried = self.hurry_at <= now;
+        if is_hurried {
+            self.hurry_at = now + HURRY_PERIOD;
+        }
+        let changes = self.holdings.run(&self.seat, (is_tick, is_hurried), local);
+        if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_tick {
+            output.routes.extend(self.seat.run(
+                self.report_in == 0,
+                !self.holdings.is_empty(),
+                local,
+            ));
+            self.registrar.run(&cluster, |name| local.account(name));
+            self.seat.start_round(local);
+        }
+        if self.report_in == 0 {
+            self.report_in = REPORT_TICKS;
+            cluster.broadcast(&Message::Holdings(self.holdings.all()));
+            output
+                .wanted_accounts
+                .extend(self.holdings.missing_accounts());
+        } else if !changes.is_empty() {
+            cluster.broadcast(&Message::Changes(changes));
+        }
+        output
+            .wanted_accounts
+            .append(&mut self.reception.take_wanted_accounts());
+        self.courier.run(&cluster);
+        let links = local.services.links();
+        for (_, member, message) in self
+            .unconfirmed
+            .extract_if(.., |it| it.0.iter().all(|ping| links.is_confirmed(*ping)))
+        {
+            cluster.send([member], &message);
+        }
+        for frame in cluster.take_frames() {
+            if frame.member == *cluster.own() {
+                self.receive(frame, local);
+            } else {
+                output.routes.push(RouteCommand::Send(frame));
+            }
+        }
+        match self.holdings.is_busy() {
+            _ if self.has_news => now,
+            true => self.hurry_at,
+            false => self.tick_at,
+        }
+    }
+
+    /// Lets the accounts and the holdings follow the changes of the catalogue.
+    fn define_changed(&mut self, local: &Local) {
+        let changes = self.cluster.catalogue_mut().take_changes();
+        let catalogue = self.cluster.catalogue();
+        for changed in changes {
+            let account = local.account(&changed.account);
+            match catalogue.find(&changed.account, &changed.config.name) {
+                Some(entry) => account.define(entry.number, entry.claim()),
+                None => account.undefine(&changed.config.name),
+            }
+            if changed.holders.contains(self.cluster.own()) {
+                self.reception.want(&account);
+                self.holdings.add(&changed, account);
+            }
+            self.has_news = true;
+        }
+        local.services.post().set_horizon(catalogue.last());
+    }
+}

@@ -1,0 +1,184 @@
+//! Which member answers a request. Each request reaches all of them, and each decides at its
+//! arrival.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::holdings::Holdings;
+use super::watch::Watch;
+use crate::api::{ApiError, Request, SECOND, subjects};
+use crate::cluster::{Cluster, Stage};
+use crate::interface::Nanos;
+use crate::server::deferred::Unparsed;
+use crate::server::groups::Groups;
+use crate::services::Account;
+
+/// Longest wait of a request for its account, or for a stream that is about to serve here.
+const WAIT_MAX: Nanos = 2 * SECOND;
+
+/// Bytes of the waiting requests of an account from which further ones are dropped.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+
+/// The calls that may wait for a new leader. They change nothing, so a late copy does no harm.
+const READS: [&[u8]; 3] = [b"STREAM.INFO.", b"CONSUMER.INFO.", b"STREAM.MSG.GET."];
+
+/// What the decision depends on, apart from the cluster.
+type Facts<'a> = (&'a Holdings, &'a Watch, &'a Groups);
+
+enum Verdict {
+    Stream,
+    Catalogue,
+    Wait,
+    Refuse(ApiError),
+    Ignore,
+}
+
+/// The waiting requests of one account, each with its deadline.
+struct Waiting {
+    account: Rc<Account>,
+    requests: Vec<(Nanos, Unparsed)>,
+    bytes: usize,
+}
+
+/// The requests that this member will probably answer soon.
+pub(super) struct Reception {
+    cluster: Rc<Cluster>,
+    waiting: BTreeMap<String, Waiting>,
+    /// When each missing account was first asked for.
+    asked_at: BTreeMap<String, Nanos>,
+    wanted_accounts: Vec<String>,
+}
+
+impl Reception {
+    pub(super) fn new(cluster: Rc<Cluster>) -> Self {
+        Self {
+            cluster,
+            waiting: BTreeMap::new(),
+            asked_at: BTreeMap::new(),
+            wanted_accounts: Vec::new(),
+        }
+    }
+
+    /// Asks the resolver for an account without JetStream. Returns whether it may still arrive.
+    pub(super) fn want(&mut self, account: &Account) -> bool {
+        let options = self.cluster.services().options();
+        let now = self.cluster.now();
+        !account.is_enabled()
+            && account.name() != options.system_account
+            && options.cluster.as_ref().is_some_and(|it| it.has_resolver)
+            && now
+                < WAIT_MAX
+                    + *self
+                        .asked_at
+                        .entry(account.name().to_owned())
+                        .or_insert_with(|| {
+                            self.wanted_accounts.push(account.name().to_owned());
+                            now
+                        })
+    }
+
+    pub(super) fn take_wanted_accounts(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.wanted_accounts)
+    }
+
+    fn judge(
+        &mut self,
+        account: &Account,
+        call: &[u8],
+        (holdings, watch, groups): Facts,
+    ) -> Verdict {
+        let cluster = self.cluster.clone();
+        if subjects::is_for_operators(call)
+            && account.name() != cluster.services().options().system_account
+        {
+            return Verdict::Ignore;
+        }
+        let entry = Request::addressee(call)
+            .and_then(|name| cluster.catalogue().find(account.name(), name));
+        let existing = entry
+            .as_deref()
+            .filter(|it| matches!(it.stage, Stage::Growing | Stage::Live));
+        let will_serve = entry.as_ref().is_some_and(|it| {
+            it.stage <= Stage::Live
+                && groups
+                    .get(it.id)
+                    .map_or(it.holders[0] == *cluster.own(), |it| {
+                        it.is_leader() && !it.is_stepping_down()
+                    })
+        });
+        let own = match existing {
+            Some(entry) => holdings
+                .serving_task(entry.id, groups)
+                .map(|_| Verdict::Stream),
+            None => cluster.is_leader().then_some(Verdict::Catalogue),
+        };
+        match own {
+            Some(_) if self.want(account) => Verdict::Wait,
+            Some(verdict) => verdict,
+            None => match watch.refusal(&cluster, existing) {
+                Some(error) => Verdict::Refuse(error),
+                None if will_serve && READS.iter().any(|it| call.starts_with(it)) => Verdict::Wait,
+                None => Verdict::Ignore,
+            },
+        }
+    }
+
+    /// Returns a new request if this member must answer it now.
+    pub(super) fn sort(
+        &mut self,
+        account: &Rc<Account>,
+        request: Unparsed,
+        facts: Facts,
+    ) -> Option<Unparsed> {
+        self.sort_until(self.cluster.now() + WAIT_MAX, account, request, facts)
+    }
+
+    fn sort_until(
+        &mut self,
+        deadline: Nanos,
+        account: &Rc<Account>,
+        (mut caller, level): Unparsed,
+        facts: Facts,
+    ) -> Option<Unparsed> {
+        match self.judge(account, caller.call(), facts) {
+            verdict @ (Verdict::Stream | Verdict::Catalogue) => {
+                caller.is_for_catalogue = matches!(verdict, Verdict::Catalogue);
+                return Some((caller, level));
+            }
+            Verdict::Refuse(error) => caller.refuse_unparsed(account, error),
+            Verdict::Wait if self.cluster.now() < deadline => {
+                let waiting = self
+                    .waiting
+                    .entry(account.name().to_owned())
+                    .or_insert_with(|| Waiting {
+                        account: account.clone(),
+                        requests: Vec::new(),
+                        bytes: 0,
+                    });
+                if waiting.bytes < WAITING_BYTES_MAX {
+                    waiting.bytes += caller.weight() + level.len();
+                    waiting.requests.push((deadline, (caller, level)));
+                }
+            }
+            Verdict::Wait | Verdict::Ignore => {}
+        }
+        None
+    }
+
+    /// Returns the waiting requests that this member must answer now.
+    pub(super) fn take_due(&mut self, facts: Facts) -> Vec<(Rc<Account>, Unparsed)> {
+        let mut due = Vec::new();
+        for Waiting {
+            account, requests, ..
+        } in std::mem::take(&mut self.waiting).into_values()
+        {
+            for (deadline, request) in requests {
+                due.extend(
+                    self.sort_until(deadline, &account, request, facts)
+                        .map(|it| (account.clone(), it)),
+                );
+            }
+        }
+        due
+    }
+}

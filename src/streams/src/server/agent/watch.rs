@@ -1,0 +1,93 @@
+//! What this member concludes from the reports about all streams.
+
+use std::collections::BTreeMap;
+
+use super::answers;
+use crate::api::ApiError;
+use crate::cluster::{Cluster, Entry, Stage};
+use crate::server::local::Local;
+use crate::services::RemoteBytes;
+
+/// Ticks without a leader after which requests get an error. An election takes fewer.
+const LEADERLESS_TICKS: u32 = 50;
+
+#[derive(Clone, Copy, Default)]
+struct Seen {
+    /// Ticks since some member has heard its leader.
+    ticks: u32,
+    bytes: u64,
+}
+
+/// The catalogue and the live streams, as they were last heard of.
+#[derive(Default)]
+pub(super) struct Watch {
+    catalogue_ticks: u32,
+    streams: BTreeMap<u64, Seen>,
+}
+
+impl Watch {
+    pub(super) fn tick(&mut self, cluster: &Cluster, local: &Local) {
+        let roster = cluster.roster();
+        self.catalogue_ticks = if roster.is_catalogue_led() {
+            0
+        } else {
+            self.catalogue_ticks.saturating_add(1)
+        };
+        let catalogue = cluster.catalogue();
+        self.streams.retain(|id, _| catalogue.get(*id).is_some());
+        let mut remote = BTreeMap::<&str, RemoteBytes>::new();
+        for entry in catalogue.entries().filter(|it| it.stage <= Stage::Live) {
+            let seen = self.streams.entry(entry.id).or_default();
+            seen.ticks = if roster.is_led(entry) {
+                0
+            } else {
+                seen.ticks.saturating_add(1)
+            };
+            if seen.ticks >= LEADERLESS_TICKS {
+                local.services.post().note_outage(cluster.now());
+            }
+            if seen.ticks == LEADERLESS_TICKS
+                && entry.has_group
+                && entry.holders.iter().find(|it| roster.is_present(it)) == Some(cluster.own())
+            {
+                answers::advise_of_stream(
+                    &local.account(&entry.account),
+                    &entry.config.name,
+                    local.tasks,
+                );
+            }
+            if !entry.holders.contains(cluster.own()) {
+                seen.bytes = roster.server(entry).map_or(seen.bytes, |it| it.1.bytes);
+                let sum = &mut remote.entry(&entry.account).or_default()
+                    [entry.config.replicas() - 1][entry.config.storage as usize];
+                *sum = sum.saturating_add(seen.bytes);
+            }
+        }
+        for account in local.accounts.all() {
+            account
+                .tiers()
+                .set_remote(remote.remove(account.name()).unwrap_or_default());
+        }
+    }
+
+    /// Returns the error with which this member answers in place of the missing leader of a stream,
+    /// or else of the catalogue. Only the listening member with the lowest name does that.
+    pub(super) fn refusal(&self, cluster: &Cluster, stream: Option<&Entry>) -> Option<ApiError> {
+        let roster = cluster.roster();
+        let (ticks, is_led) = match stream {
+            Some(entry) => (self.streams.get(&entry.id)?.ticks, roster.is_led(entry)),
+            None => (self.catalogue_ticks, roster.is_catalogue_led()),
+        };
+        let is_lowest = roster
+            .pulses()
+            .find(|it| it.is_listening)
+            .is_some_and(|it| it.profile.name == *cluster.own());
+        let is_down = stream.is_some_and(|it| roster.absent(it).len() == it.holders.len());
+        (ticks >= LEADERLESS_TICKS && !is_led && is_lowest && roster.view()?.connecting.is_empty())
+            .then_some(if is_down {
+                ApiError::STREAM_DOWN
+            } else {
+                ApiError::TEMPORARILY_UNAVAILABLE
+            })
+    }
+}
