@@ -43,7 +43,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: JetStream is enabled, but a member of a cluster stores no streams{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Remove the cluster block to store them here. If nats-server members store them, set \"enabled: false\" in the jetstream block, and leave out -js."
+          description: "To store them here, set server_name, cluster.name and routes, or remove the cluster block, and restart. If nats-server members store them, set \"enabled: false\" in the jetstream block, and leave out -js."
 
       - alert: GnatsdJetStreamEncrypted
         expr: gnatsd_health_cause{cause="jetstream_encrypted"} == 1
@@ -61,6 +61,30 @@ groups:
           summary: "{{ $labels.server_id }}: JetStream cannot read its store{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The log has the reason. Repair the store directory, and restart the server."
 
+      - alert: GnatsdClusterConflict
+        expr: gnatsd_health_cause{cause="cluster_conflict"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The settings or stores of members conflict{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Give each member its own server_name and store, and all the same domain. Then restart those that you have changed."
+
+      - alert: GnatsdClusterFounding
+        expr: gnatsd_health_cause{cause="cluster_founding"} == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The cluster is not founded yet{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start all servers in routes, at least two of them with JetStream, or correct the routes."
+
+      - alert: GnatsdCatalogueUnavailable
+        expr: gnatsd_health_cause{cause="catalogue_unavailable"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The catalogue of streams has no leader or is not current{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start a majority of the members with their stores, and check their routes and disks."
+
       - alert: GnatsdStreamFailed
         expr: gnatsd_health_cause{cause="streams_failed"} == 1
         for: 1m
@@ -68,6 +92,22 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: A stream is offline or refuses changes{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The log has the reason. Repair the disk or the files and restart the server, or delete the stream and restore a backup."
+
+      - alert: GnatsdStreamLeaderless
+        expr: gnatsd_health_cause{cause="stream_leaderless"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A stream has no leader{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start a majority of the members that hold it, and check their routes and disks."
+
+      - alert: GnatsdReplicaBehind
+        expr: gnatsd_health_cause{cause="replica_behind"} == 1
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A replica on this member is not current{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Stop no other member until it has caught up. If it makes no progress, check the disk and the routes."
 
       - alert: GnatsdResolverSilent
         expr: gnatsd_health_cause{cause="resolver_silent"} == 1
@@ -148,6 +188,22 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: A certificate has expired{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Replace its files, and reload the configuration."
+
+      - alert: GnatsdReplicaMissing
+        expr: gnatsd_health_cause{cause="replica_missing"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: A stream lacks a replica on another member{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start or repair that member before you stop another one."
+
+      - alert: GnatsdStrayDirectory
+        expr: gnatsd_health_cause{cause="stray_directory"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The store has a directory that the cluster does not use{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The files are kept. Move them out of the store while the server is stopped."
 
       - alert: GnatsdAccountUnserved
         expr: gnatsd_health_cause{cause="account_unserved"} == 1

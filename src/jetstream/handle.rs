@@ -111,11 +111,16 @@ impl StreamsHandle {
     /// Waits until all served streams receive their messages. Mirrors and sources can keep the
     /// streams busy, so the wait has a limit.
     pub fn await_subscriptions(&self, limit: Duration) {
+        self.await_report(limit, |it| it.is_subscribed);
+    }
+
+    /// Waits until a report `is_wanted`, or for the time `limit`.
+    pub(super) fn await_report(&self, limit: Duration, is_wanted: fn(&Report) -> bool) {
         let deadline = Instant::now() + limit;
         while self
             .probe()
             .recv_deadline(deadline)
-            .is_ok_and(|it| !it.is_subscribed)
+            .is_ok_and(|it| !is_wanted(&it))
             && Instant::now() < deadline
         {
             std::thread::sleep(RETRY_PAUSES[0]);

@@ -41,6 +41,10 @@ pub use handle::StreamsHandle;
 pub use place::Place;
 pub use store::{Store, check, rename_account};
 
+/// Longest wait of a stopping member for others to lead its groups.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(2500);
+/// Most keys of accounts that wait for the main thread. The streams repeat those that are dropped.
+const WANTED_ACCOUNTS_MAX: usize = 1024;
 /// Longest wait of a stopping server for the last answers of the streams.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest wait of a stopping server for the last writes and syncs.
@@ -54,6 +58,7 @@ pub struct JetStream {
     handle: Arc<StreamsHandle>,
     shard: Handle<Control>,
     phases: Receiver<Phase>,
+    wanted_accounts: Receiver<String>,
 }
 
 impl JetStream {
@@ -70,13 +75,15 @@ impl JetStream {
         gnatsd_shards::set_trim_threshold(KEPT_HEAP_BYTES);
         let options = store.options(prepared);
         log_options(&options);
-        let (handle, phases) = worker::spawn(store.disk(), options, server_name, shards)
+        let (wanted, wanted_accounts) = bounded(WANTED_ACCOUNTS_MAX);
+        let (handle, phases) = worker::spawn(store.disk(), wanted, options, server_name, shards)
             .map_err(|e| format!("Can't start JetStream: {}", error_text(&e)))?;
         Ok(JetStream {
             store,
             handle: Arc::new(handle),
             shard: shards[0].clone(),
             phases,
+            wanted_accounts,
         })
     }
 
@@ -91,6 +98,11 @@ impl JetStream {
         &self.phases
     }
 
+    /// Returns the channel with the keys of the accounts that the resolver should load.
+    pub fn wanted_accounts(&self) -> &Receiver<String> {
+        &self.wanted_accounts
+    }
+
     /// Returns the options that the streams have with a configuration.
     pub fn options(&self, prepared: &Prepared) -> Options {
         self.store.options(prepared)
@@ -99,6 +111,21 @@ impl JetStream {
     /// Applies new options. The shards must have the new accounts.
     pub fn reconfigure(&self, options: Options) {
         self.handle.set_options(options);
+    }
+
+    /// Lets a member pass on its leaderships, and take no new ones.
+    pub fn leave(&self) {
+        self.handle.send(Input::Leave);
+    }
+
+    /// Lets a member [leave](Self::leave), and waits briefly until others lead its groups.
+    pub fn hand_over(&self) {
+        if self.handle.options().cluster.is_some() {
+            self.leave();
+            self.handle.await_report(HANDOVER_TIMEOUT, |report| {
+                report.cluster.as_ref().is_none_or(|it| it.handovers == 0)
+            });
+        }
     }
 
     /// Ends the pulls, and waits briefly until the last answers are on their way. Call this before

@@ -11,7 +11,7 @@ use gnatsd_config::{JetStreamOptions, Prepared};
 use gnatsd_host::system_memory;
 use gnatsd_host::text::error_text;
 use gnatsd_streams::Check;
-use gnatsd_streams::interface::{Disk, Options, Site};
+use gnatsd_streams::interface::{ClusterOptions, Disk, Options, Site};
 use log::{info, warn};
 
 use super::disk::RealDisk;
@@ -94,7 +94,13 @@ impl Store {
                 .clone()
                 .unwrap_or_default(),
             limits: own.limits,
-            cluster: None,
+            cluster: prepared.options.cluster.as_ref().map(|it| ClusterOptions {
+                name: it.name.clone().unwrap_or_default(),
+                tags: prepared.options.monitoring.tags.clone(),
+                unique_tag: own.unique_tag.clone(),
+                max_ha_assets: own.max_ha_assets,
+                has_resolver: prepared.options.resolver.is_some(),
+            }),
             site: Site {
                 server_name: prepared.options.server_name.clone().unwrap_or_default(),
                 run_id: RUN_ID.clone(),
@@ -105,7 +111,8 @@ impl Store {
     }
 }
 
-/// Creates and locks our directory. Only the temporary default gives way if it is in use.
+/// Creates and locks our directory. Only the temporary default of a single server gives way if it
+/// is in use.
 fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
     let first = options.directory();
     let mut root = first.clone();
@@ -125,6 +132,7 @@ fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
             Err(error)
                 if error.kind() == ErrorKind::ResourceBusy
                     && options.lasting_directory().is_none()
+                    && options.member.is_none()
                     && number < TEMPORARY_STORES_MAX =>
             {
                 number += 1

@@ -11,6 +11,7 @@ use std::{io, mem, thread};
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
+use gnatsd_logins::resolver::is_account_key;
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{
@@ -28,6 +29,7 @@ const DEPUTY_TIME: Nanos = 10_000_000;
 /// Starts the stream thread. The channel gets each new phase, and disconnects when the thread ends.
 pub(super) fn spawn(
     disk: &Arc<RealDisk>,
+    wanted_accounts: Sender<String>,
     options: Options,
     server_name: &str,
     shards: &[Handle<Control>],
@@ -46,6 +48,7 @@ pub(super) fn spawn(
     };
     let shard = shards[0].clone();
     let worker = Worker {
+        wanted_accounts,
         inputs,
         queries,
         connections,
@@ -102,6 +105,7 @@ fn handed_over_bytes(input: &Input) -> usize {
 }
 
 struct Worker {
+    wanted_accounts: Sender<String>,
     /// Input from shard 0, whose bytes `waiting` limits, and from the main thread.
     inputs: Receiver<Input>,
     /// Requests for reports, whose number the handle limits.
@@ -136,6 +140,11 @@ impl Worker {
             }
             if mem::replace(&mut phase, streams.phase()) != phase {
                 let _ = self.phases.send(phase);
+            }
+            while let Some(name) = output.wanted_accounts.pop() {
+                if is_account_key(&name) {
+                    let _ = self.wanted_accounts.try_send(name);
+                }
             }
             if phase == Phase::Stopped {
                 return;

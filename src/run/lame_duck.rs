@@ -75,6 +75,9 @@ impl Server {
             return;
         }
         info!("Entering lame duck mode, stop accepting new clients");
+        if let Some(jetstream) = &self.jetstream {
+            jetstream.leave();
+        }
         self.listeners
             .close(|kind| kind.has_clients() || kind == PortKind::Leaf);
         // A configuration that is being read must not replace the options below.

@@ -50,7 +50,7 @@ use gnatsd_host::text::{SyslogAddress, error_text, log_error_line};
 use gnatsd_shards::{Handle, Runtime};
 
 use crate::build_info;
-use crate::jetstream::JetStream;
+use crate::jetstream::{JetStream, Store};
 use crate::system::System;
 use crate::system::resolver::{NewAccounts, Resolver};
 use acceptors::Acceptors;
@@ -97,13 +97,15 @@ pub fn run(prepared: &Prepared, source: Arc<ConfigSource>, early_signals: &Early
     }
     let reloads = Reloads::new(source, log.clone());
     // Signals that arrive during the start are handled after it.
-    let server = signals::listen(early_signals)
+    let code = signals::listen(early_signals)
         .map_err(|e| format!("cannot listen for signals: {e}"))
-        .and_then(|signals| Server::start(prepared, signals, reloads));
-    let code = match server.and_then(|server| server.run(prepared, &log)) {
-        Ok(code) => code,
-        Err(text) => fail(&text),
-    };
+        .and_then(|signals| {
+            log_start(prepared);
+            let listeners = Listeners::open(prepared)?;
+            let (prepared, store) = streams::open_store(prepared)?;
+            Server::start(&prepared, listeners, signals, reloads)?.run(&prepared, store, &log)
+        })
+        .unwrap_or_else(|text| fail(&text));
     log.flush();
     code
 }
@@ -181,12 +183,11 @@ impl Server {
     /// Returns a fatal error message for the caller to log.
     fn start(
         prepared: &Prepared,
+        listeners: Listeners,
         signals: Receiver<Signal>,
         reloads: Reloads,
     ) -> Result<Server, String> {
         let (options, clock) = (&prepared.options, Clock::start());
-        log_start(prepared);
-        let listeners = Listeners::open(prepared)?;
         let (bound, shards) = (listeners.addresses(), ShardCounts::new(options));
         let key = KeyPair::for_server();
         let config = Arc::new(shard_config(prepared, key.public(), &bound, shards));
@@ -231,8 +232,8 @@ impl Server {
     }
 
     /// Loads the streams, opens the ports and serves. Returns the process exit code.
-    fn run(mut self, prepared: &Prepared, log: &Log) -> Result<u8, String> {
-        let Load::Done { wants_reload } = self.load_streams(prepared, log)? else {
+    fn run(mut self, prepared: &Prepared, store: Option<Store>, log: &Log) -> Result<u8, String> {
+        let Load::Done { wants_reload } = self.load_streams(prepared, store, log)? else {
             // No client has been served, and a recovery may end at any point.
             info!("Server Exiting..");
             return Ok(0);
@@ -273,6 +274,7 @@ impl Server {
     /// Handles signals until the server shuts down, and returns the process exit code.
     fn serve(mut self, log: &Log) -> u8 {
         let stream_phases = self.stream_phases();
+        let wanted_accounts = self.wanted_accounts();
         loop {
             let (changes, announced) = self.other_servers.channels();
             select! {
@@ -315,6 +317,11 @@ impl Server {
                     Ok(new) => self.set_accounts(new),
                     Err(_) => return fail(accounts::FAILED),
                 },
+                recv(wanted_accounts) -> name => {
+                    if let (Ok(name), Some(resolver)) = (name, &self.resolver) {
+                        resolver.suggest(&name);
+                    }
+                }
                 recv(self.health_thread.checked) -> _ => self.notify_new_status(),
                 recv(announced) -> _ => self.other_servers.finish_rollout(),
                 recv(changes) -> change => {

@@ -150,7 +150,7 @@ impl Reload {
     /// Performs all fallible steps of a reload without affecting the running server.
     fn read(source: &ConfigSource, log: &Log, in_use: &InUse) -> Result<Self, Vec<String>> {
         let current = &*in_use.options;
-        let prepared = source.read(&|name| env::var(name).ok())?;
+        let prepared = source.read(current, &|name| env::var(name).ok())?;
         let options = &prepared.options;
         let changes = gnatsd_config::changes(current, options)?;
         let log = log.prepare(&log_options(&prepared));

@@ -40,6 +40,7 @@ impl Server {
         self.listeners.close(PortKind::has_clients);
         drop(self.placement);
         if let Some(jetstream) = &self.jetstream {
+            jetstream.hand_over();
             jetstream.drain();
         }
         self.system.announce_shutdown();

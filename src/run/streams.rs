@@ -1,5 +1,6 @@
 //! Starts JetStream, and keeps the process responsive while it loads its streams.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, never, select, tick};
@@ -7,6 +8,7 @@ use gnatsd_config::Prepared;
 use gnatsd_core::port::PortKind;
 use gnatsd_host::logging::Log;
 use gnatsd_streams::interface::Phase;
+use log::error;
 
 use super::Server;
 use super::signals::Signal;
@@ -32,19 +34,48 @@ pub(super) enum Load {
     Interrupted,
 }
 
+/// Opens the store if JetStream is enabled, and returns it with the configuration for the shards. A
+/// member runs without streams if that fails, because its clients can use those of the others.
+///
+/// # Errors
+/// Returns a fatal error message for the caller to log.
+pub(super) fn open_store(
+    prepared: &Prepared,
+) -> Result<(Cow<'_, Prepared>, Option<Store>), String> {
+    match prepared
+        .options
+        .jetstream
+        .as_ref()
+        .map(Store::open)
+        .transpose()
+    {
+        Err(reason) if prepared.options.is_stream_member() => {
+            error!("{reason}");
+            let reduced = prepared.without_store().map_err(|all| all.join("; "))?;
+            Ok((Cow::Owned(reduced), None))
+        }
+        store => Ok((Cow::Borrowed(prepared), store?)),
+    }
+}
+
 impl Server {
     /// Starts JetStream if it is enabled, and waits until it serves its streams.
     ///
     /// # Errors
     /// Returns a fatal error message for the caller to log.
-    pub(super) fn load_streams(&mut self, prepared: &Prepared, log: &Log) -> Result<Load, String> {
+    pub(super) fn load_streams(
+        &mut self,
+        prepared: &Prepared,
+        store: Option<Store>,
+        log: &Log,
+    ) -> Result<Load, String> {
         let mut wants_reload = false;
-        let Some(options) = &prepared.options.jetstream else {
+        let Some(store) = store else {
             return Ok(Load::Done { wants_reload });
         };
         let name = &self.config.engine.info.server_name;
         let shards = self.runtime.handles();
-        let jetstream = JetStream::start(Store::open(options)?, prepared, name, shards)?;
+        let jetstream = JetStream::start(store, prepared, name, shards)?;
         self.monitor.health().watch_streams(jetstream.handle());
         self.jetstream = Some(jetstream);
         let (phases, notices) = (self.stream_phases(), tick(NOTICE_INTERVAL));
@@ -70,6 +101,13 @@ impl Server {
                 }
             }
         }
+    }
+
+    /// Returns the channel of [`JetStream::wanted_accounts`], or one that stays silent.
+    pub(super) fn wanted_accounts(&self) -> Receiver<String> {
+        self.jetstream
+            .as_ref()
+            .map_or_else(never, |it| it.wanted_accounts().clone())
     }
 
     /// Returns the channel of [`JetStream::phases`], or one that stays silent.

@@ -77,7 +77,7 @@ fn check_ports(options: &Options) -> Result<(), String> {
 /// Reads the configuration and its certificates again.
 fn reading_errors(options: &Options, source: &ConfigSource) -> Option<Vec<String>> {
     match options.config_file {
-        Some(_) => source.read(&|name| std::env::var(name).ok()).err(),
+        Some(_) => source.read(options, &|name| std::env::var(name).ok()).err(),
         None => Prepared::new(options.clone(), Vec::new()).err(),
     }
 }

@@ -169,9 +169,9 @@ impl Answers {
         reload_done: ReloadDone,
     ) -> Self {
         Answers {
-            pages,
             shards: shards.to_vec(),
-            envelopes: Envelopes::default(),
+            envelopes: Envelopes::new(pages.health()),
+            pages,
             counts: ConnectionCounts::default(),
             reloads,
             reload_done,
@@ -223,7 +223,9 @@ impl Answers {
         let account = name.and_then(|name| config.accounts.named(name.as_bytes()));
         match request.action {
             // Only the leader of `JetStream` answers this, and tools take the first answer.
-            Action::Page(..) if query.text("leader-only").is_some() && !config.info.jetstream => {
+            Action::Page(..)
+                if query.text("leader-only").is_some() && !self.pages.leads_streams() =>
+            {
                 Outcome::Silent
             }
             // To a page, an empty name would mean all accounts.
@@ -384,7 +386,11 @@ impl Answers {
 fn health(pages: &Pages, query: &Query) -> Value {
     match pages.check_health(query) {
         Ok(()) => json!({"status": "ok", "status_code": 200}),
-        Err(it) => json!({"status": it.status, "status_code": it.code, "error": it.error}),
+        Err(it) => {
+            let mut answer = json!(it);
+            answer["status_code"] = it.code.into();
+            answer
+        }
     }
 }
 

@@ -89,7 +89,7 @@ impl Worker {
             found: unbounded(),
             services: HashMap::new(),
             congested: HashSet::new(),
-            envelopes: Envelopes::default(),
+            envelopes: Envelopes::new(pages.health()),
         }
     }
 

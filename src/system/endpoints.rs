@@ -81,6 +81,8 @@ const JSZ: Action = Action::Page(
         Opt("offset", Number, "offset"),
         Opt("limit", Number, "limit"),
         Opt("leader_only", Flag("1"), "leader-only"),
+        Opt("raft", Flag("1"), "raft"),
+        Opt("stream_leader_only", Flag("1"), "stream-leader-only"),
     ],
 );
 const LEAFZ: Action = Action::Page(
@@ -103,6 +105,9 @@ impl Action {
             Action::AccountStreams => JSZ.options(),
             Action::Health => &[
                 Opt("js-enabled-only", Flag("1"), "js-enabled-only"),
+                Opt("js-server-only", Flag("1"), "js-server-only"),
+                Opt("js-meta-only", Flag("1"), "js-meta-only"),
+                Opt("details", Flag("1"), "details"),
                 Opt("account", Text, "account"),
                 Opt("stream", Text, "stream"),
                 Opt("consumer", Text, "consumer"),

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::options::Identity;
-use crate::monitor::ActiveConfig;
+use crate::monitor::{ActiveConfig, Health};
 
 /// Start of the `type` of an event.
 const EVENT_TYPE: &str = "io.nats.server.advisory.v1.";
@@ -67,8 +68,8 @@ pub(super) fn to_json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Creates messages, and numbers them.
-#[derive(Debug, Default)]
 pub(super) struct Envelopes {
+    health: Arc<Health>,
     /// Number of messages so far.
     seq: u64,
     /// Random key from which the ids of events are derived.
@@ -76,21 +77,30 @@ pub(super) struct Envelopes {
 }
 
 impl Envelopes {
+    pub(super) fn new(health: &Arc<Health>) -> Self {
+        Envelopes {
+            health: Arc::clone(health),
+            seq: 0,
+            ids: RandomState::new(),
+        }
+    }
+
     /// Returns the description of the server for the next message.
     pub(super) fn server<'a>(&mut self, config: &'a ActiveConfig) -> Server<'a> {
         let identity = identity(config);
+        let jetstream = self.health.announces_streams();
         self.seq += 1;
         Server {
             name: identity.name,
             host: identity.host,
             id: &config.info.server_id,
             cluster: identity.cluster,
-            domain: identity.domain,
+            domain: if jetstream { identity.domain } else { "" },
             ver: &config.info.version,
             tags: identity.tags,
             metadata: &config.options.monitoring.metadata,
-            jetstream: config.info.jetstream,
-            flags: config.info.jetstream.into(),
+            jetstream,
+            flags: jetstream.into(),
             seq: self.seq,
             time: Timestamp::now().to_string(),
         }

@@ -223,12 +223,16 @@ pub struct ConfigSource {
 
 impl ConfigSource {
     /// Reloads the configuration file and prepares the new options. As at startup, flags override
-    /// the file.
+    /// the file. The server runs with the options in `current`.
     ///
     /// # Errors
     ///
     /// Returns one message per error.
-    pub fn read(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Prepared, Vec<String>> {
+    pub fn read(
+        &self,
+        current: &Options,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Prepared, Vec<String>> {
         let Some(path) = &self.path else {
             let text = "Can only reload config when a file is provided using -c or --config";
             return Err(vec![text.to_owned()]);
@@ -237,10 +241,13 @@ impl ConfigSource {
         if path.metadata().is_ok_and(|file| !file.is_file()) {
             return Err(vec![format!("{} is not a regular file", path.display())]);
         }
-        let resolved = resolve(&self.given, Some(path), env).map_err(|error| match error {
+        let mut resolved = resolve(&self.given, Some(path), env).map_err(|error| match error {
             FinishError::Flag(error) => vec![error],
             FinishError::File(errors) => errors.iter().map(ToString::to_string).collect(),
         })?;
+        resolved
+            .warnings
+            .extend(resolved.options.defer_stream_changes(current));
         let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
         let prepared = Prepared::after(&accounts, resolved.options, resolved.warnings)?;
         *accounts = Arc::clone(&prepared.accounts);
@@ -373,7 +380,9 @@ fn tested_reload(
         Err(FinishError::File(errors)) => return file_error(&errors),
     };
     old.forget_secrets();
-    match changes(&old, &new.options) {
+    let mut new = Options::clone(&new.options);
+    let deferred = Vec::from_iter(new.defer_stream_changes(&old));
+    match changes(&old, &new).map(|lines| [lines, deferred].concat()) {
         Ok(lines) if lines.is_empty() => print(format!("{program}: a reload changes nothing\n")),
         Ok(lines) => print(lines.iter().map(|line| format!("{line}\n")).collect()),
         Err(errors) => file_error(&errors),

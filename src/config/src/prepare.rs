@@ -16,7 +16,7 @@ use gnatsd_host::system_memory;
 use gnatsd_host::text::{SyslogAddress, log_error_line};
 
 use super::ports::PortSettings;
-use super::settings::Options;
+use super::settings::{Options, UnservedStreams};
 
 /// Server options that are ready for use, with certificates loaded and authenticators built.
 #[derive(Clone, Debug)]
@@ -74,6 +74,21 @@ impl Prepared {
             accounts,
             digest: String::new(),
             warnings,
+        })
+    }
+
+    /// Returns the configuration of a member that cannot open its store, and runs without streams.
+    ///
+    /// # Errors
+    ///
+    /// Returns one message per error.
+    pub fn without_store(&self) -> Result<Prepared, Vec<String>> {
+        let mut options = Options::clone(&self.options);
+        options.disable_streams(UnservedStreams::NoStore);
+        Ok(Prepared {
+            accounts: compile_accounts(&options, &self.accounts)?,
+            options: Arc::new(options),
+            ..self.clone()
         })
     }
 

@@ -188,6 +188,58 @@ with_defaults! {
 }
 
 impl Options {
+    /// Returns whether the server stores streams in a cluster.
+    pub fn is_stream_member(&self) -> bool {
+        self.jetstream.is_some() && self.cluster.is_some()
+    }
+
+    pub(crate) fn enable_streams(&mut self, jetstream: JetStreamOptions) {
+        // The requests of all accounts reach the streams through the system account.
+        let accounts = Arc::make_mut(&mut self.accounts);
+        if accounts.system.is_none() {
+            accounts.system = Some(DEFAULT_SYSTEM_ACCOUNT.into());
+            accounts.is_system_hidden = true;
+        }
+        self.jetstream = Some(jetstream);
+    }
+
+    pub(crate) fn disable_streams(&mut self, reason: UnservedStreams) {
+        let accounts = Arc::make_mut(&mut self.accounts);
+        if std::mem::take(&mut accounts.is_system_hidden) {
+            accounts.system = None;
+        }
+        self.jetstream = None;
+        self.unserved_streams = Some(reason);
+    }
+
+    /// Leaves the changes to the next start that a server in a cluster cannot make to its streams
+    /// while it runs with `current`. Returns a warning if there is such a change.
+    pub(crate) fn defer_stream_changes(&mut self, current: &Options) -> Option<String> {
+        current.cluster.as_ref()?;
+        let change = match (&current.jetstream, &mut self.jetstream) {
+            (None, Some(_)) => {
+                self.disable_streams(match current.unserved_streams {
+                    Some(UnservedStreams::NoStore) => UnservedStreams::NoStore,
+                    _ => UnservedStreams::NeedsRestart,
+                });
+                "stays off"
+            }
+            (Some(old), None) if self.unserved_streams.is_none() => {
+                self.enable_streams(JetStreamOptions {
+                    ends_at_restart: true,
+                    ..old.clone()
+                });
+                "stays on"
+            }
+            (Some(old), Some(new)) if old.directory() != new.directory() => {
+                new.store_dir.clone_from(&old.store_dir);
+                "keeps its store_dir"
+            }
+            _ => return None,
+        };
+        Some(format!("JetStream {change} until the server is restarted"))
+    }
+
     /// Returns the address of a port, or `None` if the server has no port of this kind.
     pub fn address(&self, kind: PortKind) -> Option<PortAddress<'_>> {
         let (host, port, advertise) = match kind {

@@ -79,15 +79,11 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "jetstream_in_cluster",
         gravity: Gravity::Down,
         title: "JetStream is enabled, but a member of a cluster stores no streams",
-        remedy: "Remove the cluster block to store them here. If nats-server members store them, \
+        remedy: "To store them here, set server_name, cluster.name and routes, or remove the \
+                 cluster block, and restart. If nats-server members store them, \
                  set \"enabled: false\" in the jetstream block, and leave out -js.",
         alert: Some(("GnatsdJetStreamInCluster", "0m")),
-        find: |facts, found| {
-            found.add_if(
-                facts.config.options.unserved_streams == Some(UnservedStreams::InCluster),
-                "JetStream is enabled, but a member of a cluster stores no streams, so /healthz fails.",
-            );
-        },
+        find: member_without_streams,
         ..Kind::NEW
     },
     Kind {
@@ -114,6 +110,11 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         find: |facts, found| {
             let text = "The store cannot be read, and no stream is served, so /healthz fails.";
             found.add_if(facts.report.is_store_unreadable, text);
+            found.add_if(
+                facts.config.options.unserved_streams == Some(UnservedStreams::NoStore),
+                "This member runs without streams, because it needs a writable store_dir that no \
+                 other server uses.",
+            );
         },
         ..Kind::NEW
     },
@@ -130,6 +131,57 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         ..Kind::NEW
     },
     Kind {
+        name: "cluster_conflict",
+        gravity: Gravity::CatalogueDown,
+        title: "the settings or stores of members conflict",
+        remedy: "Give each member its own server_name and store, and all the same domain. Then \
+                 restart those that you have changed.",
+        section: "routes",
+        log_after: Duration::ZERO,
+        alert: Some(("GnatsdClusterConflict", "1m")),
+        find: |facts, found| {
+            for conflict in &facts.cluster.conflicts {
+                found.add(
+                    conflict,
+                    sentence("There is a conflict in the cluster", conflict),
+                );
+            }
+        },
+    },
+    Kind {
+        name: "cluster_founding",
+        gravity: Gravity::CatalogueDown,
+        title: "the cluster is not founded yet",
+        remedy: "Start all servers in routes, at least two of them with JetStream, or correct \
+                 the routes.",
+        section: "routes",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdClusterFounding", "5m")),
+        find: |facts, found| {
+            if let Some(reason) = &facts.cluster.founding {
+                found.add("", sentence("The cluster is not founded yet", reason));
+            }
+        },
+    },
+    Kind {
+        name: "catalogue_unavailable",
+        gravity: Gravity::CatalogueDown,
+        title: "the catalogue of streams has no leader or is not current",
+        remedy: "Start a majority of the members with their stores, and check their routes and \
+                 disks.",
+        section: "routes",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdCatalogueUnavailable", "1m")),
+        find: |facts, found| {
+            if let Some(reason) = &facts.cluster.catalogue {
+                found.add(
+                    "",
+                    sentence("The catalogue of streams is not ready", reason),
+                );
+            }
+        },
+    },
+    Kind {
         name: "streams_failed",
         gravity: Gravity::StreamDown,
         title: "a stream is offline or refuses changes",
@@ -139,6 +191,32 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         alert: Some(("GnatsdStreamFailed", "1m")),
         find: |facts, found| add_streams(facts, &facts.report.failures, "has failed", found),
         ..Kind::NEW
+    },
+    Kind {
+        name: "stream_leaderless",
+        gravity: Gravity::StreamDown,
+        title: "a stream has no leader",
+        remedy: "Start a majority of the members that hold it, and check their routes and \
+                 disks.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdStreamLeaderless", "1m")),
+        find: |facts, found| {
+            add_streams(facts, &facts.cluster.leaderless, "has no leader", found);
+        },
+    },
+    Kind {
+        name: "replica_behind",
+        gravity: Gravity::StreamDown,
+        title: "a replica on this member is not current",
+        remedy: "Stop no other member until it has caught up. If it makes no progress, check \
+                 the disk and the routes.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdReplicaBehind", "10m")),
+        find: |facts, found| {
+            add_streams(facts, &facts.cluster.behind, "is not current here", found);
+        },
     },
     Kind {
         name: "resolver_silent",
@@ -269,6 +347,35 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         alert: Some(("GnatsdCertificateExpired", "0m")),
         find: |facts, found| add_certificates(facts, |left| left <= 0, "has expired", found),
         ..Kind::NEW
+    },
+    Kind {
+        name: "replica_missing",
+        gravity: Gravity::Warning,
+        title: "a stream lacks a replica on another member",
+        remedy: "Start or repair that member before you stop another one.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdReplicaMissing", "5m")),
+        find: |facts, found| {
+            add_streams(facts, &facts.cluster.degraded, "lacks a replica", found);
+        },
+    },
+    Kind {
+        name: "stray_directory",
+        gravity: Gravity::Warning,
+        title: "the store has a directory that the cluster does not use",
+        remedy: "The files are kept. Move them out of the store while the server is stopped.",
+        section: "streams",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdStrayDirectory", "5m")),
+        find: |facts, found| {
+            for name in &facts.cluster.strays {
+                found.add(
+                    name,
+                    sentence("No stream of this member owns a directory", name),
+                );
+            }
+        },
     },
     Kind {
         name: "account_unserved",
@@ -501,6 +608,23 @@ pub(in crate::monitor) fn unexplained_routes(membership: &Membership) -> Vec<&Do
         .collect()
 }
 
+fn member_without_streams(facts: &Facts<'_>, found: &mut Found) {
+    let options = &facts.config.options;
+    let has_routes = options.cluster.iter().any(|it| !it.routes.is_empty());
+    let reason = match (options.unserved_streams, &facts.report.cluster) {
+        _ if options.jetstream.iter().any(|it| it.ends_at_restart) => return,
+        (Some(UnservedStreams::Nameless(key)), _) => &format!("it lacks {key}"),
+        (Some(UnservedStreams::NeedsRestart), _) => "it has started without them",
+        (_, Some(it)) if it.is_guest => "a connected nats-server has JetStream",
+        (_, Some(it)) if !it.has_company && !has_routes => "it has no routes, and is alone",
+        _ => return,
+    };
+    found.add(
+        "",
+        sentence("This member stores no streams, so /healthz fails", reason),
+    );
+}
+
 fn missing_members(facts: &Facts<'_>, found: &mut Found) {
     for member in &facts.shards.membership.members {
         let what = match member.state {
@@ -719,6 +843,10 @@ fn account_name(facts: &Facts<'_>, name: &str) -> String {
 /// Returns whether at least [`LIMIT_PERCENT`] of a limit are in use.
 fn is_near(used: u64, max: u64) -> bool {
     used > 0 && u128::from(used) * 100 >= u128::from(max) * u128::from(LIMIT_PERCENT)
+}
+
+fn sentence(start: &str, reason: &str) -> String {
+    start.to_owned() + &sentence_end(Some(reason))
 }
 
 /// Returns the end of a sentence, with the error behind a colon if there is one.

@@ -8,7 +8,7 @@ use gnatsd_core::engine::snapshot::{Drops, RemoteSnapshot};
 use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
 use gnatsd_logins::resolver::Facts as ResolverFacts;
-use gnatsd_streams::interface::Report;
+use gnatsd_streams::interface::{ClusterReport, Report};
 
 use crate::jetstream::StreamsHandle;
 use crate::monitor::ActiveConfig;
@@ -34,6 +34,8 @@ pub(super) struct Facts<'a> {
     pub(super) shards: &'a ShardFacts,
     /// The last answer of the stream thread. It is empty until the streams are loaded.
     pub(super) report: &'a Report,
+    /// The state of a member. It is empty for a single server, and beside nats-servers.
+    pub(super) cluster: &'a ClusterReport,
     /// Whether the streams have answered since they were loaded.
     pub(super) has_report: bool,
     /// Messages that the stream thread has refused.

@@ -21,6 +21,8 @@ pub(in crate::monitor) enum Gravity {
     Critical,
     /// A stream does not work. `/healthz` fails without parameters, and the log has an error.
     StreamDown,
+    /// A member has no working catalogue. `/healthz?js-meta-only=true` fails.
+    CatalogueDown,
     /// The server takes no clients yet. `/healthz?js-server-only=true` fails.
     NotReady,
     /// The server does not do its job. `/healthz?js-enabled-only=true` fails.
@@ -104,7 +106,7 @@ pub(in crate::monitor) struct Cause {
 
 impl Cause {
     /// Returns the text and the remedy on one line, without control characters.
-    pub(super) fn line(&self) -> String {
+    pub(in crate::monitor) fn line(&self) -> String {
         format!("{} {}", Printable(self.text.as_bytes()), self.kind.remedy)
     }
 }

@@ -11,7 +11,7 @@
 //! - `facts.rs` has what the parts report, and `probes.rs` finds a part that has stopped answering.
 //! - `cause_log.rs` logs the changes. `alerts.rs` writes the rules for Prometheus.
 //!
-//! Only [`Health::check`] and [`Health::observe`] wait for other threads. All other methods use the
+//! Only [`Health::check`] and the methods that observe wait for other threads. All others use the
 //! last answers, so they also work while a thread hangs.
 
 #[cfg(test)]
@@ -21,6 +21,8 @@ mod causes;
 mod facts;
 mod kind;
 mod probes;
+#[cfg(test)]
+mod tests;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,7 +32,7 @@ use gnatsd_edge::shard::clock::Clock;
 use gnatsd_edge::shard::control::ShardReport;
 use gnatsd_host::published::Published;
 use gnatsd_logins::resolver::Facts as ResolverFacts;
-use gnatsd_streams::interface::{Report, ReportRequest};
+use gnatsd_streams::interface::{ClusterReport, Report, ReportRequest};
 
 use super::ActiveConfig;
 use super::shards::{ShardQueries, ShardUnavailable, sum};
@@ -141,6 +143,18 @@ impl Health {
         self.streams.get().map(|streams| &**streams)
     }
 
+    /// Returns whether the system account presents this server as one with JetStream. A member
+    /// waits for its own cluster, because nats-servers would count it for their majority.
+    pub fn announces_streams(&self) -> bool {
+        let config = self.config.read();
+        if !config.options.is_stream_member() {
+            return config.info.jetstream;
+        }
+        let answers = self.answers();
+        let cluster = answers.report.as_ref().and_then(|it| it.cluster.as_ref());
+        cluster.is_some_and(|it| !it.is_guest && it.founding.is_none())
+    }
+
     /// Returns the streams, unless their thread still owes the answer to a probe.
     pub(super) fn answering_streams(&self) -> Option<&StreamsHandle> {
         self.streams()
@@ -167,6 +181,9 @@ impl Health {
         let is_stopping = self.is_stopping.load(Relaxed);
         let answers = &mut *self.answers();
         let empty = Report::default();
+        let report = answers.report.as_ref().unwrap_or(&empty);
+        let no_cluster = ClusterReport::default();
+        let cluster = report.cluster.as_ref().filter(|it| !it.is_guest);
         // The threads of a server that stops have ended on purpose.
         let facts = Facts {
             now,
@@ -178,7 +195,8 @@ impl Health {
             are_streams_silent: answers.stream_probes.silent(now).is_some() && !is_stopping,
             streams: self.streams(),
             shards: &answers.shards,
-            report: answers.report.as_ref().unwrap_or(&empty),
+            report,
+            cluster: cluster.unwrap_or(&no_cluster),
             has_report: answers.report.is_some(),
             refused: answers.refused,
         };
@@ -195,10 +213,16 @@ impl Health {
                 .shard_probes
                 .send(self.clock.now(), || self.shards.probe());
         }
+        self.observe_streams();
+    }
+
+    /// Renews the answer of the stream thread. Returns whether there is a new one.
+    pub(super) fn observe_streams(&self) -> bool {
         let Some(streams) = self.answering_streams().filter(|it| !it.is_loading()) else {
-            return;
+            return false;
         };
         let report = streams.report(&ReportRequest::default());
+        let has_answered = report.is_some();
         let now = self.clock.now();
         let answers = &mut *self.answers();
         match report {
@@ -214,6 +238,7 @@ impl Health {
             }
             None => answers.stream_probes.send(now, || vec![streams.probe()]),
         }
+        has_answered
     }
 
     fn observe_shards(&self) -> Result<(), ShardUnavailable> {

@@ -3,11 +3,12 @@
 
 use gnatsd_streams::interface::ReportRequest;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::jsz::name_in;
 use super::{Content, PageError, Pages, Request};
 use crate::jetstream::StreamsHandle;
-use crate::monitor::health::Gravity;
+use crate::monitor::health::{Cause, Gravity};
 use crate::monitor::query::Query;
 
 /// Content of the page if a check has failed, in the format of nats-server 2.x.
@@ -20,6 +21,9 @@ pub struct Unhealthy {
     pub code: u16,
     /// Reason for people.
     pub error: String,
+    /// All reasons, if the request asks for `details`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<Value>,
 }
 
 fn fail<T>(code: u16, error: impl Into<String>) -> Result<T, Unhealthy> {
@@ -28,6 +32,7 @@ fn fail<T>(code: u16, error: impl Into<String>) -> Result<T, Unhealthy> {
         status,
         code,
         error: error.into(),
+        errors: Vec::new(),
     })
 }
 
@@ -42,28 +47,62 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     }
 }
 
-/// Makes the checks that the parameters select.
-pub(super) fn check(pages: &Pages, query: &Query) -> Result<(), Unhealthy> {
+/// Returns the least gravity that fails the probe with these parameters.
+fn least_gravity(query: &Query) -> Gravity {
     let is_set = |name| query.boolean(name).unwrap_or_default();
-    let is_named = query.text("account").is_some();
-    let least = if is_set("js-enabled-only") || is_set("js-enabled") {
+    if is_set("js-enabled-only") || is_set("js-enabled") {
         Gravity::Down
-    } else if is_set("js-server-only") || is_set("js-meta-only") || is_named {
+    } else if is_set("js-server-only") {
         Gravity::NotReady
+    } else if is_set("js-meta-only") || query.text("account").is_some() {
+        Gravity::CatalogueDown
     } else {
         Gravity::StreamDown
+    }
+}
+
+/// Returns whether the probe waits for a new report. With an old one, a rolling restart could stop
+/// the next member too early.
+pub(super) fn needs_report(pages: &Pages, query: &Query) -> bool {
+    pages.config().options.is_stream_member()
+        && least_gravity(query) < Gravity::NotReady
+        && pages.health.is_alive()
+}
+
+/// Makes the checks that the parameters select.
+pub(super) fn check(pages: &Pages, query: &Query) -> Result<(), Unhealthy> {
+    let config = pages.config();
+    let least = least_gravity(query);
+    let is_stale = needs_report(pages, query) && !pages.health.observe_streams();
+    let causes = pages.health.causes_from(least);
+    let with_details = query.boolean("details").unwrap_or_default();
+    let describe = |cause: &Cause| {
+        let kind = cause.kind;
+        let is_of_member = config.options.is_stream_member() && kind.gravity < Gravity::NotReady;
+        match kind.remedy {
+            "" => kind.title.to_owned(),
+            // The text of a cause has names, which a login keeps from strangers.
+            _ if config.login.is_none() && (with_details || is_of_member) => cause.line(),
+            remedy => format!("{}. {remedy}", kind.title),
+        }
     };
-    // The text of a cause has names, which strangers must not find out.
-    if let Some(kind) = pages.health.causes_from(least).first().map(|it| it.kind) {
-        return match kind.remedy {
-            "" => fail(503, kind.title),
-            remedy => fail(503, format!("{}. {remedy}", kind.title)),
-        };
-    }
-    match pages.health.streams() {
-        Some(streams) if least < Gravity::Down => check_named(streams, query),
+    let mut result = match (causes.first(), pages.health.streams()) {
+        (Some(cause), _) => fail(503, describe(cause)),
+        _ if is_stale => fail(503, "JetStream does not respond"),
+        (_, Some(streams)) if least < Gravity::Down => check_named(streams, query),
         _ => Ok(()),
+    };
+    if with_details && let Err(failure) = &mut result {
+        let kind = if failure.code == 400 {
+            "BAD_REQUEST"
+        } else {
+            "JETSTREAM"
+        };
+        let others = causes.iter().skip(1).map(describe);
+        let all = std::iter::once(failure.error.clone()).chain(others);
+        failure.errors = all.map(|it| json!({"type": kind, "error": it})).collect();
     }
+    result
 }
 
 /// Checks the account, stream or consumer that the parameters name, if any.
@@ -90,7 +129,7 @@ fn check_named(streams: &StreamsHandle, query: &Query) -> Result<(), Unhealthy> 
         return fail(404, "JetStream account not found");
     };
     for stream in &account.streams {
-        if let Some(failure) = &stream.failure {
+        if let Some(failure) = stream.failure.as_ref().or(stream.lag.as_ref()) {
             return fail(
                 503,
                 format!("JetStream stream {:?}: {failure}", stream.name),

@@ -32,6 +32,13 @@ struct ApiStats {
 }
 
 impl Stats {
+    fn of_server(report: &Report) -> Self {
+        Stats {
+            ha_assets: report.cluster.as_ref().map_or(0, |it| it.groups),
+            ..Stats::new(&report.usage, report.account_count)
+        }
+    }
+
     fn new(usage: &Usage, accounts: usize) -> Self {
         Stats {
             memory: usage.memory,
@@ -65,6 +72,8 @@ struct Jsz<'a> {
     consumers: u64,
     messages: u64,
     bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    meta_cluster: Option<Value>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     account_details: Vec<AccountDetail>,
     total: usize,
@@ -80,8 +89,26 @@ struct AccountDetail {
     stream_detail: Vec<Value>,
 }
 
+/// What a request wants to know of the listed streams.
+#[derive(Clone, Copy)]
+struct Details {
+    with_config: bool,
+    with_groups: bool,
+    with_followers: bool,
+}
+
+impl Details {
+    fn new(query: &Query) -> Result<Self, InvalidParameter> {
+        Ok(Details {
+            with_config: query.boolean("config")?,
+            with_groups: query.boolean("raft")?,
+            with_followers: !query.boolean("stream-leader-only")?,
+        })
+    }
+}
+
 impl AccountDetail {
-    fn new(account: AccountReport, request: &Request<'_>, with_config: bool) -> Self {
+    fn new(account: AccountReport, request: &Request<'_>, details: Details) -> Self {
         let leader = &request.config.info.server_name;
         let streams = account.streams.into_iter();
         AccountDetail {
@@ -94,16 +121,32 @@ impl AccountDetail {
                 ..Stats::new(&account.usage, 0)
             },
             stream_detail: streams
-                .map(|it| stream_detail(it, leader, with_config))
+                .filter(|it| details.with_followers || !it.is_follower)
+                .map(|it| stream_detail(it, leader, details))
                 .collect(),
         }
     }
 }
 
 /// Describes a stream. As in nats-server, a single server names itself as the `leader`.
-fn stream_detail(mut stream: StreamReport, leader: &str, with_config: bool) -> Value {
-    let mut detail =
-        json!({"name": stream.name, "error": stream.failure, "cluster": {"leader": leader}});
+fn stream_detail(mut stream: StreamReport, leader: &str, details: Details) -> Value {
+    let with_config = details.with_config;
+    let group = &stream.group;
+    let cluster = match stream.info["cluster"].take() {
+        Value::Null if stream.is_follower => json!({}),
+        Value::Null => json!({"leader": leader}),
+        cluster => cluster,
+    };
+    let mut detail = json!({"name": stream.name, "error": stream.failure, "cluster": cluster});
+    if details.with_groups && !group.is_empty() {
+        // Consumers are in the group of their stream, but tools tell them apart by this id.
+        let names = stream.consumers.iter().flatten().map(|it| &it.name);
+        let groups = names.map(|it| json!({"name": it, "raft_group": format!("{group}.{it}")}));
+        detail["consumer_raft_groups"] = Some(Vec::from_iter(groups))
+            .filter(|all| !all.is_empty())
+            .into();
+        detail["stream_raft_group"] = json!(group);
+    }
     for key in ["created", "state", "mirror", "sources"]
         .into_iter()
         .chain(with_config.then_some("config"))
@@ -118,6 +161,16 @@ fn stream_detail(mut stream: StreamReport, leader: &str, with_config: bool) -> V
     }
     detail["consumer_detail"] = Some(infos).filter(|all| !all.is_empty()).into();
     without_nulls(detail)
+}
+
+/// Returns the state of the catalogue, if the server is a member.
+fn meta(report: &Report) -> Option<Value> {
+    Some(report.cluster.as_ref()?.meta.clone()).filter(Value::is_object)
+}
+
+/// Returns whether the server leaves JetStream to nats-servers.
+fn is_guest(report: &Report) -> bool {
+    report.cluster.as_ref().is_some_and(|it| it.is_guest)
 }
 
 fn without_nulls(mut object: Value) -> Value {
@@ -140,6 +193,7 @@ fn config(streams: &StreamsHandle) -> Value {
         "sync_interval": interval,
         "sync_always": interval.is_none(),
         "domain": Some(&options.domain).filter(|domain| !domain.is_empty()),
+        "unique_tag": options.cluster.as_ref().map(|it| &it.unique_tag).filter(|it| !it.is_empty()),
         "strict": options.is_strict,
     }))
 }
@@ -150,6 +204,7 @@ fn limits(streams: &StreamsHandle) -> Value {
     without_nulls(json!({
         "max_request_batch": limits.max_request_batch,
         "max_ack_pending": limits.max_ack_pending,
+        "max_ha_assets": streams.options().cluster.as_ref().and_then(|it| it.max_ha_assets),
         "max_duplicate_window": limits.duplicate_window,
         "default_max_consumers": limits.default_max_consumers,
         "max_batch_inflight_per_stream": batch.map(|it| it.max_inflight_per_stream),
@@ -166,10 +221,15 @@ pub(super) fn summary(pages: &Pages) -> Map<String, Value> {
         return Map::new();
     };
     let report = streams.report(&ReportRequest::default());
-    let stats = report.map(|it| ("stats", json!(Stats::new(&it.usage, it.account_count))));
+    if report.as_ref().is_some_and(is_guest) {
+        return Map::new();
+    }
+    let meta = report.as_ref().and_then(meta).map(|it| ("meta", it));
+    let stats = report.map(|it| ("stats", json!(Stats::of_server(&it))));
     let fields = [("config", config(streams)), ("limits", limits(streams))]
         .into_iter()
-        .chain(stats);
+        .chain(stats)
+        .chain(meta);
     fields.map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
@@ -204,19 +264,22 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     let (query, streams) = (request.query, request.pages.health.streams());
     let (with_accounts, selection) = (query.boolean("accounts")?, selection(query)?);
     query.boolean("direct-consumers")?;
-    let (with_config, window) = (query.boolean("config")?, query.window()?);
-    let is_only_for_leader = query.boolean("leader-only")?;
-    query.boolean("raft")?;
-    query.boolean("stream-leader-only")?;
+    let (details, window) = (Details::new(query)?, query.window()?);
+    if query.boolean("leader-only")? && !request.pages.leads_streams() {
+        return Err(InvalidParameter(b"filtered response: not leader".to_vec()).into());
+    }
     let report = match streams {
         Some(streams) => streams
             .report(&selection)
             .ok_or(PageError::StreamsUnavailable)?,
-        None if is_only_for_leader => {
-            return Err(InvalidParameter(b"filtered response: not leader".to_vec()).into());
-        }
         None => Report::default(),
     };
+    let (streams, report) = match is_guest(&report) {
+        true => (None, Report::default()),
+        false => (streams, report),
+    };
+    let stats = streams.map_or_else(Stats::default, |_| Stats::of_server(&report));
+    let meta_cluster = meta(&report);
     let listed = match selection.account {
         Some(_) => 0..1,
         None if with_accounts || selection.with_streams => window.start()..window.end(),
@@ -231,7 +294,8 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
             .skip(listed.start),
     );
     request.json(&Jsz {
-        stats: streams.map_or_else(Stats::default, |_| Stats::new(&usage, report.account_count)),
+        stats,
+        meta_cluster,
         server_id: &request.config.info.server_id,
         now: request.now(),
         disabled: streams.is_none(),
@@ -242,7 +306,7 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
         messages: usage.messages,
         bytes: usage.memory + usage.storage,
         account_details: accounts
-            .map(|it| AccountDetail::new(it, request, with_config))
+            .map(|it| AccountDetail::new(it, request, details))
             .collect(),
         total: report.account_count,
     })
@@ -262,6 +326,38 @@ pub(super) fn account(request: &Request<'_>) -> Result<Content, PageError> {
     request.json(&AccountDetail::new(
         account,
         request,
-        request.query.boolean("config")?,
+        Details::new(request.query)?,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use gnatsd_streams::interface::ConsumerReport;
+
+    use super::*;
+
+    #[test]
+    fn follower_names_its_leader_and_an_id_for_each_consumer() {
+        let consumer = |name: &str| ConsumerReport {
+            name: name.into(),
+            info: json!({}),
+            ..ConsumerReport::default()
+        };
+        let stream = StreamReport {
+            info: json!({"cluster": {"leader": "n2"}}),
+            consumers: Some(["a", "b"].map(consumer).into()),
+            group: "G".into(),
+            is_follower: true,
+            ..StreamReport::default()
+        };
+        let detail = stream_detail(
+            stream,
+            "n1",
+            Details::new(&Query::parse(b"raft=1")).unwrap(),
+        );
+        assert_eq!(detail["cluster"]["leader"], "n2");
+        assert_eq!(detail["consumer_detail"][1]["cluster"]["leader"], "n2");
+        assert_eq!(detail["stream_raft_group"], "G");
+        assert_eq!(detail["consumer_raft_groups"][1]["raft_group"], "G.b");
+    }
 }

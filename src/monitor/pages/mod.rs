@@ -354,6 +354,9 @@ impl Pages {
 
     /// Returns the work that [`create`](Self::create) needs for these arguments.
     pub(super) fn effort_for(&self, path: &[u8], query: &Query) -> Effort {
+        if path == b"/healthz" && healthz::needs_report(self, query) {
+            return Effort::Query;
+        }
         let page = self.table.iter().find(|page| page.has_path(path));
         page.map_or(Effort::None, |page| (page.effort)(query))
     }

@@ -57,6 +57,14 @@ impl Pages {
         Ok(self.run(&Query::default(), make)?.body)
     }
 
+    /// Returns whether this is a single server with streams, or the leader of the catalogue.
+    pub fn leads_streams(&self) -> bool {
+        self.health.streams().is_some_and(|streams| {
+            let cluster = || streams.report(&Default::default())?.cluster;
+            streams.options().cluster.is_none() || cluster().is_some_and(|it| it.is_leader)
+        })
+    }
+
     /// Returns the result of `/healthz`.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ pub(super) fn streams(report: &Report) -> Vec<(&str, &StreamReport)> {
         let is_behind = stream.origins.iter().any(|it| it.lag > 0);
         let trouble = [
             stream.failure.is_some(),
+            stream.lag.is_some(),
             stream.has_lost,
             has_origin_error,
             is_behind,

@@ -94,7 +94,7 @@ impl Resolver {
     }
 
     /// Loads an account now, or when its JWT arrives.
-    pub(super) fn suggest(&self, name: &str) {
+    pub fn suggest(&self, name: &str) {
         if is_account_key(name) {
             let _ = self.hints.try_send(Input::Announced(name.into()));
         }

@@ -231,7 +231,7 @@ impl Worker {
             link,
             received: VecDeque::new(),
             reload: None,
-            envelopes: Envelopes::default(),
+            envelopes: Envelopes::new(pages.health()),
             log: LimitedLog::default(),
         })
     }

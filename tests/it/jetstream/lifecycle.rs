@@ -3,7 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use gnatsd_support::{TIMEOUT, both_drivers, on_shards};
+use gnatsd_support::cluster::{cluster_conf, member};
+use gnatsd_support::{TIMEOUT, both_drivers, on_shards, wait_until};
 use rustix::process::Signal;
 
 use super::*;
@@ -222,4 +223,48 @@ fn streams_follow_a_renamed_account() {
     assert_eq!(try_stream(&mut login(&server, "b"), "S"), Value::Null);
     server.kill();
     rename("A=B", 1, "already has a stream 'S'");
+}
+
+#[test]
+fn member_with_a_locked_store_runs_without_streams_also_after_a_reload() {
+    let conf = "server_name: a, no_sys_acc: true, cluster { name: C, listen: '127.0.0.1:-1' }";
+    let store = Store::new();
+    let mut owner = store.server(Driver::Epoll).conf(conf).start();
+    assert_eq!(login(&owner, "").info()["jetstream"], true);
+    let server = store.server(Driver::Epoll).monitor().conf(conf).start();
+    server.wait_log("Can't start JetStream", TIMEOUT);
+    owner.signal(Signal::TERM);
+    assert_eq!(owner.wait_exit(TIMEOUT), Some(0));
+    for _ in 0..2 {
+        assert_ne!(login(&server, "").info()["jetstream"], true);
+        let health = server.http("/healthz");
+        assert_eq!(health.status, 503);
+        assert!(health.text().contains("Repair the store directory"));
+        assert!(reload(&server, conf).contains("JetStream stays off"));
+    }
+}
+
+#[test]
+fn hidden_system_account_carries_the_api_across_routes() {
+    let stores = [Store::new(), Store::new()];
+    let start = |at: usize, routes: &[String]| {
+        let cluster = cluster_conf(routes, "name: C");
+        let conf = format!("server_name: n{at}, no_sys_acc: true, {cluster}");
+        stores[at]
+            .server(Driver::Epoll)
+            .monitor()
+            .conf(&conf)
+            .start()
+    };
+    let first = start(0, &[]);
+    let second = start(1, &[format!("nats://{}", first.route_address())]);
+    let plain = member(Driver::Epoll, &[&first], "name: C").start();
+    plain.wait_routes(2);
+    wait_until(TIMEOUT, "the cluster", || {
+        second.http("/healthz").status == 200
+    });
+    let mut client = login(&plain, "");
+    wait_until(TIMEOUT, "an answer", || {
+        request(&mut client, "$JS.API.INFO", "")["streams"] == 0
+    });
 }

@@ -2,6 +2,7 @@
 //! the alert rules, the log and the notifications for the service manager.
 
 mod frozen;
+mod members;
 mod watched;
 
 use std::collections::BTreeSet;
@@ -47,7 +48,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 34] = [
+const CASES: [(&str, Case); 41] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -59,6 +60,13 @@ const CASES: [(&str, Case); 34] = [
     ("store_unreadable", store_unreadable),
     ("streams_loading", streams_loading),
     ("streams_failed", streams_failed),
+    ("cluster_conflict", members::conflict),
+    ("cluster_founding", members::founding),
+    ("catalogue_unavailable", members::lost_majority),
+    ("stream_leaderless", members::lost_majority),
+    ("replica_behind", members::behind),
+    ("replica_missing", members::lost_follower),
+    ("stray_directory", members::stray),
     ("disk_full", disk_full),
     ("disk_slow", disk_slow),
     ("messages_lost", messages_lost),

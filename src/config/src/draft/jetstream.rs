@@ -1,16 +1,18 @@
 //! Options of JetStream while they are read, and the decision whether the server stores streams.
 
-use std::sync::Arc;
-
-use gnatsd_core::accounts::DEFAULT_SYSTEM_ACCOUNT;
 use gnatsd_core::conf::Position;
+use gnatsd_core::permissions::Permissions;
 
 use crate::findings::Findings;
-use crate::settings::{JetStreamOptions, Options, UnservedStreams};
+use crate::settings::{ClusterOptions, JetStreamOptions, Options, UnservedStreams};
 
-/// Warning text for JetStream on a member of a cluster.
-const IN_CLUSTER: &str = "a member of a cluster stores nothing, so streams, key-value stores and \
-    object stores work only through its nats-server members";
+/// Subjects that stand for the requests to the API and their answers.
+const API_SUBJECTS: [&str; 4] = [
+    "$JS.API.INFO",
+    "$JS.API.STREAM.INFO.S",
+    "$JS.API.CONSUMER.INFO.S.C",
+    "_R_.server.request",
+];
 
 /// What the file and the flags say about JetStream.
 #[derive(Default)]
@@ -29,7 +31,7 @@ pub(crate) struct JetStreamDraft {
 
 impl JetStreamDraft {
     /// Enables JetStream in `options`, or warns why it stays off.
-    pub(crate) fn finish(self, options: &mut Options, findings: &mut Findings) {
+    pub(crate) fn finish(mut self, options: &mut Options, findings: &mut Findings) {
         let origin = &self.origin;
         if !self.is_enabled {
             let mut accounts = options.accounts.accounts.iter();
@@ -40,19 +42,124 @@ impl JetStreamDraft {
                     account.name
                 ));
             }
-        } else if options.cluster.is_some() {
-            findings.missing(origin, IN_CLUSTER);
-            options.unserved_streams = Some(UnservedStreams::InCluster);
+        } else if let Some(key) = missing_name(options) {
+            findings.add_ignored(format!(
+                "{origin} has no effect: a member of a cluster stores nothing without {key}"
+            ));
+            options.unserved_streams = Some(UnservedStreams::Nameless(key));
         } else if self.is_encrypted {
             options.unserved_streams = Some(UnservedStreams::Encrypted);
         } else {
-            // The requests of all accounts reach the streams through the system account.
-            let accounts = Arc::make_mut(&mut options.accounts);
-            if accounts.system.is_none() {
-                accounts.system = Some(DEFAULT_SYSTEM_ACCOUNT.into());
-                accounts.is_system_hidden = true;
+            if let Some(cluster) = &options.cluster {
+                findings
+                    .warnings
+                    .extend(route_warnings(cluster).map(str::to_owned));
+                self.options.member.clone_from(&options.server_name);
             }
-            options.jetstream = Some(self.options);
+            options.enable_streams(self.options);
+        }
+    }
+}
+
+/// Returns the keys that a server in a cluster lacks to store streams.
+fn missing_name(options: &Options) -> Option<&'static str> {
+    match (&options.server_name, &options.cluster.as_ref()?.name) {
+        (None, None) => Some("server_name and cluster.name"),
+        (None, _) => Some("server_name"),
+        (_, None) => Some("cluster.name"),
+        _ => None,
+    }
+}
+
+/// Returns a warning for each setting of the routes that endangers the streams of a member.
+fn route_warnings(cluster: &ClusterOptions) -> impl Iterator<Item = &'static str> {
+    let is_open = cluster.user.is_empty() && cluster.tls.is_none();
+    let mut addresses = cluster.routes.iter().map(|url| (&url.host, url.port));
+    let has_one_address = addresses
+        .next()
+        .is_some_and(|first| addresses.all(|it| it == first));
+    let blocks_api = cluster
+        .permissions
+        .clone()
+        .map(Permissions::new)
+        .is_some_and(|rules| {
+            let passes = |it: &[u8]| rules.may_publish(it) && rules.may_receive(it);
+            !API_SUBJECTS.map(str::as_bytes).into_iter().all(passes)
+        });
+    [
+        is_open.then_some(
+            "Whoever reaches the port for routes can read and destroy all streams: add \
+             authorization or tls to the cluster block",
+        ),
+        has_one_address.then_some(
+            "The routes have only one address, so members with empty stores could found a second \
+             cluster while others are down: list each member in routes",
+        ),
+        blocks_api.then_some(
+            "The permissions of the cluster keep requests from the streams of other members: \
+             allow the import and export of $JS.> and _R_.>",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::changes;
+    use crate::test_support::{read_options, resolve};
+
+    fn member(jetstream: &str, cluster: &str) -> String {
+        format!(
+            "server_name: 'a/b', jetstream {{ {jetstream} }}, cluster {{ name: C, port: 1\n{cluster} }}"
+        )
+    }
+
+    #[test]
+    fn member_is_warned_of_dangerous_routes() {
+        let warnings = |text: &str| resolve(text).unwrap().warnings;
+        assert!(warnings(&member("", ""))[0].contains("destroy all streams"));
+        for (more, expected) in [
+            ("routes: ['nats://a:1', 'nats://a:2']", ""),
+            ("routes: ['nats://a:1']", "only one address"),
+            (
+                "permissions { import: ['$JS.>', '_R_.>'], export: '>' }",
+                "",
+            ),
+            (
+                "permissions { import: '$JS.>', export: '>' }",
+                "keep requests",
+            ),
+            (
+                "permissions { import: '>', export { deny: '$JS.>' } }",
+                "keep requests",
+            ),
+        ] {
+            let cluster = format!("authorization {{ user: u, password: p }}\n{more}");
+            let found = warnings(&member("", &cluster)).concat();
+            assert!(
+                found.contains(expected) && found.is_empty() == expected.is_empty(),
+                "{more}: {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn temporary_folder_has_the_name_of_its_member() {
+        let options = read_options(&member("", "")).jetstream.unwrap();
+        assert!(options.directory().ends_with("nats/member-a%2Fb"));
+    }
+
+    #[test]
+    fn reload_in_a_cluster_leaves_the_switch_and_the_directory_to_the_next_start() {
+        let all = ["enabled: false", "store_dir: a", "store_dir: b"]
+            .map(|it| read_options(&(member(it, "") + "\nno_sys_acc: true")));
+        for old in &all {
+            for mut new in all.clone() {
+                assert_eq!(new != *old, new.defer_stream_changes(old).is_some());
+                assert!(changes(old, &new).is_ok());
+                assert_eq!(new.accounts, old.accounts);
+            }
         }
     }
 }

@@ -219,7 +219,7 @@ fn ignored_flags_are_reported() {
         options, warnings, ..
     } = resolved(&["-js", "--store_dir", "x", "--cluster", "nats://127.0.0.1:1"]);
     assert_eq!(options.jetstream, None);
-    let expected = "flag -js is not supported: a member of a cluster stores nothing";
+    let expected = "flag -js has no effect: a member of a cluster stores nothing";
     assert!(
         matches!(&warnings[..], [only] if only.starts_with(expected)),
         "{warnings:?}"
@@ -383,7 +383,7 @@ fn strict_refuses_the_settings_that_a_check_counts() {
         panic!("the server does not start");
     };
     std::fs::write(&path, format!("{login}gateway {{ port: 1 }}")).unwrap();
-    let errors = source.read(&|_| None).unwrap_err();
+    let errors = source.read(&Options::default(), &|_| None).unwrap_err();
     assert!(errors[0].contains("\"gateway\" is not"), "{errors:?}");
 }
 

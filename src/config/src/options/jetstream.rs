@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gnatsd_core::accounts::check_domain;
 use gnatsd_core::conf::{Entry, Value};
-use gnatsd_core::stream_limits::{BatchLimits, Durability, Nanos, ServerLimits};
+use gnatsd_core::stream_limits::{BatchLimits, Durability, Nanos};
 
 use crate::block::{self, Change, Effect, Opt};
 use crate::cli::ValueKind;
@@ -17,6 +17,7 @@ use crate::entries::{self, STRICT};
 use crate::error::Reason;
 use crate::findings::Findings;
 use crate::flag::{Flag, Section};
+use crate::settings::JetStreamOptions;
 #[cfg(test)]
 use crate::test_support::{does_nothing, reads, warns};
 use crate::values;
@@ -25,8 +26,8 @@ use tests::of;
 
 /// Warning text for the options of encryption.
 const NOT_ENCRYPTED: &str = "files cannot be encrypted, so JetStream stays off and stores nothing";
-/// Warning text for the options of clustered JetStream.
-pub(super) const NOT_REPLICATED: &str = "streams are not replicated";
+/// Warning text for the options that tune or extend the Raft of nats-server.
+pub(super) const FIXED_REPLICATION: &str = "replication has fixed settings, and uses only routes";
 /// Warning text for the options that tune the queues of nats-server.
 const FIXED_QUEUES: &str = "the queues of JetStream have fixed limits";
 
@@ -49,7 +50,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
             reads("jetstream { key: k }", |o| o.jetstream.is_none()),
             warns(
                 "jetstream {}; cluster { port: 1 }",
-                "1:1: \"jetstream\" is not supported: ",
+                "1:1: \"jetstream\" has no effect: ",
             ),
             does_nothing("jetstream: false"),
             does_nothing("jetstream: disabled"),
@@ -115,7 +116,8 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     },
     Opt {
         keys: &["store_dir", "storedir", "store"],
-        about: "Directory for the files. The default is `$STATE_DIRECTORY`, or else `$TMPDIR/nats`.",
+        about: "Directory for the files. The default is `$STATE_DIRECTORY`, or else `$TMPDIR/nats`, in a \
+                cluster with `/member-NAME`.",
         example: "\"/var/lib/gnatsd\"",
         is_unset: values::is_zero_value,
         effect: Effect::Set(set_directory),
@@ -218,18 +220,12 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         effect: Effect::Read(|jetstream, entry, findings| {
             if let Some(map) = findings.take(&entry.value.position, values::map(&entry.value.value))
             {
-                entries::apply(
-                    &[LIMITS],
-                    STRICT,
-                    map,
-                    &mut jetstream.options.limits,
-                    findings,
-                );
+                entries::apply(&[LIMITS], STRICT, map, &mut jetstream.options, findings);
             }
         }),
         #[cfg(test)]
         tests: &[reads("jetstream { limits {} }", |o| {
-            of(o).limits == ServerLimits::default()
+            of(o).limits == Default::default()
         })],
         ..Opt::NEW
     },
@@ -273,39 +269,55 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
             let hint = hint.unwrap_or_default().to_lowercase();
             draft.extension = (hint == "will_extend").then(|| at.clone());
             if !["", "no_extend"].contains(&&*hint) {
-                findings.missing(&format!("{at}: \"extension_hint\""), NOT_REPLICATED);
+                findings.missing(&format!("{at}: \"extension_hint\""), FIXED_REPLICATION);
             }
         }),
         #[cfg(test)]
         tests: &[warns(
             "jetstream { extension_hint: will_extend }",
-            NOT_REPLICATED,
+            FIXED_REPLICATION,
         )],
         ..Opt::NEW
     },
     Opt {
+        keys: &["unique_tag"],
+        about: "Start of the `server_tags` in which the holders of a stream must differ.",
+        example: "\"az:\"",
+        ignores_invalid: true,
+        is_unset: values::is_zero_value,
+        change: Change::Live,
+        effect: Effect::Set(|jetstream, value| {
+            jetstream.options.unique_tag = values::text(value)?.trim().to_lowercase();
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("jetstream { unique_tag: AZ }", |o| {
+            of(o).unique_tag == "az"
+        })],
+        ..Opt::NEW
+    },
+    Opt {
         keys: &[
-            "unique_tag",
             "max_outstanding_catchup",
             "meta_compact",
             "meta_compact_size",
             "meta_compact_sync",
         ],
-        effect: Effect::Missing(NOT_REPLICATED),
+        effect: Effect::Missing(FIXED_REPLICATION),
         #[cfg(test)]
-        tests: &[warns("jetstream { unique_tag: az }", NOT_REPLICATED)],
+        tests: &[warns("jetstream { meta_compact: 1 }", FIXED_REPLICATION)],
         ..Opt::NEW
     },
 ];
 
 /// Options in the block `jetstream.limits`.
-pub(crate) const LIMITS: &[Opt<ServerLimits>] = &[
+pub(crate) const LIMITS: &[Opt<JetStreamOptions>] = &[
     Opt {
         keys: &["max_ack_pending"],
         about: "Largest `max_ack_pending` of a consumer.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.max_ack_pending = count(value)?;
+        effect: Effect::Set(|options, value| {
+            options.limits.max_ack_pending = count(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -318,8 +330,8 @@ pub(crate) const LIMITS: &[Opt<ServerLimits>] = &[
         keys: &["max_request_batch"],
         about: "Largest `max_batch` of a consumer.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.max_request_batch = count(value)?;
+        effect: Effect::Set(|options, value| {
+            options.limits.max_request_batch = count(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -333,8 +345,8 @@ pub(crate) const LIMITS: &[Opt<ServerLimits>] = &[
         keys: &["default_max_consumers"],
         about: "Number of consumers of a stream that has no other limit.",
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.default_max_consumers = count(value)?;
+        effect: Effect::Set(|options, value| {
+            options.limits.default_max_consumers = count(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -349,8 +361,8 @@ pub(crate) const LIMITS: &[Opt<ServerLimits>] = &[
         about: "Longest `duplicate_window` of a stream.",
         is_duration: true,
         change: Change::Live,
-        effect: Effect::Set(|limits, value| {
-            limits.duplicate_window = nanos(value)?;
+        effect: Effect::Set(|options, value| {
+            options.limits.duplicate_window = nanos(value)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -362,12 +374,17 @@ pub(crate) const LIMITS: &[Opt<ServerLimits>] = &[
     },
     Opt {
         keys: &["max_ha_assets"],
-        effect: Effect::Missing(NOT_REPLICATED),
+        about: "Most replicated streams on this member.",
+        ignores_invalid: true,
+        change: Change::Live,
+        effect: Effect::Set(|options, value| {
+            options.max_ha_assets = count(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "jetstream { limits { max_ha_assets: 1 } }",
-            NOT_REPLICATED,
-        )],
+        tests: &[reads("jetstream { limits { max_ha_assets: 7 } }", |o| {
+            of(o).max_ha_assets == Some(7)
+        })],
         ..Opt::NEW
     },
     Opt {
@@ -375,10 +392,10 @@ pub(crate) const LIMITS: &[Opt<ServerLimits>] = &[
         is_unset: values::is_zero_value,
         about: "Limits of atomic batches.",
         change: Change::Live,
-        effect: Effect::Read(|limits, entry, findings| {
+        effect: Effect::Read(|options, entry, findings| {
             if let Some(map) = findings.take(&entry.value.position, values::map(&entry.value.value))
             {
-                entries::apply(&[BATCH], STRICT, map, &mut limits.batch, findings);
+                entries::apply(&[BATCH], STRICT, map, &mut options.limits.batch, findings);
             }
         }),
         #[cfg(test)]
@@ -617,7 +634,15 @@ mod tests {
         for (text, reason) in [
             (
                 "jetstream {}; cluster { port: 1 }",
-                Some(UnservedStreams::InCluster),
+                Some(UnservedStreams::Nameless("server_name and cluster.name")),
+            ),
+            (
+                "server_name: a; jetstream {}; cluster { port: 1 }",
+                Some(UnservedStreams::Nameless("cluster.name")),
+            ),
+            (
+                "server_name: a; jetstream {}; cluster { port: 1, name: C }",
+                None,
             ),
             ("jetstream { key: k }", Some(UnservedStreams::Encrypted)),
             ("jetstream { enabled: false }; cluster { port: 1 }", None),

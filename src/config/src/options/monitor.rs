@@ -224,7 +224,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["server_tags"],
         ignores_invalid: true,
-        about: "Tags that /varz shows, in lowercase.",
+        about: "Tags for /varz and the placement of streams, in lowercase.",
         example: "[\"region:north\"]",
         is_unset: values::is_zero_value,
         change: Change::Live,

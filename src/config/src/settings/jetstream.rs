@@ -14,8 +14,12 @@ pub const JETSTREAM_API_LEVEL: u8 = 2;
 /// Reason why a server cannot serve the JetStream that its configuration enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnservedStreams {
-    /// The server is a member of a cluster.
-    InCluster,
+    /// The server is in a cluster, and lacks the name with this key.
+    Nameless(&'static str),
+    /// The server is in a cluster, and has started without JetStream.
+    NeedsRestart,
+    /// The server is in a cluster, and could not open its store at the start.
+    NoStore,
     /// The configuration asks for encrypted files.
     Encrypted,
 }
@@ -37,6 +41,14 @@ pub struct JetStreamOptions {
     pub limits: ServerLimits,
     /// Limits of the accounts that have some.
     pub accounts: BTreeMap<Arc<str>, AccountLimits>,
+    /// The `server_name` if the server is in a cluster.
+    pub member: Option<String>,
+    /// Start of the tags in which the holders of a stream must differ, or an empty string.
+    pub unique_tag: String,
+    /// Most replicated streams on this member.
+    pub max_ha_assets: Option<u64>,
+    /// Whether a reload has disabled the JetStream of a member, which runs until the server stops.
+    pub ends_at_restart: bool,
 }
 
 impl Default for JetStreamOptions {
@@ -49,6 +61,10 @@ impl Default for JetStreamOptions {
             is_strict: true,
             limits: ServerLimits::default(),
             accounts: BTreeMap::new(),
+            member: None,
+            unique_tag: String::new(),
+            max_ha_assets: None,
+            ends_at_restart: false,
         }
     }
 }
@@ -63,10 +79,19 @@ impl JetStreamOptions {
             .filter(|it| !it.as_os_str().is_empty())
     }
 
-    /// Returns the store directory. The last resort is the default of nats-server.
+    /// Returns the store directory. The last resort is the default of nats-server, in which
+    /// each member has a folder of its own.
     pub fn directory(&self) -> PathBuf {
-        self.lasting_directory()
-            .unwrap_or_else(|| env::temp_dir().join("nats"))
+        self.lasting_directory().unwrap_or_else(|| {
+            let mut path = env::temp_dir().join("nats");
+            let escape = |name: &String| name.replace('%', "%25").replace('/', "%2F");
+            path.extend(
+                self.member
+                    .iter()
+                    .map(|it| format!("member-{}", escape(it))),
+            );
+            path
+        })
     }
 
     /// Returns a warning if this user cannot create the store directory. It changes no file.

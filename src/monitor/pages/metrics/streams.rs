@@ -7,7 +7,9 @@ use std::fmt::Display;
 
 use gnatsd_config::MonitoringOptions;
 use gnatsd_core::accounts::Accounts;
-use gnatsd_streams::interface::{AccountReport, ConsumerReport, Nanos, Report, StreamReport};
+use gnatsd_streams::interface::{
+    AccountReport, ConsumerReport, Nanos, Report, ReportRequest, StreamReport,
+};
 
 use super::exporter::FIELD_HELP;
 use super::exposition::{Exposition, Type};
@@ -91,23 +93,52 @@ pub(super) fn write(out: &mut Exposition, varz: &Varz<'_>) {
     if varz.options.monitoring.metrics_prefix == MonitoringOptions::default().metrics_prefix {
         out.set_prefix("jetstream");
     }
-    let server = vec![
+    let cluster = report.as_ref().and_then(|it| it.cluster.as_ref());
+    let is_leader = cluster.map_or(!varz.options.is_stream_member(), |it| it.is_leader);
+    let mut server = vec![
         ("server_name", &*varz.info.server_name),
         ("domain", &varz.info.domain),
-        ("is_meta_leader", "true"),
+        ("is_meta_leader", truth(is_leader)),
     ];
+    if let Some(cluster) = cluster {
+        let leader = cluster.meta["leader"].as_str().unwrap_or_default();
+        server.extend([("cluster", &*varz.info.cluster), ("meta_leader", leader)]);
+    }
+    let streams = health
+        .streams()
+        .filter(|_| cluster.is_none_or(|it| !it.is_guest));
     out.metric("server_jetstream_disabled", Type::Gauge, FIELD_HELP)
-        .series(&server, u8::from(health.streams().is_none()));
-    if let Some((streams, report)) = health.streams().zip(report) {
-        write_totals(out, &server, streams, &report);
+        .series(&server, u8::from(streams.is_none()));
+    if let Some((streams, report)) = streams.zip(report.as_ref()) {
+        write_totals(out, &server, streams, report);
         let server = Server {
             labels: server,
             accounts: &varz.request.config.accounts,
+            name: &varz.info.server_name,
+            leaders: &cluster.map(|_| leaders(streams)).unwrap_or_default(),
         };
-        write_accounts(out, &server, &report);
-        write_streams(out, &server, &varz.info.server_name, &report);
-        write_consumers(out, &server, &varz.info.server_name, &report);
+        write_accounts(out, &server, report);
+        write_streams(out, &server, report);
+        write_consumers(out, &server, report);
     }
+}
+
+fn truth(is_true: bool) -> &'static str {
+    if is_true { "true" } else { "false" }
+}
+
+/// Returns the leader of each group of a member. This report omits the costly infos of consumers.
+fn leaders(streams: &StreamsHandle) -> BTreeMap<String, String> {
+    let report = streams.report(&ReportRequest {
+        with_streams: true,
+        with_infos: true,
+        ..ReportRequest::default()
+    });
+    let accounts = report.unwrap_or_default().accounts.into_iter();
+    accounts
+        .flat_map(|it| it.streams)
+        .filter_map(|it| Some((it.group, it.info["cluster"]["leader"].as_str()?.to_owned())))
+        .collect()
 }
 
 fn write_disk(out: &mut Exposition, streams: &StreamsHandle) {
@@ -207,6 +238,18 @@ fn write_each<T, V: Display>(
 struct Server<'a> {
     labels: Labels<'a>,
     accounts: &'a Accounts,
+    name: &'a str,
+    /// The leader of each group.
+    leaders: &'a BTreeMap<String, String>,
+}
+
+impl<'a> Server<'a> {
+    fn leader(&self, stream: &StreamReport) -> &'a str {
+        match stream.is_follower {
+            true => self.leaders.get(&stream.group).map_or("", |it| it),
+            false => self.name,
+        }
+    }
 }
 
 fn account_labels<'a>(server: &Server<'a>, account: &'a str) -> Labels<'a> {
@@ -221,16 +264,18 @@ fn account_labels<'a>(server: &Server<'a>, account: &'a str) -> Labels<'a> {
 
 fn stream_labels<'a>(
     server: &Server<'a>,
-    leader: &'a str,
     account: &'a str,
     stream: &'a StreamReport,
 ) -> Labels<'a> {
     let mut labels = account_labels(server, account);
     labels.extend([
         ("stream_name", &*stream.name),
-        ("stream_leader", leader),
-        ("is_stream_leader", "true"),
+        ("stream_leader", server.leader(stream)),
+        ("is_stream_leader", truth(!stream.is_follower)),
     ]);
+    if !stream.group.is_empty() {
+        labels.push(("stream_raft_group", &stream.group));
+    }
     labels
 }
 
@@ -244,13 +289,13 @@ fn write_accounts(out: &mut Exposition, server: &Server<'_>, report: &Report) {
 }
 
 /// Writes the series of the watched streams, and of their mirrors and sources.
-fn write_streams(out: &mut Exposition, server: &Server<'_>, leader: &str, report: &Report) {
+fn write_streams(out: &mut Exposition, server: &Server<'_>, report: &Report) {
     let online = watched::streams(report)
         .into_iter()
         .filter(|(_, it)| !it.is_offline);
     let labelled = online
         .take(WATCHED_MAX)
-        .map(|(account, it)| (stream_labels(server, leader, account, it), it));
+        .map(|(account, it)| (stream_labels(server, account, it), it));
     let items = Vec::from_iter(labelled);
     write_each(out, &STREAM_SERIES, &items);
     for (kind, is_mirror, names) in [
@@ -292,14 +337,14 @@ fn write_streams(out: &mut Exposition, server: &Server<'_>, leader: &str, report
 }
 
 /// Writes the series of the watched consumers.
-fn write_consumers(out: &mut Exposition, server: &Server<'_>, leader: &str, report: &Report) {
+fn write_consumers(out: &mut Exposition, server: &Server<'_>, report: &Report) {
     let chosen = watched::consumers(report).into_iter().take(WATCHED_MAX);
     let items = Vec::from_iter(chosen.map(|(account, stream, consumer)| {
-        let mut labels = stream_labels(server, leader, account, stream);
+        let mut labels = stream_labels(server, account, stream);
         labels.extend([
             ("consumer_name", &*consumer.name),
-            ("consumer_leader", leader),
-            ("is_consumer_leader", "true"),
+            ("consumer_leader", server.leader(stream)),
+            ("is_consumer_leader", truth(!stream.is_follower)),
             ("consumer_desc", &consumer.description),
         ]);
         (labels, consumer)

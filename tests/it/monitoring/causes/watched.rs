@@ -110,6 +110,14 @@ impl Watched {
         assert!(fs::read_to_string(RULES).unwrap().contains(&rule), "{rule}");
     }
 
+    /// Waits until a fault is shown that can come with graver ones, which then fill the status.
+    pub(super) fn expect_among_others(&self, cause: &str, effect: Effect) {
+        self.server
+            .wait_log(&format!("Degraded ({cause}): "), END_TIMEOUT);
+        self.expect_probes(effect);
+        self.expect_on_pages(cause, "degraded");
+    }
+
     /// Waits until a planned phase is shown in the probes and in the status.
     pub(super) fn expect_phase(&self, title: &str, effect: Effect) {
         self.wait_notices(title, |it| it.status.eq_ignore_ascii_case(title));

@@ -7,7 +7,7 @@ use super::blocks::read_block;
 use crate::block::{Change, Effect, Opt};
 use crate::draft::accounts::AccountDraft;
 use crate::findings::Findings;
-use crate::options::jetstream::{NOT_REPLICATED, count, is_enabled, size};
+use crate::options::jetstream::{FIXED_REPLICATION, count, is_enabled, size};
 #[cfg(test)]
 use crate::test_support::{reads, warns};
 use crate::values;
@@ -149,11 +149,11 @@ pub(crate) const LIMITS: &[Opt<AccountLimits>] = &[
     },
     Opt {
         keys: &["cluster_traffic"],
-        effect: Effect::Missing(NOT_REPLICATED),
+        effect: Effect::Missing(FIXED_REPLICATION),
         #[cfg(test)]
         tests: &[warns(
             "accounts { A { jetstream { cluster_traffic: owner } } }",
-            NOT_REPLICATED,
+            FIXED_REPLICATION,
         )],
         ..Opt::NEW
     },
