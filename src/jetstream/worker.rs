@@ -11,11 +11,13 @@ use std::{io, mem, thread};
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::links::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
+use gnatsd_edge::shard::members::{MemberPort, RouteCommands, WaitingFrames};
 use gnatsd_logins::resolver::is_account_key;
 use gnatsd_shards::Handle;
 use gnatsd_streams::Streams;
 use gnatsd_streams::interface::{
-    CLOCK_STEP_MIN, Input, LinkCommand, Nanos, Options, Output, Phase, Setup,
+    CLOCK_STEP_MIN, Input, LinkCommand, Nanos, Options, Output, Phase, RouteCommand, RouteEvent,
+    Setup,
 };
 
 use super::disk::RealDisk;
@@ -55,6 +57,11 @@ pub(super) fn spawn(
         phases: to_main,
         shard: shard.clone(),
         waiting: WaitingBytes::default(),
+        routes: options
+            .cluster
+            .as_ref()
+            .and(shards.last())
+            .map(RouteShard::new),
         pool: DiskPool::new(disk.clone(), move |commands| send(&shard, commands)),
     };
     let jobs = Arc::clone(worker.pool.times());
@@ -64,6 +71,9 @@ pub(super) fn spawn(
     let thread = thread::Builder::new()
         .name("streams".to_owned())
         .spawn(move || {
+            if let Some(routes) = &worker.routes {
+                routes.connect(from_shard.clone());
+            }
             let port = link_port(from_shard, worker.waiting.clone());
             // Sending fails only if the shard has ended, and then the process ends, too.
             let _ = worker.shard.send(Control::StartLinks(port, shards));
@@ -97,6 +107,56 @@ fn link_port(inputs: Sender<Input>, waiting: WaitingBytes) -> LinkPort {
     )
 }
 
+/// The shard that owns the routes of a member. It is the last one.
+struct RouteShard {
+    shard: Handle<Control>,
+    /// Frames that wait for the stream thread.
+    received: WaitingFrames,
+    /// Frames that wait for the shard.
+    sent: WaitingFrames,
+}
+
+impl RouteShard {
+    fn new(shard: &Handle<Control>) -> Self {
+        RouteShard {
+            shard: shard.clone(),
+            received: WaitingFrames::default(),
+            sent: WaitingFrames::default(),
+        }
+    }
+
+    /// Lets the shard send its events to `inputs`, and unpark the current thread.
+    fn connect(&self, inputs: Sender<Input>) {
+        let thread = thread::current();
+        // Sending fails only if the receiver has ended, and then the process ends, too.
+        let port = MemberPort::new(self.received.clone(), move |events| {
+            for event in events {
+                let _ = inputs.send(Input::Route(Box::new(event)));
+            }
+            thread.unpark();
+        });
+        let _ = self.shard.send(Control::StartMember(port));
+    }
+
+    /// Records that the frames in the input of a step no longer wait.
+    fn release(&self, inputs: &[Input]) {
+        for input in inputs {
+            if let Input::Route(event) = input
+                && let RouteEvent::Frame(frame) = &**event
+            {
+                self.received.release(frame);
+            }
+        }
+    }
+
+    fn send(&self, commands: Vec<RouteCommand>) {
+        if let Some(commands) = RouteCommands::admit(commands, &self.sent) {
+            // Sending fails if the shard has stopped, and then the routes are gone.
+            let _ = self.shard.send(Control::RouteCommands(commands));
+        }
+    }
+}
+
 fn handed_over_bytes(input: &Input) -> usize {
     match input {
         Input::Links { events, .. } => WaitingBytes::of(events),
@@ -106,7 +166,7 @@ fn handed_over_bytes(input: &Input) -> usize {
 
 struct Worker {
     wanted_accounts: Sender<String>,
-    /// Input from shard 0, whose bytes `waiting` limits, and from the main thread.
+    /// Input from shard 0, whose bytes `waiting` limits, from `routes`, and from the main thread.
     inputs: Receiver<Input>,
     /// Requests for reports, whose number the handle limits.
     queries: Receiver<ReportQuery>,
@@ -115,6 +175,8 @@ struct Worker {
     phases: Sender<Phase>,
     shard: Handle<Control>,
     waiting: WaitingBytes,
+    /// `None` unless this server is a member.
+    routes: Option<RouteShard>,
     pool: DiskPool,
 }
 
@@ -129,9 +191,15 @@ impl Worker {
             if let Some(lead) = clock.take_step() {
                 input.insert(0, Input::ClockStep(lead));
             }
+            if let Some(routes) = &self.routes {
+                routes.release(&input);
+            }
             streams.step(now, &mut input, &mut output);
             if self.waiting.release(bytes) | !output.links.is_empty() {
                 send(&self.shard, mem::take(&mut output.links));
+            }
+            if let Some(routes) = &self.routes {
+                routes.send(mem::take(&mut output.routes));
             }
             self.pool.run(&mut output.jobs);
             if phase == Phase::Loading {

@@ -11,7 +11,7 @@ use gnatsd_core::engine::{ClusterConfig, EngineConfig};
 use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
-use gnatsd_core::proto::route::RouteInfo;
+use gnatsd_core::proto::route::{ChannelOffer, RouteInfo};
 use gnatsd_core::route::{Address, ClientUrls, MeshConfig, RouteUrl};
 use gnatsd_edge::listen::ConnectionIds;
 use gnatsd_edge::shard::control::{ClusterChange, Control, RouteServices};
@@ -206,6 +206,11 @@ pub(super) fn cluster_config(
         _ => Vec::new(),
     };
     let permissions = cluster.permissions.as_ref();
+    let domain = options
+        .accounts
+        .jetstream_domain
+        .as_deref()
+        .unwrap_or_default();
     let has_login = !cluster.user.is_empty();
     Some(ClusterConfig {
         info: RouteInfo {
@@ -228,6 +233,10 @@ pub(super) fn cluster_config(
             ws_connect_urls: client_urls(PortKind::WebSocket),
             route_pool_size: cluster.pool_size.into(),
             bilingual: true,
+            channels: options
+                .jetstream
+                .as_ref()
+                .map(|_| ChannelOffer::new(domain)),
             via: true,
             imports: true,
             lnoc: true,

@@ -9,6 +9,7 @@ use gnatsd_core::engine::{Audience, Edge, Engine, EngineConfig, NewConnection, N
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::leaf::HubGreeting;
 use gnatsd_core::link::Pacing;
+use gnatsd_core::link::members::RouteEvent;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::leaf::HubInfo;
 use gnatsd_core::time::Time;
@@ -190,6 +191,11 @@ impl Server {
     /// Returns the bytes that a connection has received since the last call.
     pub fn take_output(&mut self, conn: Conn) -> Vec<u8> {
         std::mem::take(&mut self.socket(conn).outgoing)
+    }
+
+    /// Returns the events of the routes since the last call.
+    pub fn take_route_events(&mut self) -> Vec<RouteEvent> {
+        self.shards[1].0.take_route_events()
     }
 
     /// Returns why a connection has ended, or `None` if it is open.

@@ -35,9 +35,8 @@ pub struct Client {
     /// Whether the server has answered a PING since CONNECT. Until then, the client could mistake
     /// an INFO update for the handshake response.
     pub had_first_pong: bool,
-    /// Whether one of the client's subscriptions overlaps its deny list, or has done so under its
-    /// current permissions. That list then also applies to the subjects of stored messages.
-    pub overlaps_denial: bool,
+    /// Whether the messages of streams need a check before the client gets them.
+    pub screening: Screening,
     /// Client name and other metadata for logs and monitoring, if CONNECT included any.
     pub texts: Option<Box<ClientTexts>>,
     /// Credentials supplied in CONNECT, if any.
@@ -57,6 +56,18 @@ pub struct ClientTexts {
     pub user: Box<str>,
 }
 
+/// Whether a receiver may be denied a message of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Screening {
+    /// The client has never had permissions.
+    Never,
+    /// The client has had permissions, or is a link of the streams.
+    Possible,
+    /// A subscription overlaps the deny list, or has done so under the current permissions. That
+    /// list then also applies to the subjects of stored messages.
+    OverlapsDenial,
+}
+
 impl Default for Client {
     fn default() -> Self {
         Client {
@@ -68,7 +79,7 @@ impl Default for Client {
             protocol: 0,
             is_connected: false,
             had_first_pong: false,
-            overlaps_denial: false,
+            screening: Screening::Never,
             texts: None,
             credentials: None,
         }

@@ -17,6 +17,7 @@ use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::leaf::HubGreeting;
 use crate::link::Pacing;
+use crate::link::members::{RouteCommand, RouteEvent};
 use crate::proto::ProtocolError;
 use crate::route::DialId;
 use crate::time::Time;
@@ -122,7 +123,8 @@ impl Engine {
         self.parts.connections.queued_links()
     }
 
-    /// Returns the number of messages that full links have not got since the start.
+    /// Returns the number of messages that links have not got since the start, because they were
+    /// full or a route was late.
     pub fn dropped_by_links(&self) -> u64 {
         self.parts.connections.output().dropped_by_links()
     }
@@ -371,6 +373,33 @@ impl Engine {
         if let Some(leaves) = &mut self.leaves {
             leaves.start();
         }
+    }
+
+    /// Carries out a command of the streams. Only the shard for routes takes these, and not while
+    /// it [is halted](Self::is_halted).
+    pub fn execute_route_command(
+        &mut self,
+        edge: &mut impl Edge,
+        command: RouteCommand,
+        now: Time,
+    ) {
+        if matches!(command, RouteCommand::Fence { .. }) && !self.is_stopping() {
+            // The subscriptions of the links are in the same lane as their messages.
+            self.receive_all(edge, now);
+        }
+        if let Some(routes) = &mut self.routes {
+            routes.execute(command, now);
+        }
+    }
+
+    /// Removes and returns the events for the streams. Call this after each turn of the shard for
+    /// routes.
+    #[inline]
+    pub fn take_route_events(&mut self) -> Vec<RouteEvent> {
+        let is_stopping = self.is_stopping();
+        self.routes
+            .as_mut()
+            .map_or_else(Vec::new, |it| it.take_events(is_stopping))
     }
 
     /// Reports that another server is in lame duck mode, so that its end is no fault.

@@ -97,11 +97,12 @@ pub struct DownRoute {
 
 /// Outbound connection that is not registered yet.
 #[derive(Clone, Debug)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     id: DialId,
     pub(super) address: SocketAddr,
     pub(super) slot: Slot,
     pub(super) credentials: Option<(String, Secret)>,
+    certificate_host: String,
     started: Time,
     /// Whether a reload has removed the URL since the attempt began.
     pub(super) is_cancelled: bool,
@@ -420,6 +421,7 @@ impl Dialler {
             address,
             slot: slot.unwrap_or(Slot::FIRST),
             credentials: target.url.credentials.clone(),
+            certificate_host: certificate_host.clone(),
             started: now,
             is_cancelled: false,
         });
@@ -636,6 +638,26 @@ impl Dialler {
         for report in self.targets.iter_mut().flat_map(|t| &mut t.report) {
             report.reported = None;
         }
+    }
+
+    pub(super) fn repeat(&self, attempt: &Attempt, id: DialId) -> (Dial, Option<(String, Secret)>) {
+        // A reload may have changed the credentials of the URL.
+        let mut configured = self.targets.iter().take_while(|t| t.is_configured());
+        let target = configured.find(|target| target.addresses.contains(&attempt.address));
+        let credentials = target.and_then(|target| target.url.credentials.clone());
+        let dial = Dial {
+            id,
+            address: attempt.address,
+            name: None,
+            certificate_host: attempt.certificate_host.clone(),
+        };
+        (dial, credentials.or_else(|| attempt.credentials.clone()))
+    }
+
+    pub(super) fn incomplete_routes(&self) -> impl Iterator<Item = &Address> {
+        let configured = self.targets.iter().take_while(|t| t.is_configured());
+        let incomplete = configured.filter(|target| !target.is_complete(&self.endpoints));
+        incomplete.map(|target| &target.url.address)
     }
 
     pub(super) fn down_routes(&self) -> Vec<DownRoute> {

@@ -187,6 +187,8 @@ impl Members {
             known.ws_connect_urls.clone_from(&info.ws_connect_urls);
             known.leafnode_urls.clone_from(&info.leafnode_urls);
             known.ldm = info.ldm;
+            known.jetstream = info.jetstream;
+            known.channels.clone_from(&info.channels);
             known.import.clone_from(&info.import);
             known.export.clone_from(&info.export);
             known.cluster.clone_from(&info.cluster);

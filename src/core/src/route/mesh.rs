@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::address::{Address, ClientUrls, DialId, Task};
-use super::dialler::{Dialler, DownRoute, Failure, MeshConfig, Plan};
+use super::address::{Address, ClientUrls, Dial, DialId, Task};
+use super::dialler::{Attempt, Dialler, DownRoute, Failure, MeshConfig, Plan};
 use super::gossip::{self, Repetition};
 use super::members::{Link, Member, Members, Slot};
 use super::pins::{Carried, Pin};
@@ -208,6 +208,22 @@ impl Mesh {
     /// Returns the address of an outbound connection that is not registered yet.
     pub fn dialled_address(&self, id: DialId) -> Option<SocketAddr> {
         self.dialler.attempt(id).map(|attempt| attempt.address)
+    }
+
+    /// Returns the way of an outbound connection that is not registered yet.
+    pub(crate) fn attempt(&self, id: DialId) -> Option<Attempt> {
+        self.dialler.attempt(id).cloned()
+    }
+
+    /// Returns a further dial on the way of `attempt`, and the credentials of its URL. The mesh
+    /// does not follow that dial.
+    pub(crate) fn repeat(&self, attempt: &Attempt, id: DialId) -> (Dial, Option<(String, Secret)>) {
+        self.dialler.repeat(attempt, id)
+    }
+
+    /// Returns the configured URLs behind which there may be a server without a route.
+    pub(crate) fn incomplete_routes(&self) -> impl Iterator<Item = &Address> {
+        self.dialler.incomplete_routes()
     }
 
     /// Records that an outbound connection failed or closed before it was registered. Returns the

@@ -13,6 +13,7 @@
 //! | `gossip.rs` | what the members are told about each other |
 //! | `roster.rs` | the servers that have been members, and are missing now |
 //! | `mesh.rs` | connects these parts |
+//! | `pieces.rs` | the form of frames on the channels beside a route |
 //!
 //! # Time until the mesh is complete
 //!
@@ -32,6 +33,7 @@ mod dialler;
 mod gossip;
 mod members;
 mod mesh;
+pub(crate) mod pieces;
 mod pins;
 mod roster;
 mod target;
@@ -39,6 +41,7 @@ mod target;
 mod tests;
 
 pub use address::{Address, ClientUrls, Dial, DialId, Lookup, RouteUrl, Task};
+pub(crate) use dialler::Attempt;
 pub use dialler::{DownRoute, Failure, MeshConfig, Plan};
 pub use members::Slot;
 pub use mesh::{InfoSubject, Membership, Mesh, Registration, Rejection};

@@ -180,6 +180,18 @@ impl Target {
         !is_only_own && !self.is_connected(all)
     }
 
+    /// Returns whether each address leads to a member or to this server. An IP version is left out
+    /// if only the other one works.
+    pub(super) fn is_complete(&self, all: &Endpoints) -> bool {
+        let (mut reached, mut missed) = ([false; 2], [false; 2]);
+        for (address, endpoint) in self.endpoints(all) {
+            let version = usize::from(address.is_ipv6());
+            reached[version] |= endpoint.reach != Reach::Apart;
+            missed[version] |= endpoint.reach == Reach::Apart;
+        }
+        reached.contains(&true) && (0..2).all(|version| !(reached[version] && missed[version]))
+    }
+
     /// Returns the longest delay between two attempts.
     pub(super) fn delay_max(&self, all: &Endpoints, has_backoff: bool) -> Duration {
         if has_backoff || !self.is_configured() {

@@ -23,6 +23,7 @@ use super::config::ShardConfig;
 use super::handshake::SlowStep;
 use super::leaf_socket::LeafSocket;
 use super::links::{LinkControl, LinkOwner, LinkPort};
+use super::members::{MemberPort, RouteCommands};
 use super::summary::Summary;
 use super::system::SystemControl;
 use crate::listen::{Accepted, ConnectionIds};
@@ -39,6 +40,10 @@ pub enum Control {
     Configure(Arc<ShardConfig>, Rollout),
     /// Starts connecting to peer servers. Sent only to the shard that owns the routes.
     StartRoutes(RouteServices),
+    /// Tells the shard that owns the routes about the streams of a member, before the routes start.
+    StartMember(MemberPort),
+    /// Passes on commands of these streams.
+    RouteCommands(RouteCommands),
     /// Begins to work with the spare shard. The next new options count as applied when it has the
     /// interest of this one.
     JoinSpare,

@@ -406,7 +406,8 @@ impl Links {
         if all > logged && (now >= due || self.is_stopping) {
             let count = all - logged;
             log::error!(
-                "JetStream has refused {count} message(s), because too many wait for its thread"
+                "JetStream has refused {count} message(s), because too many wait for its thread, \
+                 or their route was late after a change of leader"
             );
             self.logged_drops = (all, now + DROP_LOG_INTERVAL);
         }

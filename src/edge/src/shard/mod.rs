@@ -16,6 +16,7 @@ pub mod links;
 pub mod login_queue;
 pub mod logins;
 mod long_turns;
+pub mod members;
 pub mod memory;
 pub mod moves;
 mod newcomers;
@@ -61,6 +62,7 @@ use leaf_socket::LeafSocket;
 use links::{LinkControl, LinkOwner, Links};
 use logins::LoginService;
 use long_turns::LongTurns;
+use members::MemberPort;
 use memory::ClientMemory;
 use moves::MovePort;
 use newcomers::Newcomers;
@@ -92,6 +94,8 @@ struct ShardService {
     planted: PlantedPanic,
     /// Queue to the system account. `None` if the server has no such account.
     events: Option<EventSender>,
+    /// Way to the streams. `None` except on the shard that owns the routes of a member.
+    member: Option<MemberPort>,
     /// Handles of all shards if this one owns the links.
     shards: Vec<gnatsd_shards::Handle<Control>>,
     /// Whether the spare shard may still lack older interest of this one.
@@ -135,6 +139,7 @@ impl ShardService {
             long_turns: LongTurns::default(),
             turn_cause: TurnCause::default(),
             events: None,
+            member: None,
             shards: Vec::new(),
             is_joining: false,
         }
@@ -486,6 +491,19 @@ impl ShardService {
         }
     }
 
+    fn route_report(&self, now: Time) -> RouteReport {
+        RouteReport::new(&self.engine, self.services.routes.is_some(), now)
+    }
+
+    /// Passes the events of a turn to the streams. They are dropped if no streams run.
+    #[inline(never)]
+    fn pass_route_events(&mut self) {
+        let events = self.engine.take_route_events();
+        if let Some(member) = &self.member {
+            member.hand_over(events);
+        }
+    }
+
     fn report(&mut self, io: &impl Io) -> ShardReport {
         let at = self.clock.time_at(io.now());
         // The monitor asks for a report every second.
@@ -539,6 +557,10 @@ impl Service for ShardService {
                 edge.services.routes = Some(routes);
                 engine.start_routes(now);
             }
+            Control::StartMember(port) => self.member = Some(port),
+            Control::RouteCommands(all) => {
+                all.run(|it| engine.execute_route_command(&mut edge, it, now))
+            }
             Control::Dialled(dial, Ok(accepted)) => self.open(io, accepted, Some(dial)),
             Control::Dialled(dial, Err(error)) => engine.handle_failed_dial(dial.id, &error, now),
             Control::DialledHub(id, Ok(opened)) => self.open_to_hub(io, id, *opened),
@@ -547,11 +569,7 @@ impl Service for ShardService {
             Control::Resolved(id, result) => {
                 engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);
             }
-            Control::Routes(to) => drop(to.try_send(RouteReport::new(
-                engine,
-                edge.services.routes.is_some(),
-                now,
-            ))),
+            Control::Routes(to) => drop(to.try_send(self.route_report(now))),
             Control::ForgetMissingMembers => engine.forget_missing_members(),
             Control::LoginDecided(LoginDecision { key, cid, login }) => {
                 engine.handle_login_result(&mut edge, key, cid, login, now);
@@ -605,6 +623,9 @@ impl Service for ShardService {
         let next = self
             .engine
             .turn_within(&mut edge, &self.engine_ready, now, work_max);
+        if self.engine.is_cluster_shard() {
+            self.pass_route_events();
+        }
         for line in self.engine.poll_log() {
             write_log(&line);
         }

@@ -51,7 +51,7 @@ pub(crate) struct Output {
     large: VecDeque<ConnRef>,
     /// Connections that exceed `max_pending` and must be closed as slow consumers.
     overfull: VecDeque<ConnRef>,
-    /// Number of messages that full links have not got.
+    /// Number of messages that links have not got, because they were full or a route was late.
     dropped_by_links: u64,
 }
 
@@ -125,6 +125,11 @@ impl Output {
             true => self.dropped_by_links += count,
             false => self.mark_overfull(connection.id),
         }
+    }
+
+    /// Records that a link does not get the message of a late route.
+    pub(crate) fn skip_late(&mut self) {
+        self.dropped_by_links += 1;
     }
 
     pub(crate) fn dropped_by_links(&self) -> u64 {

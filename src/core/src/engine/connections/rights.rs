@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::{Connection, Connections, Protocol, Wait};
 use crate::accounts::StreamImport;
+use crate::client::Screening;
 use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
@@ -108,7 +109,8 @@ impl Connection {
     /// nats-server, a client that only subscribes to its inboxes receives every stored subject.
     #[inline]
     pub(crate) fn checks_stored_subjects(&self) -> bool {
-        self.rights.is_some() && (self.client.overlaps_denial || self.waits_for(Wait::Review))
+        self.rights.is_some()
+            && (self.client.screening == Screening::OverlapsDenial || self.waits_for(Wait::Review))
     }
 
     /// Returns whether the deny list keeps `subject` from `sub`.
@@ -274,6 +276,7 @@ impl Connections {
             ))
         };
         connection.rights = permissions.map(checker);
+        connection.client.screening = connection.client.screening.max(Screening::Possible);
         true
     }
 
@@ -342,7 +345,9 @@ impl Connections {
             };
             match verdict {
                 Some(filter) => {
-                    self[key].client.overlaps_denial |= filter.is_some();
+                    if filter.is_some() {
+                        self[key].client.screening = Screening::OverlapsDenial;
+                    }
                     interest.set_filter(id, filter);
                     self[key].update_shadows(interest, id, false);
                     interest.rotate(&mut self[key].subs);

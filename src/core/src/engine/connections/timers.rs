@@ -120,6 +120,15 @@ impl Connections {
         }
     }
 
+    /// Sends a PING, and returns its number on a route. Routes must get all their PINGs this way.
+    pub(crate) fn send_ping(&mut self, cx: &mut Context, key: ConnKey) -> u64 {
+        self.send(cx, key, encode::PING);
+        self.wires.get_mut(key).map_or(0, |wire| {
+            wire.pings += 1;
+            wire.pings
+        })
+    }
+
     /// Sends the next PING of a connection at `due`, unless it is planned earlier.
     pub(crate) fn advance_ping(&mut self, key: ConnKey, due: Time) {
         let connection = self.table.at(key);
@@ -232,7 +241,7 @@ impl Connections {
                 let text = format_args!("Delaying PING due to activity {quiet} ago");
                 cx.log.add(Level::Debug, &peer, text);
             }
-            PingAction::Ping => self.send(cx, key, encode::PING),
+            PingAction::Ping => _ = self.send_ping(cx, key),
             PingAction::Close => {
                 cx.stats.stale_connections += 1;
                 cx.stats.stale_leaves += u64::from(peer.is_leaf());

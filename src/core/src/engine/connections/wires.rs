@@ -68,6 +68,10 @@ pub(crate) struct Wire {
     pub(crate) is_plain: bool,
     /// Largest body that was sent in bytes, or 0 if none was larger than a line may be.
     pub(crate) largest_body: Cell<usize>,
+    /// Number of PINGs that a route has been sent.
+    pub(crate) pings: u64,
+    /// Number of these that it has answered.
+    pub(crate) pongs: u64,
     /// Reply subjects that the gateways of a hub have wrapped.
     pub(crate) wrapped: WrappedReplies,
 }
@@ -106,6 +110,8 @@ impl Wire {
             lagging_bytes: BTreeMap::new(),
             hold_warning: None,
             unconfirmed: None,
+            pings: 0,
+            pongs: 0,
             is_plain: true,
             largest_body: Cell::new(0),
             wrapped: WrappedReplies::default(),

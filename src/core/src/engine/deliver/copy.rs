@@ -6,7 +6,7 @@
 use super::Reach;
 use super::groups::{Among, Member, choose_member};
 use super::servers::{Chosen, Passing};
-use crate::client::{ChunkPool, Outbox};
+use crate::client::{ChunkPool, Outbox, Screening};
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
 use crate::engine::peers::{Envelope, GroupList, Requests};
@@ -425,10 +425,17 @@ impl<'a> Fanout<'a> {
     }
 
     /// Returns whether a receiver is denied the subject that a stored message shows. The match has
-    /// only seen the subject of its inbox.
+    /// only seen the subject of its inbox. A link is denied the messages of late routes.
     #[inline]
     fn is_withheld(&mut self, target: &Target, message: &Envelope<'_>) -> bool {
         let connection = &self.connections[target.conn];
+        if connection.client.screening == Screening::Never {
+            return false;
+        }
+        if message.is_late() && connection.is_link() {
+            self.connections.output_mut().skip_late();
+            return true;
+        }
         connection.checks_stored_subjects()
             && (message.line().reply.and_then(split_stream_reply)).is_some_and(|(_, subject)| {
                 self.meter.charge(SKIP_WORK + subject.len());

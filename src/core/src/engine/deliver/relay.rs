@@ -30,6 +30,8 @@ pub(crate) struct Relayed<'a> {
     pub(crate) is_imported: bool,
     /// Whether the sender could not name the queue groups, because the subject was mapped here.
     pub(crate) is_for_all_groups: bool,
+    /// Whether the links must not get the message, because its route is late.
+    pub(crate) is_late: bool,
     /// Shard that waits for the message because of an imported request. Its lane has room.
     pub(crate) requester: Option<(u16, Detour)>,
 }
@@ -93,10 +95,7 @@ impl Relay {
             Some(tail) => tail,
             None => encode_tail(&mut self.tail, routed, is_shared),
         };
-        let origin = Origin {
-            shard: parts.cx.shard,
-            conn,
-        };
+        let shard = parts.cx.shard;
         let mut message = Envelope {
             headers_len: routed.headers_len.unwrap_or(0),
             shared_body: shared_body.as_ref(),
@@ -106,7 +105,7 @@ impl Relay {
             groups: self.groups.groups(),
             ..Envelope::plain(
                 relayed.account,
-                origin,
+                Origin { shard, conn },
                 routed.subject,
                 tail,
                 routed.body.len(),
@@ -123,6 +122,10 @@ impl Relay {
         if let Some(via) = routed.via {
             message.request = RequestId::decode(via.request);
             deliveries.scratch.passing.restore(&mut message, via);
+        }
+        // A message that a queue group has passed on has no other copy, and needs its publisher.
+        if relayed.is_late && message.forwarded.is_none() {
+            message.mark_late();
         }
         let mut feed = FromServer {
             conn,

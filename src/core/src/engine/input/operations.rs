@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::client::CloseReason;
+use crate::client::{CloseReason, Screening};
 use crate::engine::connections::{Connection, subscription_filter};
 use crate::engine::context::Context;
 use crate::engine::parts::Parts;
@@ -154,7 +154,9 @@ fn subscribe(
         connections.send_error(cx, key, error.wire_text());
         return Ok(());
     }
-    connection.client.overlaps_denial |= filter.is_some();
+    if filter.is_some() {
+        connection.client.screening = Screening::OverlapsDenial;
+    }
     match interest.subscribe_filtered(
         account,
         key,

@@ -22,6 +22,7 @@ use crate::interest::ConnKey;
 use crate::proto::leaf::parse_leaf;
 use crate::proto::route::{ParsedRoute, RouteOp};
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, encode};
+use crate::route::pieces::is_piece;
 
 /// Returns whether `held` bytes are enough to parse an operation of `needed` bytes again. A wrong
 /// end of the payload can be found one byte early.
@@ -453,6 +454,12 @@ impl Engine {
         }
         if let Some(routes) = &mut self.routes {
             match routes.relay(&mut self.deliveries, &mut self.parts, edge, key, input) {
+                Ok(0) if is_piece(input) && routes.is_channel(key) => {
+                    return match routes.read_piece(&mut self.parts, key, input) {
+                        len if len > input.len() => Handled::Incomplete(len),
+                        len => Handled::Done(len),
+                    };
+                }
                 Ok(0) => {}
                 Ok(len) => return Handled::Done(len),
                 Err(blocked) => return Handled::Blocked(blocked),

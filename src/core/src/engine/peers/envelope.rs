@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::requests::RequestId;
-use crate::engine::refs::Origin;
+use crate::engine::refs::{ConnRef, Origin};
 use crate::interest::AccountId;
 use crate::proto::encode::push_decimal;
 use crate::shard_set::ShardSet;
@@ -32,6 +32,7 @@ pub(crate) struct Envelope<'a> {
     /// set, `tail` ends before them.
     pub(crate) shared_body: Option<&'a Bytes>,
     /// Whether a stream has sent the message. Its reply subject then contains the subject to show.
+    /// A [late](Self::mark_late) message has this flag with any reply subject.
     pub(crate) is_from_stream: bool,
     /// Whether the message has passed a service import, as a request or a reply. It then reaches no
     /// importer of a stream, and `origin` can be on a third shard.
@@ -133,6 +134,21 @@ impl<'a> Envelope<'a> {
             out.extend_from_slice(b"\r\n");
         }
         out
+    }
+
+    /// Marks the message of a route that is late with the PONG of a fence. No link gets it.
+    ///
+    /// A flag of its own would cost every message. So it takes the path of stored messages, which
+    /// checks each receiver, and names a publisher with the unused id 0.
+    #[inline(always)]
+    pub(crate) fn mark_late(&mut self) {
+        self.is_from_stream = true;
+        self.origin.conn = ConnRef::new(self.origin.conn.key(), 0);
+    }
+
+    #[inline]
+    pub(crate) fn is_late(&self) -> bool {
+        self.is_from_stream && self.origin.member().id == 0
     }
 
     /// Returns whether every receiver gets exactly the bytes of `tail` after the start of its line.

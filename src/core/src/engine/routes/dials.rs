@@ -40,6 +40,7 @@ impl Routes {
         id: DialId,
         result: Result<&[SocketAddr], &str>,
     ) {
+        self.mark_members_changed();
         let failure = self.mesh.resolved(id, result, cx.now);
         if let Err(error) = result {
             log_failure(cx, failure, error);
@@ -47,7 +48,9 @@ impl Routes {
     }
 
     pub(crate) fn handle_failed_dial(&mut self, cx: &mut Context, id: DialId, error: &str) {
-        if !cx.is_mutant(Mutant::ForgottenDial) {
+        if self.channels.take_dial(Some(id)).is_some() {
+            log_failure(cx, None, error);
+        } else if !cx.is_mutant(Mutant::ForgottenDial) {
             log_failure(cx, self.mesh.dial_failed(id, error, cx.now), error);
         }
     }
@@ -72,6 +75,11 @@ impl Routes {
         let Some(session) = self.sessions.remove(&key.0) else {
             return;
         };
+        self.channels.remove(parts, key);
+        self.fences.forget(key);
+        self.mark_members_changed();
+        let is_channel =
+            self.channels.take_dial(session.dial).is_some() || session.stage == Stage::Channel;
         self.removed.retain(|&(other, _)| other != key);
         let (cx, peer, reason_text) = (
             &mut parts.cx,
@@ -91,13 +99,14 @@ impl Routes {
             ),
         }
         let error = session.recent_error(cx.now).unwrap_or(reason_text);
+        let error = session.refusal.as_deref().unwrap_or(error);
         let error = format!("{}: {error}", SocketAddr::new(peer.ip, peer.port));
         let was_registered = self.mesh.closed(key, &error, cx.now);
         debug_assert_eq!(was_registered, session.stage == Stage::Registered);
         self.are_urls_changed |= was_registered;
         self.release_name();
-        match session.dial.filter(|_| !was_registered) {
-            Some(dial) if reason == CloseReason::DuplicateRoute => {
+        match session.dial.filter(|_| !was_registered && !is_channel) {
+            Some(dial) if reason == CloseReason::DuplicateRoute || session.refusal.is_some() => {
                 self.mesh.dial_failed(dial, &error, cx.now);
             }
             Some(dial) => self.handle_failed_dial(cx, dial, &error),

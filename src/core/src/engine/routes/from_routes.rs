@@ -27,7 +27,7 @@ impl Routes {
         deliveries: &mut Deliveries,
         parts: &mut Parts,
         edge: &mut impl Edge,
-        (key, account): (ConnKey, AccountId),
+        (key, account, is_late): (ConnKey, AccountId, bool),
         routed: &RoutedMessage<'_>,
         op: &[u8],
     ) -> Result<Outcome, Blocked> {
@@ -59,6 +59,7 @@ impl Routes {
             op,
             is_imported,
             is_for_all_groups: false,
+            is_late,
             requester,
         };
         Ok(self.relay.deliver(deliveries, parts, edge, found, relayed))

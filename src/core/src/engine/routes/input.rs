@@ -15,8 +15,8 @@ use crate::engine::peers::FullLane;
 use crate::engine::{Edge, Level, Limits};
 use crate::interest::ConnKey;
 use crate::proto::route::{
-    Dialect, GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteLimits, RouteOp, parse_pinned,
-    parse_route, parse_routed,
+    GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteLimits, RouteOp, parse_pinned, parse_route,
+    parse_routed,
 };
 use crate::proto::{ParseError, ProtocolError, encode};
 use crate::quote::Printable;
@@ -59,8 +59,8 @@ impl Routes {
     ) -> Result<usize, Blocked> {
         let session = self.session(key);
         session.last_input = parts.cx.now;
-        let (is_pinned, dialect) = (session.is_pinned, session.progress.dialect());
-        if session.stage != Stage::Registered || dialect == Dialect::One || parts.cx.config.trace {
+        let is_pinned = session.is_pinned;
+        if !session.has_fast_path || parts.cx.config.trace {
             return Ok(0);
         }
         let pinned = is_pinned
@@ -77,7 +77,7 @@ impl Routes {
                 break;
             };
             let op = &input[at..at + len];
-            match self.handle_message(deliveries, parts, edge, (key, account), &routed, op) {
+            match self.handle_message(deliveries, parts, edge, (key, account, false), &routed, op) {
                 Ok(Outcome::Plain) if !parts.cx.quota.is_spent(edge) => at += len,
                 Ok(_) => return Ok(at + len),
                 Err(blocked) if at == 0 => return Err(blocked),
@@ -147,7 +147,7 @@ impl Routes {
                 );
                 connections.send(cx, key, encode::PONG);
             }
-            RouteOp::Pong => connections[key].ping.handle_pong(cx.now),
+            RouteOp::Pong => self.handle_pong(parts, key),
             RouteOp::Error(text) => self.handle_error(parts, key, text),
             RouteOp::Okay => note_receipt(parts, key),
             RouteOp::Ignored => {}
@@ -163,7 +163,7 @@ impl Routes {
             RouteOp::Message(ref routed) => {
                 match self.find_account(&cx.config.accounts, key, routed.account()) {
                     Some(account) => {
-                        let from = (key, account);
+                        let from = (key, account, self.session(key).withheld_until.is_some());
                         self.handle_message(deliveries, parts, edge, from, routed, bytes)?;
                     }
                     None => cx.quota.charge(bytes.len()),
@@ -176,6 +176,15 @@ impl Routes {
             trace(parts, key, op, bytes);
         }
         Ok(())
+    }
+
+    #[inline(never)]
+    fn handle_pong(&mut self, parts: &mut Parts, key: ConnKey) {
+        parts.connections[key].ping.handle_pong(parts.cx.now);
+        self.count_pong(parts, key);
+        if self.channels.confirm(key) {
+            self.mark_members_changed();
+        }
     }
 
     /// Handles an operation that adds or removes interest.

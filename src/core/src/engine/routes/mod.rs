@@ -20,13 +20,17 @@
 //! - `probe.rs` finds dead routes, and holds duplicates meanwhile.
 //! - `dials.rs` handles failed attempts and the end of a route.
 //! - `reload.rs` applies changed options to the routes.
+//! - `members.rs`, `channels.rs` and `fences.rs` serve the streams of a member.
 //! - The [`Mesh`] decides which routes there are.
 
 mod accounts;
+mod channels;
 mod dials;
+mod fences;
 mod from_routes;
 mod input;
 mod interest;
+mod members;
 mod name;
 mod names;
 mod probe;
@@ -46,14 +50,18 @@ use super::{Edge, Level, Mutant};
 use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
 use crate::interest::ConnKey;
+use crate::link::members::RouteEvent;
 use crate::proto::route::RouteInfo;
-use crate::route::{Address, ClientUrls, Membership, Mesh, Task};
+use crate::route::{Address, ClientUrls, DialId, Membership, Mesh, Task};
 use crate::time::Time;
 use accounts::{Replies, all_ids, mesh_config};
+use channels::Channels;
 pub(crate) use dials::route_reason;
+use fences::Fences;
 pub(crate) use from_routes::{has_line_break, ignore_message};
 pub(crate) use input::{route_limits, trace};
 pub(crate) use interest::{add_interest, remove_interest, set_weight};
+use members::Members;
 use names::Names;
 pub(crate) use probe::SILENCE_MAX;
 pub(crate) use session::shown;
@@ -102,6 +110,13 @@ pub(crate) struct Routes {
     /// Accounts that other servers have announced, and that the resolver should load.
     wanted_accounts: Vec<Box<str>>,
     relay: Relay,
+    members: Members,
+    channels: Channels,
+    /// Id of the last attempt to open a channel. These ids fall, and those of the mesh rise.
+    last_channel_dial: DialId,
+    fences: Fences,
+    /// Events that the streams have not got yet.
+    events: Vec<RouteEvent>,
 }
 
 impl Routes {
@@ -143,12 +158,21 @@ impl Routes {
             recalls_resume_at: None,
             wanted_accounts: Vec::new(),
             relay: Relay::default(),
+            members: Members::default(),
+            channels: Channels::default(),
+            last_channel_dial: DialId(u64::MAX),
+            fences: Fences::default(),
+            events: Vec::new(),
         }
     }
 
     /// Returns when the next lookup, dial, report or retry is due.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        let times = [self.mesh.next_deadline(), self.recalls_resume_at];
+        let times = [
+            self.mesh.next_deadline(),
+            self.recalls_resume_at,
+            self.members.due,
+        ];
         times.into_iter().flatten().min()
     }
 
@@ -167,6 +191,7 @@ impl Routes {
     pub(crate) fn has_work(&self) -> bool {
         self.has_more_to_announce
             || self.are_urls_changed
+            || self.members.has_work
             || self.is_info_changed
             || !self.removed.is_empty()
             || !self.recalls.is_empty() && self.recalls_resume_at.is_none()
@@ -179,6 +204,8 @@ impl Routes {
 
     /// Starts connecting to the configured servers.
     pub(crate) fn start(&mut self, cx: &Context) {
+        self.members.is_started = true;
+        self.mark_members_changed();
         if let Some(mesh) = mesh_config(&cx.config) {
             // There are no routes yet that could be closed.
             let _ = self.mesh.configure(mesh, cx.now);
@@ -282,6 +309,9 @@ impl Routes {
         }
         self.send_changed_info(parts);
         self.announce_subscriptions(parts);
+        if self.info.channels.is_some() {
+            self.serve_members(parts, edge);
+        }
     }
 
     /// Announces the changes of clients' subscriptions now. Another server must know the

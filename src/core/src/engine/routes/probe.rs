@@ -14,7 +14,6 @@ use crate::engine::Edge;
 use crate::engine::connections::Farewell;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
-use crate::proto::encode;
 use crate::time::Time;
 
 /// Time from the registration of a route to its first PING, which measures the round-trip time.
@@ -53,7 +52,7 @@ impl Routes {
         }
         session.probed_at = Some(now);
         if parts.connections[key].ping.start_measurement(now) {
-            parts.connections.send(&mut parts.cx, key, encode::PING);
+            parts.connections.send_ping(&mut parts.cx, key);
         }
         parts.connections.schedule_timer(key, now + PROBE_TIMEOUT);
     }

@@ -35,8 +35,13 @@ impl Routes {
             Ok(info) => info,
             Err(error) => return parts.connections.refuse_json(&mut parts.cx, key, &error),
         };
-        if self.session(key).stage == Stage::Registered {
-            return self.handle_further_info(parts, key, info);
+        self.mark_members_changed();
+        let stage = self.session(key).stage;
+        match stage {
+            Stage::Registered => return self.handle_further_info(parts, key, info),
+            Stage::Channel => return end(parts, key, CloseReason::ProtocolViolation),
+            _ if self.open_channel(parts, key, &info) => return,
+            _ => {}
         }
         if info.client_id.is_some() {
             let text = "Attempted to connect to a client port";
@@ -109,6 +114,9 @@ impl Routes {
         let session = self.session(key);
         if let Stage::Opening { until } = session.stage {
             self.check_opening(parts, key, until);
+        } else if session.stage == Stage::Channel {
+            // This defers the write deadline. Only silence closes a channel.
+            parts.connections[key].last_progress = parts.cx.now;
         } else if let Some(info) = session.held.as_ref().map(|held| held.info.clone()) {
             self.register(parts, key, &info);
             if self.session(key).stage == Stage::Registered {
@@ -124,6 +132,10 @@ impl Routes {
     /// # Cost
     /// Linear in the number of other servers and of their addresses.
     fn register(&mut self, parts: &mut Parts, key: ConnKey, info: &RouteInfo) {
+        self.mark_members_changed();
+        if self.refuse_danger(parts, key, info) {
+            return;
+        }
         let (now, dial, revision) = (parts.cx.now, self.session(key).dial, self.info_revision);
         let (is_main, is_pinned) = match self.mesh.register(key, dial, info, now) {
             Registration::Accepted { is_main, is_pinned } => (is_main, is_pinned),
@@ -139,10 +151,12 @@ impl Routes {
         (session.is_main, session.is_pinned) = (is_main, is_pinned);
         session.accepts_updates = info.proto >= PROTO_WITH_UPDATES;
         session.progress = Progress::of(info);
+        session.choose_path();
         // INFO may have changed since it was sent.
         self.is_info_changed |= session.greeted.is_some_and(|greeted| greeted < revision);
         (self.are_urls_changed, self.has_more_to_announce) = (true, true);
         let (reports, namesakes) = (self.mesh.reports(key), self.mesh.namesakes(info));
+        self.forget_refusal(info);
         self.log_registration(parts, key, info, is_main);
         self.greet(parts, key);
         self.update_carried(parts);

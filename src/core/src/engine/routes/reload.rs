@@ -25,6 +25,9 @@ impl Routes {
             info.cluster.clone_from(&self.info.cluster);
             info.cluster_dynamic = self.info.cluster_dynamic;
         }
+        if let Some((new, old)) = info.channels.as_mut().zip(self.info.channels.as_ref()) {
+            new.cluster = old.cluster;
+        }
         if self.info == info {
             return;
         }
@@ -55,6 +58,7 @@ impl Routes {
                 .extend(removed.into_iter().map(|(key, url)| (key, Some(url))));
         }
         self.update_info(&new.info, parts.cx.now);
+        self.mark_members_changed();
         if old.import != new.import
             && let Some(clients) = parts.interest.clients()
         {

@@ -19,7 +19,7 @@ use crate::engine::{Level, NewConnection};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::{Dialect, RouteConnect, RouteInfo};
 use crate::quote::Printable;
-use crate::route::{Carried, DialId, Slot};
+use crate::route::{Attempt, Carried, DialId, Slot};
 use crate::time::Time;
 
 /// How long to wait for CONNECT on an inbound route before sending INFO anyway.
@@ -47,6 +47,8 @@ pub(super) enum Stage {
     Held,
     /// The peer's INFO has arrived and the route is established.
     Registered,
+    /// The peer's INFO has arrived, and the connection is a channel instead of a route.
+    Channel,
 }
 
 /// Connection to another server.
@@ -56,7 +58,21 @@ pub(super) struct Session {
     pub(super) dial: Option<DialId>,
     /// Address that was dialled. `None` if the peer initiated the connection.
     pub(super) dialled_address: Option<SocketAddr>,
+    /// The way on which this server has dialled the route, and dials its channels.
+    pub(super) attempt: Option<Box<Attempt>>,
     pub(super) stage: Stage,
+    /// Whether [`Routes::relay`] delivers the messages.
+    pub(super) has_fast_path: bool,
+    /// Number of the PING that the route is late with.
+    pub(super) late_until: Option<u64>,
+    /// Number of the PING before whose PONG the links get no message of the route.
+    pub(super) withheld_until: Option<u64>,
+    /// `last_input` and the number of unhandled bytes at the last tick of a member.
+    pub(super) input_at_tick: (Time, usize),
+    /// Number of ticks since that has changed.
+    pub(super) silent_ticks: u8,
+    /// Why the route would endanger the streams.
+    pub(super) refusal: Option<String>,
     /// Cluster name in the peer's CONNECT and whether it is dynamic, until the login has succeeded.
     offered_name: Option<(String, bool)>,
     /// Revision of the INFO that was last sent to the peer. `None` if none has been sent.
@@ -111,6 +127,12 @@ pub(crate) fn shown(text: &[u8]) -> Printable<'_> {
 }
 
 impl Session {
+    /// Brings `has_fast_path` up to date on a registered route.
+    pub(super) fn choose_path(&mut self) {
+        self.has_fast_path =
+            self.progress.dialect() == Dialect::Two && self.withheld_until.is_none();
+    }
+
     /// Returns the error that explains why the connection ends at `now`, if there is one.
     pub(super) fn recent_error(&self, now: Time) -> Option<&str> {
         let (at, text) = self.error.as_ref()?;
@@ -122,12 +144,11 @@ impl Routes {
     /// Starts the session of a new connection from or to another server.
     pub(crate) fn open(&mut self, parts: &mut Parts, key: ConnKey, accepted: &NewConnection) {
         if !accepted.is_logged {
-            log(
-                parts,
-                Level::Info,
-                key,
-                format_args!("Route connection created"),
-            );
+            let level = match self.expects_other_connections() {
+                true => Level::Debug,
+                false => Level::Info,
+            };
+            log(parts, level, key, format_args!("Route connection created"));
         }
         let timeout = accepted
             .dial
@@ -140,6 +161,16 @@ impl Routes {
             stage: Stage::Opening {
                 until: now + timeout,
             },
+            attempt: accepted
+                .dial
+                .and_then(|id| self.mesh.attempt(id))
+                .map(Box::new),
+            has_fast_path: false,
+            late_until: None,
+            withheld_until: None,
+            input_at_tick: (Time::NEVER, 0),
+            silent_ticks: 0,
+            refusal: None,
             offered_name: None,
             greeted: None,
             is_main: false,
@@ -170,7 +201,10 @@ impl Routes {
     }
 
     fn send_connect(&mut self, parts: &mut Parts, key: ConnKey, dial: DialId) {
-        let (_, credentials) = self.mesh.purpose(dial);
+        let credentials = match self.channels.dial(Some(dial)) {
+            Some(channel) => channel.credentials.clone(),
+            None => self.mesh.purpose(dial).1,
+        };
         let configured = || parts.cx.config.cluster.as_ref()?.credentials.clone();
         let (user, pass) = credentials.or_else(configured).unzip();
         let connect = RouteConnect {
@@ -199,8 +233,9 @@ impl Routes {
             return;
         }
         session.greeted = Some(revision);
+        let dial = session.dial;
         // Only the side that dials names the place of the connection in the pool.
-        let (route_pool_idx, route_account) = match session.dial.map(|id| self.mesh.purpose(id).0) {
+        let (route_pool_idx, route_account) = match dial.map(|id| self.mesh.purpose(id).0) {
             None => (0, None),
             Some(Slot::Index(index)) => (index.into(), None),
             Some(Slot::Account(name)) => (0, Some(name)),
@@ -208,6 +243,7 @@ impl Routes {
         let info = RouteInfo {
             route_pool_idx,
             route_account,
+            channel: self.channels.dial(dial).map(|it| it.request.clone()),
             ..self.info.clone()
         };
         parts.connections.send(&mut parts.cx, key, &info.line());

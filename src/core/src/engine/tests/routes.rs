@@ -2,6 +2,7 @@
 //! shard.
 
 mod accounts;
+mod channels;
 mod duplicates;
 mod full_lanes;
 mod go_members;
@@ -178,7 +179,7 @@ fn server_with(at: usize, seeds: &[usize], config: EngineConfig) -> Shards {
             connect_urls: vec![format!("{host}:4222")],
             host,
             port,
-            ..RouteInfo::default()
+            ..config.cluster.clone().unwrap_or_default().info
         },
         mesh: MeshConfig {
             routes: routes.collect(),

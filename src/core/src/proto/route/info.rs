@@ -115,10 +115,52 @@ pub struct RouteInfo {
     /// all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export: Option<SubjectLists>,
+    /// Present if the server stores streams in the cluster. Only this implementation sends it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub channels: Option<ChannelOffer>,
+    /// Present if the sender has dialled this connection as a channel, and not as a route.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub channel: Option<ChannelRequest>,
+    /// Whether a nats-server has JetStream. It would expect a sender of this field in its groups.
+    #[serde(skip_serializing)]
+    pub jetstream: bool,
     /// Client connection ID. Only present in client-facing INFO messages, which gnatsd 1.4 also
     /// sends to its peers.
     #[serde(skip_serializing)]
     pub client_id: Option<u64>,
+}
+
+/// What two members compare before they open their channels.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChannelOffer {
+    /// Lowest and highest version of the channels and their frames that the server understands.
+    pub versions: [u32; 2],
+    /// JetStream domain, or an empty string.
+    pub domain: String,
+    /// Random id of the cluster in the server's store, or 0.
+    pub cluster: u64,
+}
+
+impl ChannelOffer {
+    /// Returns the offer of this release, without the id of a cluster.
+    pub fn new(domain: &str) -> Self {
+        ChannelOffer {
+            versions: [1, 1],
+            domain: domain.to_owned(),
+            cluster: 0,
+        }
+    }
+}
+
+/// Which channel a connection is meant to be.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChannelRequest {
+    /// ID of the server at the other end of the route. Its address may lead to others, too.
+    pub to: String,
+    /// Whether the channel carries flows, and not the urgent frames.
+    pub flows: bool,
 }
 
 /// Subject allow and deny lists for a cluster route.

@@ -24,7 +24,7 @@ mod tests;
 mod words;
 pub mod write;
 
-pub use info::{Dialect, RouteConnect, RouteInfo, SubjectLists};
+pub use info::{ChannelOffer, ChannelRequest, Dialect, RouteConnect, RouteInfo, SubjectLists};
 pub use message::{Queues, Recipients, RoutedMessage, Via, parse_routed, split_stream_reply};
 
 use super::error::ParseError;

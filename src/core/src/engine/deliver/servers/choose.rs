@@ -110,6 +110,7 @@ impl<'a> Fanout<'a> {
             // A message that a route passes back has its first publisher again.
             _ if is_relayed && is_forwarded => (of_route, None),
             Some(_) if is_relayed || is_forwarded => (of_route, None),
+            None if message.is_late() => (of_route, None),
             // The reply of a route has passed an import, and is new in its account.
             _ => (Ways::ALL, None),
         }
