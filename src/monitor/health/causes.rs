@@ -507,7 +507,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "resolver_failing",
         title: "the resolver cannot take new JWTs",
-        remedy: "Repair its directory. For the system account, start all peers or preload it.",
+        remedy: "Repair its directory, or preload the system account.",
         alert: Some(("GnatsdResolverFailing", "0m")),
         find: |facts, found| {
             if let Some(reason) = &facts.resolver.disk_error {

@@ -184,7 +184,6 @@ mod tests {
         connection.subjects = vec![b"foo".as_slice().into()];
         let (addr, _) = serve(FakeShards {
             routes: RouteReport {
-                has_started: true,
                 membership: Default::default(),
                 remotes: Vec::new(),
                 drops: Vec::new(),

@@ -10,7 +10,6 @@ use super::healthz::{self, Unhealthy};
 use super::{PageError, Pages, Request, account_detail, accounts, jsz, statsz};
 use crate::monitor::query::Query;
 use crate::monitor::survey::Usage;
-use gnatsd_core::route::MemberState;
 
 impl Pages {
     /// Creates the page at `path`. This does not count as an HTTP request.
@@ -83,20 +82,6 @@ impl Pages {
         let routes = self.shards.routes().ok()?.open;
         let ids = BTreeSet::from_iter(routes.into_iter().map(|route| route.remote_id));
         Some(Vec::from_iter(ids))
-    }
-
-    /// Returns the number of members. `None` while a known one is not connected, and with a hub of
-    /// the system account, behind which there can be any number of servers.
-    pub fn count_all_peers(&self) -> Option<usize> {
-        if self.config().options.has_system_remote() {
-            return None;
-        }
-        let report = self.shards.routes().ok()?;
-        let members = &report.membership.members;
-        let is_complete = report.has_started
-            && report.membership.down_routes.is_empty()
-            && members.iter().all(|it| it.state == MemberState::Up);
-        is_complete.then_some(members.len())
     }
 
     /// Returns whether `account` has a connection to a hub.

@@ -116,12 +116,6 @@ fn settings(pages: &Pages, table: &Accounts) -> Settings {
             .chain(users.filter_map(|it| it.account.clone()))
             .collect(),
         has_peers: config.route_port().is_some() || config.options.has_system_remote(),
-        dials_peers: config
-            .options
-            .cluster
-            .iter()
-            .any(|it| !it.routes.is_empty())
-            || config.options.has_system_remote(),
     }
 }
 
@@ -332,7 +326,6 @@ impl Worker {
         let network = Network {
             has_room: self.link.as_ref().is_none_or(|it| it.0.has_room()),
             count_peers: &|| answering_servers(&self.pages),
-            count_all_peers: &|| self.pages.count_all_peers(),
         };
         let effects = self.resolver.step(now, &network);
         if let Some(job) = effects.job {

@@ -151,8 +151,6 @@ impl InboxSearch {
 /// State of the routes to other servers.
 #[derive(Clone, Debug, Default)]
 pub struct RouteReport {
-    /// Whether the shard has begun to dial. Before that, no configured route counts as down.
-    pub has_started: bool,
     /// The open routes. A member with a pool has several.
     pub open: Vec<RouteSnapshot>,
     /// State of the other servers and of the configured routes.
@@ -164,9 +162,8 @@ pub struct RouteReport {
 }
 
 impl RouteReport {
-    pub(super) fn new(engine: &Engine, has_started: bool, now: Time) -> Self {
+    pub(super) fn new(engine: &Engine, now: Time) -> Self {
         RouteReport {
-            has_started,
             open: engine.routes(),
             membership: engine.membership(now),
             remotes: engine.remotes(now),

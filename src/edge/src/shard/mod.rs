@@ -491,10 +491,6 @@ impl ShardService {
         }
     }
 
-    fn route_report(&self, now: Time) -> RouteReport {
-        RouteReport::new(&self.engine, self.services.routes.is_some(), now)
-    }
-
     /// Passes the events of a turn to the streams. They are dropped if no streams run.
     #[inline(never)]
     fn pass_route_events(&mut self) {
@@ -569,7 +565,7 @@ impl Service for ShardService {
             Control::Resolved(id, result) => {
                 engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);
             }
-            Control::Routes(to) => drop(to.try_send(self.route_report(now))),
+            Control::Routes(to) => drop(to.try_send(RouteReport::new(engine, now))),
             Control::ForgetMissingMembers => engine.forget_missing_members(),
             Control::LoginDecided(LoginDecision { key, cid, login }) => {
                 engine.handle_login_result(&mut edge, key, cid, login, now);

@@ -54,8 +54,6 @@ pub struct Settings {
     pub needed: Vec<Key>,
     /// Whether the system account can have other servers.
     pub has_peers: bool,
-    /// Whether this server dials some of them.
-    pub dials_peers: bool,
 }
 
 /// Something that has happened. `L` stands for a login.
@@ -108,8 +106,6 @@ pub struct Network<'a> {
     pub has_room: bool,
     /// Returns the number of servers that may answer a lookup. A step calls it at most once.
     pub count_peers: &'a dyn Fn() -> usize,
-    /// Returns the number of members, or `None` if there may be further peers.
-    pub count_all_peers: &'a dyn Fn() -> Option<usize>,
 }
 
 /// What the caller must do after a step, in the order of these fields.

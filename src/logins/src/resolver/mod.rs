@@ -11,14 +11,12 @@
 //! - `store` knows all JWTs and decides which one wins.
 //! - `tenants` has the loaded accounts, and compiles those that a change concerns.
 //! - `requests` answers the system account, and `lookups` waits for other servers.
-//! - `roll_call` decides when a system account without a JWT admits users.
 
 mod disk_queue;
 mod interface;
 mod lookups;
 mod outbox;
 mod requests;
-mod roll_call;
 mod store;
 mod tenants;
 #[cfg(test)]
@@ -43,13 +41,14 @@ pub use interface::{
 use lookups::Lookups;
 use outbox::Outbox;
 use requests::Requests;
-use roll_call::RollCall;
 use store::Store;
 use tenants::Tenants;
 pub use tenants::Update;
 
 /// Longest sleep before a JWT expires. The system's clock may be set meanwhile.
 const CLOCK_PERIOD: Duration = Duration::from_secs(10);
+/// Time between two requests for the first JWT of the system account.
+const SYSTEM_LOOKUP_PERIOD: Duration = Duration::from_secs(1);
 /// Last token of the reply subject for a sync. That for a lookup is the account.
 const SYNC_TOKEN: &str = "SYNC";
 /// Number of waiting reads from which the JWT in memory is used without a look at its file.
@@ -85,8 +84,8 @@ pub struct Resolver<L> {
     /// Whether this server exchanges JWTs with others.
     shares: bool,
     synced_at: Time,
-    /// Present while the system account has no JWT, and a peer may have one.
-    roll_call: Option<RollCall>,
+    /// Start of the present [`SYSTEM_LOOKUP_PERIOD`].
+    system_sought_at: Time,
 }
 
 impl<L> Resolver<L> {
@@ -108,60 +107,46 @@ impl<L> Resolver<L> {
             inbox: setup.inbox,
             shares: false,
             synced_at: now.time,
-            roll_call: None,
+            system_sought_at: now.time,
         };
         resolver.handle(Input::Disk(files), now);
         resolver.configure(settings, now);
-        resolver.roll_call = (settings.dials_peers && resolver.shares).then(RollCall::default);
-        resolver.load_stand_in();
+        resolver.load_stand_in(!settings.has_peers);
         resolver
     }
 
-    /// Loads a system account that has never had a JWT. During the roll call it only carries the
-    /// messages of servers. Afterwards its users can push the first JWTs.
-    fn load_stand_in(&mut self) {
-        let (system, is_open) = (self.store.system_account(), self.roll_call.is_none());
+    /// Loads a system account that has never had a JWT. If it `is_open`, its users can push the
+    /// first JWTs. With peers it only carries the messages of servers, because an absent peer may
+    /// know revoked administrators.
+    fn load_stand_in(&mut self, is_open: bool) {
+        let system = self.store.system_account();
         if !system.is_empty()
             && self.store.file(system).is_none()
             && !self.store.disk().is_unreadable(system)
             && let Some(jwt) = AccountJwt::stand_in(system, self.store.trust(), is_open)
         {
-            if is_open {
-                warn!(
-                    "The system account has no JWT yet, so it admits all users that its own key has signed"
-                );
-            }
+            let admitted = match is_open {
+                true => "all users that its own key has signed",
+                false => "nobody. Unless another server has the JWT, add it to resolver_preload",
+            };
+            warn!("The system account has no JWT yet, so it admits {admitted}");
             self.tenants.load(jwt);
-        } else {
-            self.roll_call = None;
         }
     }
 
-    fn continue_roll_call(&mut self, network: &Network<'_>, now: Moment) {
+    fn has_stand_in(&self) -> bool {
+        let jwt = self.tenants.jwt(self.store.system_account());
+        jwt.is_some_and(AccountJwt::is_stand_in)
+    }
+
+    /// Returns when to ask for the first JWT of the system account. A new peer can miss a request.
+    fn next_system_lookup(&self) -> Option<Time> {
+        (self.shares && self.has_stand_in()).then(|| self.system_sought_at + SYSTEM_LOOKUP_PERIOD)
+    }
+
+    fn seek_system_account(&mut self) {
         let system = self.store.system_account().clone();
-        self.roll_call
-            .take_if(|_| self.store.file(&system).is_some());
-        if let Some(call) = &mut self.roll_call
-            && !call.is_complete()
-            && call.next_round() <= now.time
-            && let Some(token) = call.start_round(
-                (network.count_all_peers)(),
-                self.store.options().timeout,
-                now.time,
-            )
-        {
-            self.request(&requests::lookup_subject(&system), &token, Vec::new());
-        }
-        if self.roll_call.take_if(|it| it.is_complete()).is_some() {
-            self.load_stand_in();
-        }
-    }
-
-    fn take_roll_answer(&mut self, round: u64, text: &str, now: Moment) {
-        match &mut self.roll_call {
-            Some(call) if text.is_empty() => call.count_answer(round),
-            _ => drop(self.take_offer(&self.store.system_account().clone(), text, now)),
-        }
+        self.request(&requests::lookup_subject(&system), &system, Vec::new());
     }
 
     /// Returns the subscriptions that the resolver needs, some with a queue group.
@@ -189,13 +174,9 @@ impl<L> Resolver<L> {
             Input::Announced(account) => self.tenants.announce(&account),
             Input::NewPeer => {
                 self.tenants.seek_missing();
-                if let Some(call) = &mut self.roll_call {
-                    call.restart(now.time);
-                }
                 // An administrator whom the peer has revoked must not push until the next sync.
-                let system = self.store.system_account().clone();
-                if self.shares && !self.tenants.lacks_jwt(&system) {
-                    self.request(&requests::lookup_subject(&system), &system, Vec::new());
+                if self.shares && self.tenants.jwt(self.store.system_account()).is_some() {
+                    self.seek_system_account();
                 }
             }
             Input::Message(message) => self.receive(message, now),
@@ -217,7 +198,12 @@ impl<L> Resolver<L> {
         let peers = LazyCell::new(|| if shares { (network.count_peers)() } else { 0 });
         let peers = || *peers;
         self.run_timers(now);
-        self.continue_roll_call(network, now);
+        if self.next_system_lookup().is_some_and(|due| due <= now.time) {
+            self.system_sought_at = now.time;
+            if peers() > 0 {
+                self.seek_system_account();
+            }
+        }
         let is_reloaded = self.continue_waiting(&peers, now);
         self.apply_changed(is_reloaded, now);
         for account in self.tenants.expire(now.second()) {
@@ -265,7 +251,7 @@ impl<L> Resolver<L> {
         let times = [
             of_jwts,
             self.next_sync(),
-            self.roll_call.as_ref().map(RollCall::next_round),
+            self.next_system_lookup(),
             self.lookups.first().map(|it| it.0),
             self.waiting.front().map(|it| it.1),
             self.requests.next_deadline(&self.outbox),
@@ -343,6 +329,9 @@ impl<L> Resolver<L> {
                 Waiting::Lookup(account, reply) => self.answer_lookup(&account, reply),
                 Waiting::Reload(settings) => {
                     self.configure(&settings, now);
+                    if settings.has_peers && self.has_stand_in() {
+                        self.load_stand_in(false);
+                    }
                     self.store.revisit_invalid(now);
                     is_reloaded = true;
                 }
@@ -452,20 +441,8 @@ impl<L> Resolver<L> {
             .store
             .file(account)
             .filter(|it| it.state == State::Current);
-        if file.is_some() || !self.may_have_system_jwt(account) {
-            self.outbox
-                .send(Message::new(reply, file.map_or("", |it| &it.jwt)));
-        }
-    }
-
-    /// Returns whether an empty answer for `account` could end the roll call of a peer too early.
-    fn may_have_system_jwt(&self, account: &str) -> bool {
-        let system = self.store.system_account();
-        *account == **system
-            && (self.store.file(system).is_some()
-                || self.store.disk().is_unreadable(system)
-                || !self.tenants.lacks_jwt(system)
-                || self.roll_call.as_ref().is_some_and(|it| !it.reaches_all()))
+        self.outbox
+            .send(Message::new(reply, file.map_or("", |it| &it.jwt)));
     }
 
     fn receive(&mut self, message: Message, now: Moment) {
@@ -481,9 +458,6 @@ impl<L> Resolver<L> {
                 }
             }
             Some(account) => {
-                if let Some(round) = RollCall::round_of(account) {
-                    return self.take_roll_answer(round, message.text(), now);
-                }
                 let is_taken = self.take_offer(account, message.text(), now);
                 if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
                     self.end_lookup(&account.into(), now);

@@ -78,7 +78,6 @@ pub(super) struct Member {
     pub(super) sent: Vec<Message>,
     pub(super) open_logins: usize,
     pub(super) peers: usize,
-    pub(super) all_peers: Option<usize>,
     /// The settings with which the member has started. A test can take them for a reload.
     pub(super) settings: Option<Settings>,
     job: Option<DiskJob>,
@@ -122,7 +121,6 @@ impl Member {
             table: Accounts::compile(spec, &Accounts::default()).unwrap(),
             needed: Vec::new(),
             has_peers: true,
-            dials_peers: false,
         };
         let mut read = DiskResult {
             files: files
@@ -139,7 +137,6 @@ impl Member {
             sent: Vec::new(),
             open_logins: 0,
             peers: 0,
-            all_peers: None,
             job: None,
             table: settings.table.clone(),
             settings: Some(settings),
@@ -194,7 +191,6 @@ impl Member {
             &Network {
                 has_room: true,
                 count_peers: &|| self.peers,
-                count_all_peers: &|| self.all_peers,
             },
         );
         if let Some(job) = effects.job {

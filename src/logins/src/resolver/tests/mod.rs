@@ -118,7 +118,9 @@ fn jwt_of_the_same_second_undoes_no_revocation() {
 
 #[test]
 fn system_account_admits_its_own_key_only_until_it_has_a_jwt() {
-    let mut member = loaded();
+    let single = |files| Member::start_with(0, files, at(0), |it, _| it.has_peers = false);
+    let mut member = single([].into());
+    member.tick(at(0));
     assert!(
         member
             .in_force(3)
@@ -129,7 +131,7 @@ fn system_account_admits_its_own_key_only_until_it_has_a_jwt() {
     );
     member.receive(push(&jwt(3, json!({"exp": 1}))), at(0));
     member.tick(at(0));
-    let restarted = Member::start(0, member.files.clone(), at(0));
+    let restarted = single(member.files.clone());
     assert!(
         [member, restarted]
             .iter()
@@ -171,53 +173,32 @@ fn unreadable_file_gives_way_neither_to_a_preload_nor_to_the_stand_in() {
 }
 
 #[test]
-fn stand_in_admits_users_only_after_all_peers_have_answered_in_one_round() {
-    // The number of peers if all are connected, their answers in each round, and the result.
-    let cases = [
-        (None, 1, false),
-        (Some(2), 1, false),
-        (Some(2), 2, true),
-        (Some(0), 0, true),
-    ];
-    for (all_peers, answers, admits) in cases {
-        let mut member = Member::start_with(0, [].into(), at(0), |it, _| it.dials_peers = true);
+fn stand_in_of_a_member_admits_nobody_and_asks_until_a_peer_has_the_jwt() {
+    let mut member = Member::start(0, [].into(), at(0));
+    member.peers = 1;
+    let lookup = requests::lookup_subject(&account(3));
+    for (millis, answer) in [(1000, ""), (2000, ""), (3000, &jwt(3, json!({})))] {
+        member.tick(at(millis));
         assert!(member.in_force(3).unwrap().signers.is_empty());
-        (member.peers, member.all_peers) = (all_peers.unwrap_or(1), all_peers);
-        member.resolver.handle(Input::NewPeer, at(0));
-        for now in [0, 10_000, 3_600_000].map(at) {
-            member.step(now);
-            for request in mem::take(&mut member.sent) {
-                (0..answers)
-                    .for_each(|_| member.receive(Message::new(request.reply.clone(), ""), now));
-            }
-        }
-        assert_eq!(member.in_force(3).unwrap().signers.is_empty(), !admits);
-        assert_eq!(member.resolver.facts().lacks_system_account, !admits);
+        assert!(member.resolver.facts().lacks_system_account);
+        let mut sent = mem::take(&mut member.sent).into_iter();
+        let request = sent.find(|it| it.subject == lookup.as_bytes()).unwrap();
+        member.receive(Message::new(request.reply, answer), at(millis));
     }
+    assert!(!member.resolver.facts().lacks_system_account);
+    assert_eq!(member.resolver.next_system_lookup(), None);
 }
 
 #[test]
-fn member_in_doubt_does_not_say_that_the_system_account_has_no_jwt() {
-    let expired = File {
-        state: State::Current,
-        jwt: jwt(3, json!({"exp": 1})).into(),
-    };
-    for (file, dials_peers, says_so) in [
-        (None, false, true),
-        (None, true, false),
-        (Some(expired), false, false),
-    ] {
-        let files = file.map(|it| (account(3), it)).into_iter().collect();
-        let mut member = Member::start_with(0, files, at(0), |it, _| it.dials_peers = dials_peers);
-        let lookup = Message {
-            reply: "peer".into(),
-            ..Message::new(requests::lookup_subject(&account(3)), "")
-        };
-        member.receive(lookup, at(0));
-        (0..3).for_each(|_| member.tick(at(0)));
-        let is_denial = |it: &Message| it.subject == b"peer" && it.payload.is_empty();
-        assert_eq!(member.sent.iter().any(is_denial), says_so);
-    }
+fn reload_that_adds_a_hub_closes_the_stand_in() {
+    let mut member = Member::start_with(0, [].into(), at(0), |it, _| it.has_peers = false);
+    let mut settings = member.settings.take().unwrap();
+    settings.has_peers = true;
+    member
+        .resolver
+        .handle(Input::Reload(settings.into()), at(0));
+    (0..3).for_each(|_| member.tick(at(0)));
+    assert!(member.in_force(3).unwrap().signers.is_empty());
 }
 
 #[test]
