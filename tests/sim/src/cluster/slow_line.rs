@@ -78,16 +78,6 @@ impl Plot {
         plan
     }
 
-    /// Returns the room above `max_pending`. A hub does not hold a leaf, so it must take its burst.
-    fn room_bytes(&self) -> usize {
-        ROOM_BYTES
-            + if self.receiver == 2 && self.senders.contains(&1) {
-                BURST_BYTES
-            } else {
-                0
-            }
-    }
-
     fn messages_per_sender(&self) -> usize {
         BURST_BYTES / self.payload_len / self.senders.len()
     }
@@ -128,7 +118,7 @@ pub(crate) fn run_slow_line(
         |config| {
             if hosts.next() != Some(plot.receiver) {
                 config.limits.pending_bytes_max = PENDING_BYTES_MAX;
-                config.limits.link_bytes_max = 4 * plot.room_bytes();
+                config.limits.link_bytes_max = 4 * ROOM_BYTES;
             }
         },
     );
@@ -136,7 +126,7 @@ pub(crate) fn run_slow_line(
     for host in 0..stage.cluster.processes.len() {
         let memory = &mut stage.shared(host).memory;
         memory.record_operation(plot.payload_len + 100, false);
-        memory.room_for_holds = plot.room_bytes();
+        memory.room_for_holds = ROOM_BYTES;
     }
     let mut simulation = Simulation {
         plot,

@@ -164,6 +164,12 @@ impl Output {
         !self.dirty.is_empty()
     }
 
+    /// Returns the connection at a position in the queue for the end of the turn.
+    #[inline]
+    pub(crate) fn dirty_at(&self, at: usize) -> Option<ConnRef> {
+        self.dirty.get(at).copied()
+    }
+
     #[inline]
     pub(crate) fn has_urgent(&self) -> bool {
         !self.urgent.is_empty()

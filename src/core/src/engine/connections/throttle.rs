@@ -81,8 +81,17 @@ impl Connection {
         self.lagging_until == Time::NEVER
     }
 
+    /// Stops reading this publisher until it is [resumed](Connections::resume).
+    pub(crate) fn hold(&mut self, cx: &mut Context) {
+        self.lagging_until = Time::NEVER;
+        if !self.waits_for(Wait::Subscriber) {
+            self.stall(cx, Wait::Subscriber);
+            cx.stats.stalled_clients += 1;
+        }
+    }
+
     /// Returns whether this publisher pauses for lagging subscribers. Another server does not,
-    /// because its messages come from many publishers.
+    /// because its messages come from many publishers. `output/senders.rs` holds it later.
     fn may_be_throttled(&self) -> bool {
         self.is_client()
             || matches!(
@@ -189,13 +198,7 @@ impl Connections {
         let must_wait = publisher.peer.role == Role::Link(Pacing::Always)
             || lag == Lag::Server && (publisher.is_link() || cx.config.limits.slow_fast_publishers);
         match lag {
-            Lag::Server | Lag::Stuck if must_wait => {
-                publisher.lagging_until = Time::NEVER;
-                if !publisher.waits_for(Wait::Subscriber) {
-                    publisher.stall(cx, Wait::Subscriber);
-                    cx.stats.stalled_clients += 1;
-                }
-            }
+            Lag::Server | Lag::Stuck if must_wait => publisher.hold(cx),
             Lag::Client if publisher.is_held() => {}
             Lag::Client => {
                 publisher.lagging_until = cx.now + REMOTE_THROTTLE_TIME;

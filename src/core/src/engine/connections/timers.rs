@@ -48,10 +48,10 @@ impl Connection {
         matches!(self.final_read, FinalRead::Done { .. })
     }
 
-    /// Returns whether another server has sent something since the last PING, or
-    /// takes its backlog.
+    /// Returns whether another server has sent something since the last PING, is not read at
+    /// present, or takes its backlog.
     pub(crate) fn shows_life(&self, now: Time) -> bool {
-        self.has_new_input || self.is_stuck && self.is_reading(now)
+        self.has_new_input || self.is_held() || self.is_stuck && self.is_reading(now)
     }
 
     /// Returns whether a PING should measure the round-trip time now. Client libraries fail if it

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
-use crate::engine::refs::Origin;
+use crate::engine::refs::{ConnRef, Origin};
 use crate::interest::ConnKey;
 use crate::leaf::WrappedReplies;
 use crate::permissions::Permissions;
@@ -24,6 +24,17 @@ pub(crate) enum Side {
     Leaf,
     /// A hub that this server has dialled.
     Hub,
+}
+
+/// PINGs in the backlog for a nats-server, whose PONGs serve as receipts.
+#[derive(Debug, Default)]
+pub(crate) struct Marks {
+    /// Position of the last one in the output.
+    pub(crate) last: u64,
+    /// Number of unanswered ones before the PING that measures the round-trip time.
+    pub(crate) ahead: u64,
+    /// Number of those after that PING.
+    pub(crate) behind: u64,
 }
 
 /// The form in which another server takes messages. It gets each of them once for all of its
@@ -63,6 +74,13 @@ pub(crate) struct Wire {
     pub(crate) hold_warning: Option<Time>,
     /// Start and bytes of the input for which the server has got no receipt.
     pub(crate) unconfirmed: Option<(Time, usize)>,
+    /// Receiver for which this leaf connection was last held.
+    pub(crate) held_for: Option<ConnRef>,
+    /// Time from which this leaf connection is not held, until its input has reached a position.
+    pub(crate) due_input: (Time, u64),
+    /// Bytes in the socket that were unacknowledged after the last probe.
+    pub(crate) unacknowledged_bytes: usize,
+    pub(crate) marks: Marks,
     /// Whether a message needs only its line of dialect two: no reply permit, and no wrapped
     /// subject.
     pub(crate) is_plain: bool,
@@ -112,6 +130,10 @@ impl Wire {
             unconfirmed: None,
             pings: 0,
             pongs: 0,
+            held_for: None,
+            due_input: (Time::ZERO, 0),
+            unacknowledged_bytes: 0,
+            marks: Marks::default(),
             is_plain: true,
             largest_body: Cell::new(0),
             wrapped: WrappedReplies::default(),

@@ -9,6 +9,7 @@ use super::servers::{Chosen, Passing};
 use crate::client::{ChunkPool, Outbox, Screening};
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
+use crate::engine::output::mark_backlog;
 use crate::engine::peers::{Envelope, GroupList, Requests};
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::policy::early_flush_bytes;
@@ -561,8 +562,11 @@ impl<'a> Fanout<'a> {
     /// slow consumer.
     #[inline(never)]
     fn handle_large_outbox(&mut self, key: ConnKey, pending: usize) {
-        if self.cx.is_cluster_shard && pending > self.pending_bytes_max / 2 {
-            return self.handle_lagging_server(key);
+        if self.cx.is_cluster_shard {
+            mark_backlog(self.cx, self.connections, key);
+            if pending > self.pending_bytes_max / 2 {
+                return self.handle_lagging_server(key);
+            }
         }
         // The limit is lower for a publisher on another shard, because more of its messages arrive
         // before it slows down.

@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use super::connections::Connection;
 use super::deliver::Relay;
+use super::output::mark_writes;
 use super::parts::Parts;
 use super::routes::{Routes, SILENCE_MAX, end, route_limits};
 use super::snapshot::{ConnSnapshot, LeafSnapshot, RemoteSnapshot};
@@ -111,13 +112,14 @@ impl Leaves {
         &mut self.relay
     }
 
-    /// Starts the attempts to connect that are due, and announces interest.
+    /// Starts the attempts to connect that are due, announces interest, and marks the output.
     pub(crate) fn serve(&mut self, parts: &mut Parts, edge: &mut impl Edge, routes: &Routes) {
         self.follow_origin(parts, routes);
         if self.may_dial {
             self.start_dials(parts, edge);
         }
         self.announcer.serve(parts, edge);
+        mark_writes(parts);
     }
 
     /// Announces the changes of interest now. Another server must know the subscription for a reply

@@ -7,7 +7,7 @@ use super::accept::SAME_CLUSTER;
 use super::session::Stage;
 use super::{Leaves, words_bytes_max};
 use crate::client::CloseReason;
-use crate::engine::output::note_receipt;
+use crate::engine::output::{note_receipt, take_mark};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::routes::{Wanted, end, log, set_weight, shown};
@@ -50,6 +50,7 @@ impl Leaves {
                 Err(error) => parts.connections.refuse_json(&mut parts.cx, key, &error),
             },
             (RouteOp::Ping, _) => parts.connections.send(&mut parts.cx, key, encode::PONG),
+            (RouteOp::Pong, _) if take_mark(parts, key) => note_receipt(parts, key),
             (RouteOp::Pong, _) => {
                 let ping = &mut parts.connections[key].ping;
                 self.has_joined |= ping.rtt().is_none() && ping.is_measuring();

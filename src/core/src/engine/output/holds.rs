@@ -4,6 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::flush;
+use super::senders::{check_sender, hold_sender};
 use crate::engine::connections::Lag;
 use crate::engine::parts::Parts;
 use crate::engine::refs::Origin;
@@ -11,7 +12,6 @@ use crate::engine::schedule::prices::FLUSH_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::meter::RECEIVER_WORK;
-use crate::proto::encode;
 
 /// Time between two writes to the full socket of a server that holds publishers. The kernel reports
 /// room only when a third of its buffer is free, which can take minutes on a slow line.
@@ -23,35 +23,14 @@ const FREE_BYTES: usize = 64 * 1024;
 /// Time for which publishers wait before the log tells it, and between two such lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Shortest time between two receipts. Several fit into the time after which a server is stuck.
-const RECEIPT_INTERVAL: Duration = Duration::from_millis(500);
-/// Least input for a receipt, in bytes. Receipts and PINGs alone cause next to none.
-const RECEIPT_BYTES_MIN: usize = 1024;
-
-/// Counts `len` received bytes of another gnatsd, and sends `+OK` as a *receipt* if one is due.
-/// Behind a proxy, the sender's socket can stay full for many seconds although the line moves.
-#[inline(never)]
-pub(crate) fn confirm_input(parts: &mut Parts, key: ConnKey, len: usize) {
-    let wire = parts.connections.wires_mut().get_mut(key);
-    let Some(wire) = wire.filter(|it| it.has_via || it.has_imports) else {
-        return;
-    };
-    let (start, bytes) = wire.unconfirmed.get_or_insert((parts.cx.now, 0));
-    *bytes += len;
-    if *bytes >= RECEIPT_BYTES_MIN && *start + RECEIPT_INTERVAL <= parts.cx.now {
-        wire.unconfirmed = Some((parts.cx.now, 0));
-        parts.connections.send(&mut parts.cx, key, encode::OK);
-    }
-}
-
-/// Notes that another server still reads, because it has sent a [receipt](confirm_input).
-pub(crate) fn note_receipt(parts: &mut Parts, key: ConnKey) {
-    parts.connections[key].last_progress = parts.cx.now;
-}
-
 /// Tells a publisher on any shard that its subscriber `key` lags. It has just sent `len` bytes.
 pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len: usize) {
     let now = parts.cx.now;
+    let is_leaf = publisher.shard == parts.cx.shard
+        && parts
+            .connections
+            .find_open(publisher.conn)
+            .is_some_and(|it| it.peer.is_leaf());
     let has_room =
         parts.connections[key].outbox.pending_bytes() < parts.cx.config.limits.pending_bytes_max;
     parts.connections[key].add_waiting_publisher(publisher);
@@ -62,7 +41,7 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
             let sent = wire.lagging_bytes.entry(publisher).or_default();
             is_new = *sent < FREE_BYTES;
-            *sent = if has_room {
+            *sent = if has_room || is_leaf {
                 FREE_BYTES.min(*sent + len)
             } else {
                 FREE_BYTES
@@ -72,6 +51,9 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
             }
             wire.holds_publishers |= lag == Lag::Server;
         }
+    }
+    if is_leaf {
+        return hold_sender(parts, publisher.conn.key(), key);
     }
     // A repeated notice of a stuck server would end the waits for other subscribers.
     if is_new || lag != Lag::Stuck {
@@ -88,8 +70,10 @@ fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
     }
 }
 
-/// Handles the timer of a connection that may hold publishers. They go on once it is stuck.
+/// Handles the timer of a connection that may be held, or hold publishers. They go on once it is
+/// stuck.
 pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
+    check_sender(parts, key);
     let (connection, now) = (&mut parts.connections[key], parts.cx.now);
     let lags =
         connection.is_server() && connection.is_open() && connection.has_waiting_publishers();
@@ -97,13 +81,7 @@ pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey)
     if !lags {
         return;
     }
-    parts.connections[key].is_blocked = false;
-    parts.cx.quota.charge(FLUSH_WORK);
-    let sent_before = edge.buffered_bytes_sent(key);
-    flush(parts, edge, key);
-    if edge.buffered_bytes_sent(key) > sent_before {
-        parts.connections[key].last_progress = now;
-    }
+    probe(parts, edge, key);
     parts.connections.schedule_timer(key, now + PROBE_INTERVAL);
     if !parts.connections[key].is_reading(now)
         && let Some(wire) = parts.connections.wires_mut().get_mut(key)
@@ -114,6 +92,22 @@ pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey)
             parts.cx.quota.charge(RECEIVER_WORK);
             notify(parts, publisher, Lag::Stuck);
         }
+    }
+}
+
+/// Writes to a full socket, and notes any progress. The peer can acknowledge many packets before
+/// the socket accepts more.
+fn probe(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
+    parts.connections[key].is_blocked = false;
+    parts.cx.quota.charge(FLUSH_WORK);
+    let sent_before = edge.buffered_bytes_sent(key);
+    flush(parts, edge, key);
+    let left = edge.unacknowledged_bytes(key);
+    let wire = parts.connections.wires_mut().get_mut(key);
+    if wire.is_some_and(|it| left < mem::replace(&mut it.unacknowledged_bytes, left))
+        || edge.buffered_bytes_sent(key) > sent_before
+    {
+        parts.connections[key].last_progress = parts.cx.now;
     }
 }
 

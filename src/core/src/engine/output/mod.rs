@@ -3,9 +3,12 @@
 mod deadline;
 mod flush;
 mod holds;
+mod receipts;
+mod senders;
 
 pub(crate) use deadline::check_write_deadline;
 pub(crate) use flush::{
     flush, flush_dirty, flush_large, flush_log, flush_urgent, resume_publishers,
 };
-pub(crate) use holds::{check_holds, confirm_input, note_receipt, slow_down};
+pub(crate) use holds::{check_holds, slow_down};
+pub(crate) use receipts::{confirm_input, mark_backlog, mark_writes, note_receipt, take_mark};

@@ -4,16 +4,49 @@ use super::*;
 use crate::engine::Edge;
 use crate::link::Pacing;
 
+const GNATSD: &str = r#""via":true,"#;
+
+fn burst(subject: &str) -> String {
+    format!("LMSG {subject} 20000\r\n{}\r\n", "x".repeat(20_000)).repeat(100)
+}
+
 impl Server {
     fn pass_second(&mut self) {
         (0..=SERVERS).for_each(|it| self.0.test_shard(it).advance(millis(1000)));
         self.0.run_until_idle();
     }
+
+    /// Returns a server, its hub with `fields`, and a leaf with a full socket for which the hub has
+    /// sent 100 messages. Ten of them fill `max_pending`.
+    fn relaying(fields: &str) -> (Self, Conn, Conn) {
+        let mut config = config();
+        config.limits.pending_bytes_max = 200_000;
+        config.limits.ping_interval = millis(5000);
+        let mut server = Server::with(config, [remote()]);
+        let hub = server.hub(fields, "LS+ b\r\n");
+        let leaf = server.leaf("a", "", "LS+ a\r\n");
+        server.send(leaf, "PONG\r\n");
+        server.0.received(leaf);
+        server.0.set_room(leaf, 0);
+        server.send(hub, &burst("a"));
+        (server, hub, leaf)
+    }
+
+    fn read_from(&mut self, sender: Conn) -> u64 {
+        self.shard().connection(sender.1).traffic.in_msgs
+    }
+
+    fn pass_seconds(&mut self, seconds: usize, leaf: Conn, receipt: &str) {
+        for _ in 0..seconds {
+            self.send(leaf, receipt);
+            self.pass_second();
+        }
+    }
 }
 
 #[test]
 fn only_another_gnatsd_gets_receipts() {
-    for (fields, receipts) in [(r#""via":true,"#, 2), ("", 0)] {
+    for (fields, receipts) in [(GNATSD, 2), ("", 0)] {
         let mut server = Server::with(config(), [remote()]);
         let hub = server.hub(fields, "");
         for length in [2000, 2000, 0] {
@@ -62,5 +95,79 @@ fn shared_consumer_waits_only_for_a_leaf_that_reads() {
             waits,
             "{pacing:?} {receipt}"
         );
+    }
+}
+
+#[test]
+fn sender_is_read_at_the_pace_of_its_receiver_until_that_is_stuck() {
+    let (mut server, hub, leaf) = Server::relaying(GNATSD);
+    for read in 10..14 {
+        server.pass_seconds(25, leaf, "+OK\r\n");
+        assert_eq!(server.read_from(hub), read);
+        assert!(server.0.received(hub).matches("+OK").count() >= 45);
+        server.shard().accept_bytes(leaf.1, 20_000);
+    }
+    server.pass_seconds(3, leaf, "");
+    assert_eq!(server.read_from(hub), 100);
+    assert_eq!(server.shard().ended(hub.1), None);
+}
+
+#[test]
+fn wait_of_a_sender_has_a_limit() {
+    for (fields, seconds, receipt) in [(GNATSD, 60, "+OK"), ("", 2, "PONG")] {
+        let (mut server, hub, leaf) = Server::relaying(fields);
+        server.pass_seconds(seconds - 1, leaf, "+OK\r\n");
+        assert_eq!(server.read_from(hub), 10);
+        assert!(server.0.received(hub).contains(receipt));
+        server.pass_seconds(1, leaf, "+OK\r\n");
+        assert_eq!(server.read_from(hub), 37);
+    }
+}
+
+#[test]
+fn sender_that_holds_this_server_is_read_before_it_counts_as_stuck() {
+    let (mut server, hub, leaf) = Server::relaying(GNATSD);
+    server.0.set_room(hub, 0);
+    server.send(leaf, &burst("b"));
+    assert_eq!([hub, leaf].map(|it| server.read_from(it)), [10; 2]);
+    server.shard().advance(millis(1500));
+    assert_eq!([hub, leaf].map(|it| server.read_from(it)), [100; 2]);
+}
+
+#[test]
+fn pongs_for_the_backlog_show_that_a_nats_server_reads() {
+    let (mut server, hub, leaf) = Server::relaying(GNATSD);
+    let rtt = server.shard().connection(leaf.1).ping.rtt();
+    server.pass_seconds(7, leaf, "PONG\r\n");
+    assert_eq!(server.read_from(hub), 10);
+    assert_eq!(server.shard().connection(leaf.1).ping.rtt(), rtt);
+    server.shard().accept_bytes(leaf.1, 190_000);
+    assert_eq!(
+        server.0.received(leaf).matches("x\r\nPING\r\nLMSG").count(),
+        6
+    );
+}
+
+#[test]
+fn acknowledged_packets_show_that_a_line_moves() {
+    let (mut server, hub, leaf) = Server::relaying(GNATSD);
+    for left in (1..6).rev() {
+        server.shard().socket(leaf.1).unacknowledged_bytes = left * 1000;
+        server.pass_second();
+    }
+    assert_eq!(server.read_from(hub), 10);
+}
+
+#[test]
+fn only_a_nats_server_gets_pings_between_small_writes() {
+    for (fields, pings) in [(GNATSD, 0), ("", 3)] {
+        let mut server = Server::with(config(), [remote()]);
+        let hub = server.hub(fields, "LS+ a\r\n");
+        let client = server.client(0, "");
+        server.0.received(hub);
+        for _ in 0..7 {
+            server.send(client, &format!("PUB a 5000\r\n{}\r\n", "x".repeat(5000)));
+        }
+        assert_eq!(server.0.received(hub).matches("PING").count(), pings);
     }
 }
