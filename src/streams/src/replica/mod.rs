@@ -132,18 +132,18 @@ impl Replica {
             }
         }))
         .await;
-        let mut group = self.home.group.borrow_mut();
         if let Err(panic) = result {
-            group.fail(panic.to_string());
+            self.home.group.borrow_mut().fail(panic.to_string());
             stream.contain(panic);
         }
+        let applied = stream.replicator().applied();
+        let mut group = self.home.group.borrow_mut();
         let failure = group.failure().map(str::to_owned);
         let replicator = stream.replicator();
         group.condition().is_ready = self.state == State::Loaded
             && replicator.holes().is_empty()
             && (self.home.account.is_enabled() || self.home.directory.is_catalogue());
-        group.condition().applied = replicator
-            .applied()
+        group.condition().applied = applied
             .filter(|_| replicator.holes().is_empty())
             .unwrap_or(0);
         if stream.has_ended() {
