@@ -35,6 +35,7 @@ mod store;
 mod stream;
 mod subjects;
 
+pub use files::rescue::request_rescue;
 pub use files::{Check, check, rename_account};
 pub use group::pledge_in;
 pub use server::Streams;

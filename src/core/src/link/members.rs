@@ -40,6 +40,27 @@ pub enum RouteCommand {
     Stand(Standing),
 }
 
+/// The id of a cluster. Its lower half is random and stays, and each rescue raises its upper half.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterId(pub u64);
+
+impl ClusterId {
+    /// Returns the id of a new cluster, which is not 0.
+    pub fn draw(random: u64) -> u64 {
+        (random >> 32).max(1)
+    }
+
+    /// Returns a higher id for the same cluster.
+    pub fn after_rescue(self, random: u64) -> u64 {
+        self.0.saturating_add((1 + (random >> 48)) << 32)
+    }
+
+    /// Returns whether another id comes from the same founding.
+    pub fn is_kin(self, other: u64) -> bool {
+        self.0 as u32 == other as u32
+    }
+}
+
 /// What a member has stored of its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
@@ -74,4 +95,6 @@ pub struct RouteView {
     pub foreign: Vec<String>,
     /// Why a connected server cannot be a member, or why a route was refused in the last seconds.
     pub conflicts: Vec<String>,
+    /// Whether this server has met a member of its cluster that has been rescued without it.
+    pub is_superseded: bool,
 }

@@ -25,6 +25,8 @@ pub enum Advisory<'a> {
         consumer: &'a str,
         group: &'a ClusterInfo,
     },
+    /// An operator has removed a member.
+    ServerRemoved { server: &'a str, cluster: &'a str },
     /// A request was answered.
     Api {
         server: &'a str,
@@ -122,7 +124,7 @@ impl Advisory<'_> {
     /// Returns the subject and the JSON body of the advisory.
     pub fn encode(&self, id: &str, now: Nanos, domain: &str) -> (String, Vec<u8>) {
         let text = String::from_utf8_lossy;
-        let (subject, kind, mut body) = match *self {
+        let parts = match *self {
             Self::Stream(stream, event) => {
                 let (token, kind, mut body) = event.parts(now);
                 body["stream"] = stream.into();
@@ -161,11 +163,26 @@ impl Advisory<'_> {
                 let body = json!({ "server": server, "server_id": server_id, "stream": stream });
                 ("SERVER.OUT_OF_STORAGE".into(), "server_out_of_space", body)
             }
+            Self::ServerRemoved { server, cluster } => {
+                let body = json!({ "server": server, "server_id": super::short_hash(server), "cluster": cluster });
+                ("SERVER.REMOVED".into(), "server_removed", body)
+            }
             Self::ApiLimitReached { server, dropped } => {
                 let body = json!({ "server": server, "dropped": dropped });
                 ("API.LIMIT_REACHED".into(), "api_limit_reached", body)
             }
         };
+        self.envelop(parts, id, now, domain)
+    }
+
+    /// Adds the fields that all advisories have.
+    fn envelop(
+        &self,
+        (subject, kind, mut body): (String, &str, Value),
+        id: &str,
+        now: Nanos,
+        domain: &str,
+    ) -> (String, Vec<u8>) {
         let (token, class) = match self {
             Self::Consumer(.., ConsumerEvent::Acked(..)) => ("METRIC", "metric"),
             _ => ("ADVISORY", "advisory"),

@@ -155,6 +155,11 @@ constants! {
     RESTORE_NAME_IN_USE = 400 10130 "stream name already in use, cannot restore";
     FILTER_MISMATCH = 400 10131 "Consumer create request did not match filtered subject from create subject";
     DURABLE_AND_NAME_DIFFER = 400 10132 "Consumer Durable and Name have to be equal if both are provided";
+    NOT_A_HOLDER = 400 10040 "peer not a member";
+    NOT_A_MEMBER = 400 10044 "server is not a member of the cluster";
+    NO_REPLACEMENT = 503 10075 "peer remap failed";
+    MOVE_AND_SCALE = 400 10123 "can not move and scale a stream in a single update";
+    MOVE_IN_PROGRESS = 400 10124 "stream move already in progress";
     STREAM_DOWN = 500 10118 "stream is offline";
     UNSUPPORTED_IN_CLUSTER = 503 10036 "not currently supported in clustered mode";
     CONSUMER_REPLICAS_EXCEED = 400 10126 "consumer config replica count exceeds parent stream";

@@ -36,6 +36,10 @@ pub enum Request {
     Stream(String, StreamCall),
     /// One of the three `LEADER.STEPDOWN` calls of a cluster.
     StepDown(Box<StepDown>),
+    /// `STREAM.PEER.REMOVE` with the name of the stream, and the name or id of its holder.
+    RemoveReplica(String, String),
+    /// `SERVER.REMOVE` with the name or id of a member.
+    RemoveMember(String),
 }
 
 /// A request for another leader.
@@ -131,6 +135,7 @@ objects! {
     struct Pause { pause_until: Option<Time>, };
     struct Unpin { group: String, };
     struct Reset { seq: u64, };
+    struct Peer { peer: String, peer_id: String, };
     struct Successor { placement: Placement, };
     struct Mode { pedantic: bool, };
 }
@@ -234,6 +239,12 @@ fn cluster_call(tokens: &[&str], body: Body) -> Parsed<Request> {
             "consumer_leader_stepdown",
             step_down(Some(stream), Some(name)),
         ),
+        ["STREAM", "PEER", "REMOVE", stream] => (
+            "stream_remove_peer",
+            body.peer()
+                .map(|it| Request::RemoveReplica(stream.into(), it)),
+        ),
+        ["SERVER", "REMOVE"] => ("meta_server_remove", body.peer().map(Request::RemoveMember)),
         _ => ("system", Err(ApiError::UNSUPPORTED_IN_CLUSTER)),
     }
 }
@@ -386,6 +397,14 @@ impl Body<'_> {
             config.num_replicas > 1 && !self.is_clustered => ApiError::REPLICAS_NOT_SUPPORTED,
         }
         Ok(StreamCall::ConsumerCreate(request))
+    }
+
+    fn peer(self) -> Result<String, ApiError> {
+        let Peer { peer, peer_id } = self.required()?;
+        [peer_id, peer]
+            .into_iter()
+            .find(|it| !it.is_empty())
+            .ok_or(ApiError::BAD_REQUEST)
     }
 
     fn pause(self) -> Result<ConsumerCall, ApiError> {

@@ -21,6 +21,8 @@ pub(crate) struct Catalogue {
     /// The key of each message by its sequence.
     keys: BTreeMap<u64, Key>,
     last: u64,
+    /// See [`Item::Rescued`].
+    rescued: u64,
     /// A version of each entry that has changed since [`take_changes`](Self::take_changes).
     changes: BTreeMap<u64, Rc<Entry>>,
 }
@@ -35,6 +37,20 @@ impl Catalogue {
         !self.founders.is_empty() && self.founders.iter().all(|it| self.members.contains_key(it))
     }
 
+    pub(crate) fn rescued(&self) -> u64 {
+        self.rescued
+    }
+
+    pub(crate) fn is_removed(&self, member: &str) -> bool {
+        self.members.get(member).is_some_and(|it| it.is_removed)
+    }
+
+    /// Returns the members that are not removed.
+    pub(crate) fn remaining(&self) -> impl Iterator<Item = &Profile> {
+        self.members.values().filter(|it| !it.is_removed)
+    }
+
+    /// Returns all members, also the removed ones.
     pub(crate) fn members(&self) -> &BTreeMap<Member, Profile> {
         &self.members
     }
@@ -113,6 +129,7 @@ impl Catalogue {
             match key {
                 Key::Member(name) => drop(self.members.remove(&name)),
                 Key::Stream(id) => self.remove(id),
+                Key::Rescued => {}
             }
         }
         for (sequence, item) in new {
@@ -120,6 +137,7 @@ impl Catalogue {
             match item {
                 Item::Member(it) => drop(self.members.insert(it.name.clone(), it)),
                 Item::Stream(it) => self.insert(it.into()),
+                Item::Rescued(id) => self.rescued = id,
             }
         }
     }

@@ -33,15 +33,42 @@ pub(crate) struct Entry {
     pub(crate) account: String,
     pub(crate) created: Nanos,
     pub(crate) config: Rc<StreamConfig>,
-    /// Number of the configuration, from 1 on.
+    /// Number of the configuration and the wanted members, from 1 on.
     pub(crate) revision: u64,
     /// Subjects of the previous revision, which stay taken until the stream has applied this one.
     pub(crate) old_subjects: Vec<String>,
     pub(crate) stage: Stage,
     /// Whether the stream has a group.
     pub(crate) has_group: bool,
-    /// The members that should have the stream. After a deletion, those that may still have it.
+    /// The members that have the stream or should get it. After a deletion, those that may still
+    /// have it.
     pub(crate) holders: Vec<Member>,
+    /// The holders whose replicas the group must remove.
+    pub(crate) leaving: Vec<Member>,
+    /// Former holders that must delete their files.
+    pub(crate) dropped: Vec<Member>,
+    /// Whether the voters may still differ from the [wanted](Self::wanted) members.
+    pub(crate) is_moving: bool,
+    /// Whether the first holder must give the stream its group. The others wait for that.
+    pub(crate) is_converting: bool,
+    /// The term with which the last rescue has begun, or 0.
+    pub(crate) era: u64,
+    /// The holder that must become the first voter of that era.
+    pub(crate) rescuer: Option<Member>,
+    /// The request for a restore, until the stream is live.
+    pub(crate) restore: Option<RestoreCall>,
+}
+
+/// A request for a restore, which the first holder answers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RestoreCall {
+    /// The [process](Profile::run) of that holder. A later one must not answer again.
+    pub(crate) run: u64,
+    pub(crate) subject: String,
+    pub(crate) reply: String,
+    pub(crate) client: String,
+    /// The announced size of the messages.
+    pub(crate) bytes: u64,
 }
 
 impl Entry {
@@ -58,7 +85,14 @@ impl Entry {
             account: definition.account,
             created: definition.created,
             config: definition.config.into(),
-            revision: 1,
+            revision: definition.revision.unwrap_or(1),
+            leaving: Vec::new(),
+            dropped: Vec::new(),
+            is_moving: false,
+            is_converting: false,
+            era: 0,
+            rescuer: None,
+            restore: None,
             old_subjects: Vec::new(),
             stage,
             has_group: holders.len() > 1,
@@ -68,14 +102,70 @@ impl Entry {
 
     /// Returns whether the catalogue waits for no holder.
     pub(super) fn is_settled(&self) -> bool {
-        self.stage == Stage::Live && self.old_subjects.is_empty()
+        self.stage == Stage::Live
+            && self.old_subjects.is_empty()
+            && !self.is_moving
+            && self.dropped.is_empty()
+            && self.holders.len() >= self.config.replicas()
+    }
+
+    /// Returns the members that should have the stream in the end.
+    pub(crate) fn wanted(&self) -> Vec<Member> {
+        self.holders
+            .iter()
+            .filter(|it| !self.leaving.contains(it))
+            .cloned()
+            .collect()
+    }
+
+    /// Starts a move, unless these members are wanted already.
+    pub(super) fn move_to(&mut self, wanted: &[Member]) {
+        let before = self.wanted();
+        self.holders.extend(Vec::from_iter(
+            wanted
+                .iter()
+                .filter(|it| !self.holders.contains(it))
+                .cloned(),
+        ));
+        self.leaving = self
+            .holders
+            .iter()
+            .filter(|it| !wanted.contains(it))
+            .cloned()
+            .collect();
+        if self.wanted() != before {
+            self.revision += 1;
+            self.is_moving = true;
+            self.is_converting |= !std::mem::replace(&mut self.has_group, true);
+        }
+    }
+
+    /// Returns the entry that starts the deletion. A group that lacks holders can have a single
+    /// voter.
+    pub(super) fn deleted(&self) -> Self {
+        Self {
+            stage: Stage::Deleting,
+            is_moving: self.is_moving || self.holders.len() < 2,
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether a member may have files of the stream.
+    pub(crate) fn concerns(&self, member: &Member) -> bool {
+        self.holders.contains(member) || self.dropped.contains(member)
+    }
+
+    /// Returns whether only the first holder may have the stream so far.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.stage == Stage::Planned || self.is_converting
     }
 
     /// Returns whether a deleted stream could still commit with this many holders.
     ///
-    /// A group that has served keeps at least two voters, but not each holder need be one.
+    /// Outside of a move, a group that has served keeps at least two voters, but not each holder
+    /// need be one.
     pub(super) fn could_serve_with(&self, holders: usize) -> bool {
-        holders > usize::from(self.config.replicas() > 1)
+        holders > usize::from(self.config.replicas() > 1 && !self.is_moving)
     }
 
     /// Returns the configuration with all subjects that no other stream may have.
@@ -94,27 +184,24 @@ impl Entry {
             account: self.account.clone(),
             created: self.created,
             config: (*self.config).clone(),
-            is_restored: false,
+            is_restored: self.restore.is_some(),
             revision: Some(self.revision),
         }
     }
 
-    /// Returns the directory on each holder, unless the stream is only in memory.
-    pub(crate) fn directory(&self) -> Option<Directory> {
-        match self.config.storage {
-            _ if self.has_group => Some(Directory::of_replica(
-                &self.account,
-                &self.config.name,
-                self.id,
-            )),
-            Storage::File => Some(Directory::new(&self.account, &self.config.name, self.id)),
-            Storage::Memory => None,
-        }
+    /// Returns the directory of the stream without a group, unless it is only in memory then.
+    pub(crate) fn plain_directory(&self) -> Option<Directory> {
+        (self.config.storage == Storage::File)
+            .then(|| Directory::new(&self.account, &self.config.name, self.id))
+    }
+
+    pub(crate) fn replica_directory(&self) -> Directory {
+        Directory::of_replica(&self.account, &self.config.name, self.id)
     }
 }
 
 /// A member in the catalogue.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Profile {
     pub(crate) name: Member,
     /// Random id of its process. A member that finds it has all that was committed before its
@@ -124,6 +211,8 @@ pub(crate) struct Profile {
     /// Its limit for each kind of storage, in bytes.
     pub(crate) limits: [u64; 2],
     pub(crate) max_groups: Option<u64>,
+    /// Whether an operator has removed it. Its next process joins again.
+    pub(crate) is_removed: bool,
 }
 
 /// The content of a message.
@@ -131,6 +220,8 @@ pub(crate) struct Profile {
 pub(super) enum Item {
     Stream(Entry),
     Member(Profile),
+    /// The id that the cluster has got from its last complete rescue.
+    Rescued(u64),
 }
 
 /// What an item is about. The catalogue has one message for each key.
@@ -138,12 +229,14 @@ pub(super) enum Item {
 pub(super) enum Key {
     Stream(u64),
     Member(Member),
+    Rescued,
 }
 
 impl Item {
     pub(super) fn key(&self) -> Key {
         match self {
             Self::Stream(it) => Key::Stream(it.id),
+            Self::Rescued(_) => Key::Rescued,
             Self::Member(it) => Key::Member(it.name.clone()),
         }
     }

@@ -3,6 +3,7 @@
 use std::io;
 
 use super::entry::{Entry, Stage};
+use super::messages::Consent;
 use crate::files::{self, CATALOGUE_ACCOUNT, Directory, Trust};
 use crate::go_format;
 use crate::interface::{Disk, Member};
@@ -14,8 +15,10 @@ pub(crate) struct Inventory {
     pub(crate) cluster: u64,
     /// The streams and replicas.
     pub(crate) directories: Vec<Directory>,
-    /// The streams that no catalogue has had yet, with their ids.
-    unadopted: Vec<(u64, files::StreamDefinition)>,
+    /// Those with readable journals.
+    defined: Vec<(Directory, files::StreamDefinition)>,
+    /// The rescue that a crash has interrupted.
+    pub(crate) consent: Option<Consent>,
 }
 
 impl Inventory {
@@ -41,26 +44,44 @@ impl Inventory {
                  without its cluster block, or use another store_dir",
             ));
         }
-        let definitions = streams.iter().filter_map(|it| {
-            Some((
-                it.id(),
-                files::open(disk, it, Trust::AsTheyAre).ok()?.definition,
-            ))
-        });
-        let unadopted = definitions.filter(|it| it.1.revision.is_none()).collect();
-        directories.extend(streams);
+        // Of two directories with one id, the later one counts.
+        directories.splice(..0, streams);
+        let defined = directories
+            .iter()
+            .filter_map(|it| {
+                Some((
+                    it.clone(),
+                    files::open(disk, it, Trust::AsTheyAre).ok()?.definition,
+                ))
+            })
+            .collect();
         Ok(Self {
             cluster,
             directories,
-            unadopted,
+            defined,
+            consent: files::rescue::read(disk, files::rescue::CONSENT)?,
         })
     }
 
-    /// Returns the entries with which the catalogue would adopt the streams of a single server.
-    pub(crate) fn take_offers(&mut self, member: &Member) -> Vec<Entry> {
-        self.unadopted
-            .drain(..)
-            .map(|(id, definition)| Entry::new(id, definition, Stage::Live, vec![member.clone()]))
-            .collect()
+    /// Returns the entries with which a catalogue would adopt the streams. A flag marks those that
+    /// no catalogue has had yet.
+    pub(crate) fn take_offers(&mut self, member: &Member) -> Vec<(bool, Entry)> {
+        let offer = |(directory, definition): (Directory, files::StreamDefinition)| {
+            let has_group = directory.is_replica();
+            (
+                definition.revision.is_none(),
+                Entry {
+                    has_group,
+                    is_moving: has_group,
+                    ..Entry::new(
+                        directory.id(),
+                        definition,
+                        Stage::Live,
+                        vec![member.clone()],
+                    )
+                },
+            )
+        };
+        self.defined.drain(..).map(offer).collect()
     }
 }

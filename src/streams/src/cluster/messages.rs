@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Profile};
 use crate::api::{ApiError, StreamConfig, StreamInfo};
+use crate::group::Position;
 use crate::interface::Member;
 use crate::services::{Letters, Outcome};
 
@@ -14,7 +15,7 @@ use crate::services::{Letters, Outcome};
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Message {
     /// The state of the sender, each second and after a change.
-    Pulse(Pulse),
+    Pulse(Box<Pulse>),
     /// All holdings of the sender, each second.
     Holdings(Vec<Holding>),
     /// The holdings that have changed since.
@@ -56,8 +57,29 @@ pub(crate) struct Pulse {
     pub(crate) is_listening: bool,
     /// Whether it stops, or has a full disk.
     pub(crate) refuses_streams: bool,
-    /// Some streams from its time as a single server that the catalogue lacks.
+    /// Whether its catalogue has all that was committed before its start.
+    pub(crate) is_fresh: bool,
+    /// Whether it votes in the catalogue.
+    pub(crate) has_vote: bool,
+    /// Some streams that the catalogue lacks, from its time as a single server or in a rescue.
     pub(crate) offers: Vec<Entry>,
+    pub(crate) rescue: Option<Consent>,
+}
+
+/// A rescue as its requesting member has proposed it.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    /// The new id of the cluster.
+    pub(crate) cluster: u64,
+    pub(crate) survivors: Vec<Member>,
+    pub(crate) lost: Vec<Member>,
+}
+
+/// What a survivor has synced when it stopped working in the old catalogue.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Consent {
+    pub(crate) plan: Plan,
+    pub(crate) position: Position,
 }
 
 /// How far a holder has come with a stream.
@@ -71,8 +93,10 @@ pub(crate) enum Progress {
     Following(Member),
     /// This member answers for the stream, which has committed this revision or a later one.
     Serving(u64),
-    /// The stream is deleted, and its files are gone.
-    Gone,
+    /// The replica has heard no leader for seconds.
+    Stranded(Position),
+    /// The files are deleted, as this revision demands.
+    Gone(u64),
 }
 
 /// A stream on one member.
@@ -83,6 +107,12 @@ pub(crate) struct Holding {
     /// Why its files cannot be created, read or changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
+    /// In a move: the revision whose leaving members this replica has let go, or 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) moved: Option<u64>,
+    /// The stream's configuration, if its revision is higher than that in the catalogue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) config: Option<Rc<StreamConfig>>,
     pub(crate) bytes: u64,
     pub(crate) consumers: u64,
 }

@@ -28,6 +28,8 @@ pub(crate) use self::entry::{Entry, Profile, Stage};
 pub(crate) use self::founding::Founding;
 pub(crate) use self::inventory::Inventory;
 pub(crate) use self::keeper::Keeper;
-pub(crate) use self::messages::{Findings, Holding, Message, Progress, Pulse, Survey};
+pub(crate) use self::messages::{
+    Consent, Findings, Holding, Message, Plan, Progress, Pulse, Survey,
+};
 pub(crate) use self::registrar::Registrar;
 pub(crate) use self::shared::Cluster;

@@ -4,52 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{Entry, Profile, Stage};
+use super::messages::Progress;
 use super::shared::Cluster;
 use crate::api::{ApiError, Placement, StreamConfig};
 use crate::interface::Member;
+use crate::stream::refuse_if;
 
 /// The tag of a member that gets no new streams.
 const EXCLUDED: &str = "!jetstream";
-
-/// What a member holds. The bytes are those of one kind of storage.
-#[derive(Clone, Copy, Default)]
-struct Load {
-    streams: u64,
-    groups: u64,
-    leaderships: u64,
-    reserved: u64,
-    used: u64,
-}
-
-fn loads(cluster: &Cluster, config: &StreamConfig) -> BTreeMap<Member, Load> {
-    let roster = cluster.roster();
-    let mut loads = BTreeMap::<_, Load>::new();
-    for entry in cluster
-        .catalogue()
-        .entries()
-        .filter(|it| it.stage <= Stage::Live)
-    {
-        let leader = roster
-            .server(entry)
-            .map(|it| it.0)
-            .or(entry.holders.first());
-        for holder in &entry.holders {
-            let load = loads.entry(holder.clone()).or_default();
-            load.streams += 1;
-            load.groups += u64::from(entry.has_group);
-            load.leaderships += u64::from(leader == Some(holder));
-            if entry.config.storage == config.storage {
-                load.reserved = load
-                    .reserved
-                    .saturating_add(entry.config.max_bytes.max(0) as u64);
-                load.used = load
-                    .used
-                    .saturating_add(roster.holding(holder, entry.id).map_or(0, |it| it.bytes));
-            }
-        }
-    }
-    loads
-}
 
 fn has_tag(profile: &Profile, tag: &str) -> bool {
     profile.tags.iter().any(|it| it.eq_ignore_ascii_case(tag))
@@ -76,113 +38,252 @@ pub(crate) fn check_match(
     }
 }
 
-/// Checks that the holders of a stream can keep it with a new configuration.
-pub(super) fn check_update(
-    cluster: &Cluster,
-    entry: &Entry,
-    config: &StreamConfig,
-) -> Result<(), ApiError> {
-    let more = (config.max_bytes.max(0) - entry.config.max_bytes.max(0)).max(0) as u64;
-    let loads = loads(cluster, config);
-    for profile in cluster
-        .catalogue()
-        .members()
-        .values()
-        .filter(|it| entry.holders.contains(&it.name))
-    {
-        let must_move = config.placement != entry.config.placement
-            && check_match(cluster, profile, &config.placement).is_err();
-        if must_move || config.replicas() != entry.config.replicas() {
-            return Err(ApiError::UNSUPPORTED_IN_CLUSTER);
-        } else if more
-            > profile.limits[config.storage as usize].saturating_sub(loads[&profile.name].reserved)
-        {
-            return Err(ApiError::exceeded(config.storage));
-        }
-    }
-    Ok(())
+/// What a member holds. It has bytes for each kind of storage.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    streams: u64,
+    groups: u64,
+    leaderships: u64,
+    reserved: [u64; 2],
+    used: [u64; 2],
 }
 
-/// Returns the holders for a new stream. The first one is present, and will lead it.
-pub(super) fn choose(cluster: &Cluster, config: &StreamConfig) -> Result<Vec<Member>, ApiError> {
-    let catalogue = cluster.catalogue();
-    let roster = cluster.roster();
-    let loads = loads(cluster, config);
-    let load = |it: &Profile| loads.get(&it.name).copied().unwrap_or_default();
-    let free = |it: &Profile| {
-        it.limits[config.storage as usize].saturating_sub(load(it).reserved.max(load(it).used))
-    };
-    let is_away = |it: &Profile| {
-        !roster
-            .fellows()
-            .any(|pulse| pulse.profile.name == it.name && !pulse.refuses_streams)
-    };
-    let count = config.replicas();
-    let mut candidates = Vec::from_iter(catalogue.members().values());
-    // Default limits differ by a few bytes, which must not send all streams to one member.
-    let most = candidates.iter().map(|it| free(it)).max().unwrap_or(0);
-    candidates.sort_by_key(|it| {
-        (
-            is_away(it),
-            if count > 1 { load(it).groups } else { 0 },
-            free(it) < most / 2,
-            load(it).streams,
-            Reverse(free(it)),
-        )
-    });
+/// The loads of all members at one moment.
+pub(super) struct Placer<'a> {
+    cluster: &'a Cluster,
+    loads: BTreeMap<Member, Load>,
+}
 
-    let prefix = cluster
-        .services()
-        .options()
-        .cluster
-        .as_ref()
-        .map(|it| it.unique_tag.to_lowercase());
-    let prefix = prefix.filter(|it| {
-        !it.is_empty()
-            && !config
-                .placement
-                .tags
+impl<'a> Placer<'a> {
+    pub(super) fn new(cluster: &'a Cluster) -> Self {
+        let mut placer = Self {
+            cluster,
+            loads: BTreeMap::new(),
+        };
+        for entry in cluster
+            .catalogue()
+            .entries()
+            .filter(|it| it.stage <= Stage::Live)
+        {
+            entry.holders.iter().for_each(|it| placer.count(entry, it));
+        }
+        placer
+    }
+
+    fn bytes(&self, entry: &Entry) -> u64 {
+        self.cluster
+            .roster()
+            .holdings(entry)
+            .map(|it| it.1.bytes)
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn count(&mut self, entry: &Entry, holder: &Member) {
+        let bytes = self.bytes(entry);
+        let storage = entry.config.storage as usize;
+        let load = self.loads.entry(holder.clone()).or_default();
+        load.streams += 1;
+        load.groups += u64::from(entry.has_group);
+        load.leaderships += u64::from(
+            self.cluster
+                .roster()
+                .server(entry)
+                .map(|it| it.0)
+                .or(entry.holders.first())
+                == Some(holder),
+        );
+        load.reserved[storage] =
+            load.reserved[storage].saturating_add(entry.config.max_bytes.max(0) as u64);
+        load.used[storage] = load.used[storage].saturating_add(bytes);
+    }
+
+    fn load(&self, member: &str) -> Load {
+        self.loads.get(member).copied().unwrap_or_default()
+    }
+
+    fn is_away(&self, member: &Member) -> bool {
+        !self
+            .cluster
+            .roster()
+            .fellows()
+            .any(|it| it.profile.name == *member && !it.refuses_streams)
+    }
+
+    /// Returns the holders for a new stream of this size. The first one is present, and will lead
+    /// it.
+    pub(super) fn place(&self, config: &StreamConfig, bytes: u64) -> Result<Vec<Member>, ApiError> {
+        let mut holders = self.fill(config, Vec::new(), config.replicas(), bytes, |_| true)?;
+        refuse_if(
+            2 * holders.iter().filter(|it| !self.is_away(it)).count() <= holders.len(),
+            ApiError::no_peers("peer offline, stopping or full"),
+        )?;
+        holders.sort_by_key(|it| (self.is_away(it), self.load(it).leaderships));
+        Ok(holders)
+    }
+
+    /// Moves a stream to the `kept` members, and to so many present ones that it has `count`.
+    pub(super) fn extend(
+        &mut self,
+        entry: &mut Entry,
+        kept: Vec<Member>,
+        count: usize,
+    ) -> Result<(), ApiError> {
+        let old = entry.wanted();
+        let is_allowed =
+            |it: &Member| !old.contains(it) && !entry.dropped.contains(it) && !self.is_away(it);
+        let wanted = self.fill(&entry.config, kept, count, self.bytes(entry), is_allowed)?;
+        wanted
+            .iter()
+            .filter(|it| !entry.holders.contains(it))
+            .for_each(|it| self.count(entry, it));
+        entry.move_to(&wanted);
+        Ok(())
+    }
+
+    /// Lets the holders of a stream follow the change from its `old` configuration.
+    pub(super) fn update(&mut self, entry: &mut Entry, old: &StreamConfig) -> Result<(), ApiError> {
+        let cluster = self.cluster;
+        let config = entry.config.clone();
+        let catalogue = cluster.catalogue();
+        let mut kept = entry.wanted();
+        let is_matched = |it: &Member| {
+            catalogue
+                .members()
+                .get(it)
+                .is_some_and(|it| check_match(cluster, it, &config.placement).is_ok())
+        };
+        let is_move = config.placement != old.placement && !kept.iter().all(is_matched);
+        let is_scaling = config.replicas() != old.replicas();
+        refuse_if(is_move && is_scaling, ApiError::MOVE_AND_SCALE)?;
+        kept.retain(|it| !is_move || is_matched(it));
+        // A move can be taken back, which adds no holder.
+        refuse_if(
+            is_move && !entry.leaving.iter().all(is_matched),
+            ApiError::MOVE_IN_PROGRESS,
+        )?;
+        kept.extend(
+            entry
+                .leaving
                 .iter()
-                .any(|tag| tag.to_lowercase().starts_with(it))
-    });
-    let mut zones = BTreeSet::new();
-    let mut causes = BTreeSet::new();
-    candidates.retain(|it| {
-        let zone = |prefix| {
+                .filter(|it| is_move && !catalogue.is_removed(it))
+                .cloned(),
+        );
+        kept.sort_by_key(|it| {
+            match cluster
+                .roster()
+                .holding(it, entry.id)
+                .map(|it| &it.progress)
+            {
+                Some(Progress::Serving(_)) => 0,
+                Some(Progress::Following(_)) => 1,
+                _ => 2,
+            }
+        });
+        kept.truncate(config.replicas());
+        let storage = config.storage as usize;
+        let more = (config.max_bytes.max(0) - old.max_bytes.max(0)).max(0) as u64;
+        let lacks_room = |it: &Profile| {
+            kept.contains(&it.name)
+                && more > it.limits[storage].saturating_sub(self.load(&it.name).reserved[storage])
+        };
+        refuse_if(
+            catalogue.remaining().any(lacks_room),
+            ApiError::exceeded(config.storage),
+        )?;
+        if is_move || is_scaling {
+            self.extend(entry, kept, config.replicas())?;
+        }
+        Ok(())
+    }
+
+    /// Adds the best allowed members to `holders`, until they are `count`.
+    fn fill(
+        &self,
+        config: &StreamConfig,
+        mut holders: Vec<Member>,
+        count: usize,
+        bytes: u64,
+        is_allowed: impl Fn(&Member) -> bool,
+    ) -> Result<Vec<Member>, ApiError> {
+        let catalogue = self.cluster.catalogue();
+        let storage = config.storage as usize;
+        let load = |it: &Profile| self.load(&it.name);
+        let free = |it: &Profile| {
+            it.limits[storage]
+                .saturating_sub(load(it).reserved[storage].max(load(it).used[storage]))
+        };
+        let (kept, mut others): (Vec<_>, Vec<_>) = catalogue
+            .remaining()
+            .partition(|it| holders.contains(&it.name));
+        // Default limits differ by a few bytes, which must not send all streams to one member.
+        let most = others.iter().map(|it| free(it)).max().unwrap_or(0);
+        others.sort_by_key(|it| {
+            (
+                self.is_away(&it.name),
+                if count > 1 { load(it).groups } else { 0 },
+                free(it) < most / 2,
+                load(it).streams,
+                Reverse(free(it)),
+            )
+        });
+
+        let prefix = self
+            .cluster
+            .services()
+            .options()
+            .cluster
+            .as_ref()
+            .map(|it| it.unique_tag.to_lowercase());
+        let prefix = prefix.filter(|it| {
+            !it.is_empty()
+                && !config
+                    .placement
+                    .tags
+                    .iter()
+                    .any(|tag| tag.to_lowercase().starts_with(it))
+        });
+        let zone = |it: &Profile| {
             it.tags
                 .iter()
                 .map(|tag| tag.to_lowercase())
-                .find(|tag| tag.starts_with(prefix))
+                .find(|tag| prefix.iter().any(|it| tag.starts_with(it)))
         };
-        let cause = match check_match(cluster, it, &config.placement) {
-            Err(cause) => cause,
-            _ if has_tag(it, EXCLUDED) => "exclude tag set".to_owned(),
-            _ if config.max_bytes.max(1) as u64 > free(it) => "insufficient storage".to_owned(),
-            _ if count > 1
-                && it
-                    .max_groups
-                    .is_some_and(|max| max > 0 && load(it).groups >= max) =>
-            {
-                "max_ha_assets reached".to_owned()
-            }
-            _ if prefix
-                .as_ref()
-                .is_some_and(|prefix| !zone(prefix).is_some_and(|it| zones.insert(it))) =>
-            {
-                "server tag not unique".to_owned()
-            }
-            Ok(()) => return true,
-        };
-        causes.insert(cause);
-        false
-    });
-    candidates.truncate(count);
-    if candidates.len() < count {
-        causes.extend(causes.is_empty().then(|| "too few members".to_owned()));
-        return Err(ApiError::no_peers(Vec::from_iter(causes).join(", ")));
-    } else if 2 * candidates.iter().filter(|it| !is_away(it)).count() <= count {
-        return Err(ApiError::no_peers("peer offline, stopping or full"));
+        let mut zones = BTreeSet::from_iter(kept.into_iter().filter_map(zone));
+        let mut causes = BTreeSet::new();
+        for it in others.into_iter().filter(|it| is_allowed(&it.name)) {
+            causes.insert(match check_match(self.cluster, it, &config.placement) {
+                Err(cause) => cause,
+                _ if has_tag(it, EXCLUDED) => "exclude tag set".to_owned(),
+                _ if bytes.max(config.max_bytes.max(1) as u64) > free(it) => {
+                    "insufficient storage".to_owned()
+                }
+                _ if count > 1
+                    && it
+                        .max_groups
+                        .is_some_and(|max| max > 0 && load(it).groups >= max) =>
+                {
+                    "max_ha_assets reached".to_owned()
+                }
+                _ if prefix.is_some() && !zone(it).is_some_and(|it| zones.insert(it)) => {
+                    "server tag not unique".to_owned()
+                }
+                Ok(()) => {
+                    holders.push(it.name.clone());
+                    continue;
+                }
+            });
+        }
+        holders.truncate(count);
+        causes.extend(
+            causes
+                .is_empty()
+                .then(|| "too few running members".to_owned()),
+        );
+        refuse_if(
+            holders.len() < count,
+            ApiError::no_peers(Vec::from_iter(causes).join(", ")),
+        )?;
+        Ok(holders)
     }
-    candidates.sort_by_key(|it| (is_away(it), load(it).leaderships));
-    Ok(candidates.iter().map(|it| it.name.clone()).collect())
 }

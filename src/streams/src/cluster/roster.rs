@@ -2,7 +2,7 @@
 //!
 //! Silence is counted in ticks, so that a process that was paused blames nobody.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::Entry;
 use super::messages::{Holding, Progress, Pulse};
@@ -159,6 +159,16 @@ impl Roster {
                 .as_ref()
                 .is_some_and(|leader| *leader == it.profile.name || !self.is_present(leader))
         })
+    }
+
+    /// Returns the streams with a stranded replica.
+    pub(super) fn stranded(&self) -> BTreeSet<u64> {
+        self.words
+            .values()
+            .flat_map(|it| it.holdings.values())
+            .filter(|it| matches!(it.progress, Progress::Stranded(_)))
+            .map(|it| it.id)
+            .collect()
     }
 
     /// Returns the holders of a stream that are not present.

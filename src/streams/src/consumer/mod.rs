@@ -881,7 +881,7 @@ impl Consumer {
     }
 
     /// Adds the definition and the whole state to a snapshot.
-    fn write_all(&self, batch: &mut Batch) {
+    pub(crate) fn write_all(&self, batch: &mut Batch) {
         batch.define_consumer(&self.config().name, &self.definition.encode());
         self.acks.write_all(&self.config().name, batch);
     }

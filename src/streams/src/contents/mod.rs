@@ -185,6 +185,10 @@ impl Contents {
         self.store.directory().cloned()
     }
 
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.unwrap_or(0)
+    }
+
     /// Raises the revision for the next [`update`](Self::update). Returns whether it is higher.
     pub(crate) fn raise_revision(&mut self, revision: u64) -> bool {
         let is_higher = self.revision < Some(revision)

@@ -10,7 +10,7 @@ use super::{Cause, Contents, Reading};
 use crate::api::Storage;
 use crate::consumer::ConsumerId;
 use crate::files::{Directory, Found, StreamDefinition, Trust, covering};
-use crate::format::{Effects, Journal, Ledger, Record, Revision, Runs};
+use crate::format::{Effects, Journal, Ledger, Record, Revision, Runs, Salt, Version};
 use crate::store::Fault;
 
 /// Number of messages from which a follower removes all of them without visiting each.
@@ -47,6 +47,17 @@ impl Contents {
                 self.define_consumer(id);
             }
         }
+    }
+
+    /// Returns the whole state of a stream that gets a group, which also keeps consumers in memory.
+    pub(crate) fn first_journal(&mut self) -> io::Result<Journal> {
+        self.store.require(Version::Three);
+        let mut batch = self.snapshot();
+        self.consumers
+            .visible()
+            .filter(|it| !it.is_stored())
+            .for_each(|it| it.write_all(&mut batch));
+        Journal::decode(&batch.encode(1, Salt::default()), Salt::default())
     }
 
     /// Returns the encoded [`Effects`] of all changes since the state `base`.

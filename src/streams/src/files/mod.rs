@@ -14,6 +14,7 @@ pub(crate) mod log;
 mod read;
 mod rename;
 pub(crate) mod replica;
+pub(crate) mod rescue;
 mod reserve;
 mod rewrite;
 pub(crate) mod staging;

@@ -31,7 +31,15 @@ pub(crate) fn check_single(disk: &dyn Disk) -> io::Result<()> {
     }
 }
 
-pub(super) fn create_directory(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
+/// Gives a directory another name durably. The salt must stay. It is no error to repeat this.
+pub(crate) fn rename(disk: &dyn Disk, old: &Directory, new: &Directory) -> io::Result<()> {
+    match disk.rename(old.path(), new.path()) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => disk.sync_directory(ROOT),
+    }
+}
+
+pub(crate) fn create_directory(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
     disk.create_directory(directory.path())?;
     disk.sync_directory(ROOT)
 }
@@ -44,13 +52,23 @@ pub(super) fn replace_via(
     ending: &str,
     content: &[u8],
 ) -> io::Result<()> {
+    replace_unsynced(disk, path, ending, content)?;
+    disk.sync_directory(directory.path())
+}
+
+/// Works like [`replace_via`], but leaves the sync of the directory to the caller.
+pub(super) fn replace_unsynced(
+    disk: &dyn Disk,
+    path: &str,
+    ending: &str,
+    content: &[u8],
+) -> io::Result<()> {
     let new = format!("{path}{ending}");
     disk.create(&new)
         .and_then(|()| disk.write(&new, 0, content))
         .and_then(|()| disk.sync(&new))
         .and_then(|()| disk.rename(&new, path))
-        .inspect_err(|_| drop(disk.remove(&new)))?;
-    disk.sync_directory(directory.path())
+        .inspect_err(|_| drop(disk.remove(&new)))
 }
 
 pub(super) fn remove_if_present(disk: &dyn Disk, path: &str) -> io::Result<()> {

@@ -18,7 +18,7 @@ use crate::interface::Disk;
 const STAGED: &str = ".staged";
 
 /// A staged segment.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Staged {
     pub(crate) first: u64,
     /// The state of the leader that has supplied the records.

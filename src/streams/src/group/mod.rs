@@ -39,7 +39,7 @@ use self::leader::Leader;
 use self::log::Place;
 pub(crate) use self::log::{Log, LogFile};
 use self::node::{Contradiction, Node};
-pub(crate) use self::outlook::group_name;
+pub(crate) use self::outlook::{Position, group_name};
 use self::peers::Peers;
 use crate::api::{MILLISECOND, SECOND};
 use crate::format::{Checkpoint, Membership};
@@ -73,6 +73,14 @@ pub(crate) struct Committed {
     pub(crate) effects: Bytes,
 }
 
+/// Why a stream ends on this member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dismissal {
+    Deleted,
+    /// It may go on elsewhere or later, so its consumers are not deleted.
+    Unassigned,
+}
+
 /// What decides whether a replica is fit to lead, apart from its log and its clock.
 #[derive(Default)]
 pub(crate) struct Condition {
@@ -86,12 +94,23 @@ pub(crate) struct Condition {
     pub(crate) is_draining: bool,
     /// Whether the first reign must wait, because the group is still growing.
     pub(crate) is_held: bool,
-    /// Whether the owner must end.
-    pub(crate) is_dismissed: bool,
+    /// Why the owner must end.
+    pub(crate) dismissal: Option<Dismissal>,
     /// Whether followers learn of each commit at once, and not with the next entry or heartbeat.
     pub(crate) announces_commits: bool,
     /// The last index that the owner has applied.
     pub(crate) applied: u64,
+    /// Term and index of the owner's state, which a retired id leaves behind. `None` while it
+    /// loads.
+    pub(crate) place: Option<(u64, u64)>,
+    /// The revision of the stream that the owner has applied.
+    pub(crate) applied_revision: u64,
+    /// The revision from which the wanted members come, if there is a catalogue.
+    pub(crate) assigned_revision: Option<u64>,
+    /// The term with which the last rescue has begun, or 0. A replica with an older log retires.
+    pub(crate) era: u64,
+    /// Whether this replica becomes the first voter of that era instead.
+    pub(crate) is_rescuer: bool,
 }
 
 /// One replica of a group. The server passes it frames, ticks and the ends of writes, so it votes
@@ -118,11 +137,15 @@ pub(crate) struct Group {
     needed_index: u64,
     /// The committed indexes in the last two heartbeats, the older one first.
     announced: Option<[u64; 2]>,
+    /// The members in the last checkpoint.
+    saved_members: Membership,
+    /// Ticks since this replica has heard a leader.
+    leaderless_ticks: u32,
     invites_at: Nanos,
     mail: BTreeMap<(u8, Member), Bytes>,
     frames: Vec<Frame>,
     /// What the owner could know at the last [`take_news`](Self::take_news).
-    known: ([u64; 4], [bool; 13]),
+    known: ([u64; 4], [bool; 14]),
 }
 
 /// The calls of the server.
@@ -145,6 +168,8 @@ impl Group {
             leading_member: None,
             needed_index: 0,
             announced: None,
+            saved_members: Membership::default(),
+            leaderless_ticks: 0,
             invites_at: 0,
             mail: BTreeMap::new(),
             frames: Vec::new(),
@@ -197,7 +222,24 @@ impl Group {
             let leader = self
                 .leader
                 .get_or_insert_with(|| Leader::new(term, self.runtime.now()));
-            leader.advance(node, &self.peers, &self.wanted, &self.runtime);
+            // An old copy of the catalogue must not undo a move that the stream has confirmed.
+            let Condition {
+                applied,
+                applied_revision,
+                assigned_revision,
+                ..
+            } = self.condition;
+            let is_valid = assigned_revision.is_none_or(|it| {
+                it >= applied_revision && (leader.reign() != 0 || applied == node.settled())
+            });
+            let seated = (!is_valid)
+                .then(|| Vec::from_iter(node.members().0.iter().map(|it| it.member.clone())));
+            leader.advance(
+                node,
+                &self.peers,
+                seated.as_ref().unwrap_or(&self.wanted),
+                &self.runtime,
+            );
             node.advance()?;
         }
         for (to, body) in node.take_messages() {
@@ -280,6 +322,18 @@ impl Group {
     pub(crate) fn tick(&mut self) {
         let now = self.runtime.now();
         self.peers.forget_silent(now);
+        self.leaderless_ticks = self
+            .heard_leader()
+            .map_or(self.leaderless_ticks.saturating_add(1), |_| 0);
+        if !self.condition.is_rescuer
+            && self
+                .node
+                .as_ref()
+                .is_some_and(|it| (1..self.condition.era).contains(&it.last_term()))
+        {
+            self.is_retired = true;
+            self.close();
+        }
         if self.is_disk_slow() {
             self.runtime.reach(Rule::SlowDisk);
         }
@@ -452,7 +506,8 @@ impl Group {
             self.leading_member.is_some(),
             !self.mail.is_empty(),
             self.condition.is_held,
-            self.condition.is_dismissed,
+            self.condition.dismissal.is_some(),
+            self.must_rescue(),
         ];
         std::mem::replace(&mut self.known, (numbers, flags)) != (numbers, flags)
     }
@@ -571,6 +626,7 @@ impl Group {
     /// Notes the checkpoint that the files of the owner have, and shortens the log. The replica
     /// retires if that is older than the last one.
     pub(crate) fn note_checkpoint(&mut self, checkpoint: &Checkpoint) {
+        self.saved_members.clone_from(&checkpoint.members);
         let Some(node) = &mut self.node else {
             return;
         };
@@ -704,6 +760,26 @@ impl Group {
             .into_iter()
             .map(|((_, member), bytes)| (member, bytes))
             .collect()
+    }
+
+    /// Returns whether the owner must make this replica the first voter of a new era.
+    pub(crate) fn must_rescue(&self) -> bool {
+        self.condition.is_rescuer
+            && self
+                .condition
+                .place
+                .is_some_and(|(term, _)| (1..self.condition.era).contains(&term))
+    }
+
+    /// Treats the whole log as committed. Only a rescue may do that.
+    pub(crate) fn commit_all(&mut self) {
+        self.change_node(|node, _| node.commit_all());
+    }
+
+    /// Ends the owner, and stops the replica at once.
+    pub(crate) fn dismiss(&mut self, dismissal: Dismissal) {
+        self.condition.dismissal = Some(dismissal);
+        self.close();
     }
 
     /// Asks the leader to remove this replica from the group.

@@ -173,6 +173,22 @@ impl Node {
         self.raft().raft_log.applied
     }
 
+    pub(super) fn last_term(&self) -> u64 {
+        self.raft().raft_log.last_term()
+    }
+
+    pub(super) fn commit_all(&mut self) {
+        let last = self.last();
+        self.raw.raft.raft_log.commit_to(last);
+    }
+
+    /// Returns whether the log has a change of the members that is not known to be committed.
+    pub(super) fn has_open_change(&self) -> bool {
+        (self.settled() + 1..=self.last())
+            .filter_map(|it| self.entries().get(it))
+            .any(|it| it.entry_type != EntryType::EntryNormal)
+    }
+
     pub(super) fn is_leader(&self) -> bool {
         self.raft().state == StateRole::Leader
     }

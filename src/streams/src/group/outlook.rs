@@ -1,10 +1,61 @@
 //! What a replica can tell clients and operators about its group.
 
+use serde::{Deserialize, Serialize};
+
 use super::Group;
 use crate::api::{ClusterInfo, PeerInfo, Time, short_hash};
 use crate::interface::Member;
 
+/// Ticks without a leader after which a replica is *stranded*. No report of a member is that old.
+const STRANDED_TICKS: u32 = 30;
+
+/// How far a replica has come. A rescue starts from the greatest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+    pub(crate) is_voter: bool,
+    pub(crate) replica: u64,
+    /// The voters that it knows, with their ids.
+    pub(crate) voters: Vec<(Member, u64)>,
+    /// Whether its log has a later change of the members.
+    pub(crate) has_open_change: bool,
+}
+
 impl Group {
+    /// Returns the position, unless the replica is loading or writing.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let node = self.node.as_ref().filter(|it| it.writes().is_idle())?;
+        let (term, index) = self.condition.place?.max((node.last_term(), node.last()));
+        Some(Position {
+            term,
+            index,
+            is_voter: node.members().voters().any(|it| it.replica == node.id()),
+            replica: node.id(),
+            voters: node
+                .members()
+                .voters()
+                .map(|it| (it.member.clone(), it.replica))
+                .collect(),
+            has_open_change: node.has_open_change(),
+        })
+    }
+
+    pub(crate) fn is_stranded(&self) -> bool {
+        self.leaderless_ticks >= STRANDED_TICKS
+    }
+
+    /// Returns whether this replica votes, and would need none of the `leaving` members after a
+    /// restart.
+    pub(crate) fn has_let_go(&self, leaving: &[Member]) -> bool {
+        let saved = &self.saved_members;
+        self.node.as_ref().is_some_and(|it| {
+            it.members() == saved
+                && !it.has_open_change()
+                && saved.voters().any(|seat| seat.replica == it.id())
+        }) && leaving.iter().all(|it| saved.seat_of(it).is_none())
+    }
+
     /// Returns the member that leads, if this one hears it.
     pub(crate) fn heard_leader(&self) -> Option<&Member> {
         let node = self.node.as_ref()?;

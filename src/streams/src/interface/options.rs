@@ -123,6 +123,8 @@ pub enum Mutant {
     NameFreedEarly,
     /// Dead letters in doubt go to the new owner of their subject.
     SecondTarget,
+    /// The survivors of a rescue still accept the lost members.
+    RescueKeepsId,
 }
 
 /// Settings that a reload may change.

@@ -96,6 +96,12 @@ pub struct ClusterReport {
     pub handovers: u64,
     /// What the founding of the cluster waits for.
     pub founding: Option<String>,
+    /// What a requested rescue waits for.
+    pub rescue: Option<String>,
+    /// Whether an operator has removed this member. It joins again after a restart.
+    pub is_removed: bool,
+    /// Whether the cluster has been rescued without this member, which serves no stream any more.
+    pub is_superseded: bool,
     /// Mistakes in the configuration or the stores of this member or of others.
     pub conflicts: Vec<String>,
     /// Why this member is no current voter in a catalogue that has a leader.

@@ -22,13 +22,15 @@ impl Listing {
 
     /// Shows the configuration and the state of the contents.
     pub(super) async fn show(
-        &self,
+        &mut self,
         contents: &mut Contents,
         account: &Account,
         consumers: usize,
     ) -> Result<(), Fault> {
         let mut state = contents.state().await?;
         state.consumer_count = consumers as u64;
+        // An entry may have changed the tier.
+        self.used = account.used_shares(contents.config());
         self.used.set(state.bytes);
         contents.count_state();
         let config = contents.config();

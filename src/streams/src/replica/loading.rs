@@ -4,9 +4,9 @@ use super::home::Home;
 use crate::api::{MILLISECOND, SECOND};
 use crate::contents::Contents;
 use crate::files;
-use crate::format::{Checkpoint, Journal, Membership, Runs, Version};
-use crate::group::{Log, LogFile};
-use crate::interface::{Nanos, Seat};
+use crate::format::Runs;
+use crate::group::LogFile;
+use crate::interface::Nanos;
 use crate::replicator::{Replicator, Setback};
 use crate::store::Fault;
 
@@ -71,7 +71,7 @@ impl Loading {
         home: &Home,
     ) -> Result<(), Setback> {
         if self.is_founder {
-            found(contents, home).await?;
+            super::first_voter::found(contents, home).await?;
             self.is_founder = false;
         }
         self.clock_steps = home.runtime().clock_steps();
@@ -113,41 +113,4 @@ impl Loading {
         self.is_after_fault = false;
         Ok(())
     }
-}
-
-/// Writes the files of an empty stream with one voter, unless there is a journal. Its checkpoint
-/// has the index 1, so that each further replica starts with a snapshot.
-async fn found(contents: &Contents, home: &Home) -> Result<(), Setback> {
-    let runtime = home.runtime();
-    let log = Log::new(runtime);
-    let replica = log.replica();
-    let steps = LogFile::new(home.directory.salt(), runtime).write(&log);
-    let mut journal = Journal {
-        version: Version::Three,
-        definition: contents.definition().encode(),
-        mark: contents.config().first_seq.saturating_sub(1),
-        ..Journal::default()
-    };
-    let members = Membership(vec![Seat {
-        replica,
-        member: runtime.server_name().into(),
-        is_voter: true,
-    }]);
-    journal.notes.checkpoint = Checkpoint {
-        replica,
-        index: 1,
-        term: 1,
-        members,
-        ..Checkpoint::default()
-    };
-    journal.notes.lineage.advance(runtime.random(), false);
-    Ok(home
-        .on_disk(move |disk, directory| {
-            if files::replica::has_journal(disk, directory) {
-                return Ok(());
-            }
-            files::log::write(disk, directory, &steps)?;
-            files::replica::write_journal(disk, directory, &journal)
-        })
-        .await?)
 }

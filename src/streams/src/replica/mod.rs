@@ -6,7 +6,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `loading.rs` | founding and recovery |
+//! | `first_voter.rs`, `loading.rs` | the start of a group, and recovery |
 //! | `catch_up.rs`, `healing.rs` | getting a snapshot, and getting single records |
 //! | `fetcher.rs`, `supplier.rs`, `mail.rs` | the requests and answers for both |
 //! | `threshold.rs` | the waits for the routes before and after a reign |
@@ -14,6 +14,7 @@
 
 mod catch_up;
 mod fetcher;
+mod first_voter;
 pub(crate) mod fuzzing;
 mod healing;
 mod home;
@@ -27,6 +28,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use self::catch_up::CatchUp;
+pub(crate) use self::first_voter::Conversion;
 use self::healing::Healing;
 use self::home::Home;
 use self::listing::Listing;
@@ -136,16 +138,9 @@ impl Replica {
             self.home.group.borrow_mut().fail(panic.to_string());
             stream.contain(panic);
         }
-        let applied = stream.replicator().applied();
+        self.tell_group(stream);
         let mut group = self.home.group.borrow_mut();
         let failure = group.failure().map(str::to_owned);
-        let replicator = stream.replicator();
-        group.condition().is_ready = self.state == State::Loaded
-            && replicator.holes().is_empty()
-            && (self.home.account.is_enabled() || self.home.directory.is_catalogue());
-        group.condition().applied = applied
-            .filter(|_| replicator.holes().is_empty())
-            .unwrap_or(0);
         if stream.has_ended() {
             group.close();
         }
@@ -158,13 +153,33 @@ impl Replica {
         }
     }
 
+    /// Tells the group how far the contents have come.
+    fn tell_group(&self, stream: &mut Stream) {
+        let (contents, replicator) = stream.replica_parts();
+        let is_loaded = self.state == State::Loaded;
+        let is_whole = is_loaded && replicator.holes().is_empty();
+        let applied = replicator.applied().filter(|_| is_whole);
+        let place = replicator.ledger().place();
+        let mut group = self.home.group.borrow_mut();
+        let condition = group.condition();
+        condition.is_ready =
+            is_whole && (self.home.account.is_enabled() || self.home.directory.is_catalogue());
+        condition.applied = applied.unwrap_or(0);
+        condition.applied_revision = contents.revision();
+        condition.place = is_loaded.then_some((place.term, place.index));
+    }
+
     async fn work(&mut self, stream: &mut Stream) -> Result<(), Setback> {
-        if self.home.group.borrow_mut().condition().is_dismissed {
-            stream.dismiss().await;
+        let dismissal = self.home.group.borrow_mut().condition().dismissal;
+        if let Some(dismissal) = dismissal {
+            stream.dismiss(dismissal).await;
             self.home.close_log().await;
             until(|| (!self.home.runtime().has_running_jobs()).then_some(())).await;
             return Ok(());
         } else if stream.replicator().leads() {
+            if self.home.group.borrow().must_rescue() {
+                return Err(Setback::Outdated);
+            }
             return self.lead(stream).await;
         }
         if !drop_input(stream) || self.home.group.borrow().failure().is_some() {
@@ -180,6 +195,11 @@ impl Replica {
             self.state = State::Loaded;
         }
         self.follow(stream).await?;
+        self.tell_group(stream);
+        if self.home.group.borrow().must_rescue() {
+            let (contents, replicator) = stream.replica_parts();
+            return first_voter::rescue(contents, replicator, &self.home).await;
+        }
         self.handle_mail(stream).await?;
         self.try_to_lead(stream).await?;
         if !stream.replicator().leads() {

@@ -3,8 +3,9 @@
 use super::home::Home;
 use super::mail::{Fetch, Purpose, Supply};
 use crate::contents::Contents;
-use crate::format::{FileKind, Record, Runs, SEGMENT_BYTES, Version};
+use crate::format::{FileKind, Record, Runs, SEGMENT_BYTES, Salt, Version};
 use crate::replicator::Replicator;
+use crate::runtime::Runtime;
 use crate::store::Fault;
 
 /// Most bytes of records and snapshot in the answer to a small request.
@@ -33,7 +34,14 @@ pub(super) async fn answer(
         SMALL_BYTES
     });
     let mut records = Vec::new();
-    let mut is_complete = read(&fetch.wanted, bytes_max, contents, home, &mut records).await?;
+    let mut is_complete = read(
+        &fetch.wanted,
+        bytes_max,
+        contents,
+        (home.runtime(), home.directory.salt()),
+        &mut records,
+    )
+    .await?;
     let mut snapshot = Vec::new();
     if is_complete && is_catch_up && !fetch.wanted.is_empty() {
         snapshot = FileKind::Journal.head(Version::Three);
@@ -69,11 +77,11 @@ pub(super) async fn answer(
 }
 
 /// Appends wanted records until `out` has `bytes_max` bytes. Returns whether none is left.
-async fn read(
+pub(super) async fn read(
     wanted: &Runs,
     bytes_max: usize,
     contents: &mut Contents,
-    home: &Home,
+    (runtime, salt): (&Runtime, Salt),
     out: &mut Vec<u8>,
 ) -> Result<bool, Fault> {
     let store = contents.search();
@@ -87,9 +95,9 @@ async fn read(
                 flags: record.flags.plain(),
                 ..record
             }
-            .encode(home.directory.salt(), out);
+            .encode(salt, out);
             run.start = entry.sequence + 1;
-            home.runtime().pace(20 + entry.length as usize / 32).await;
+            runtime.pace(20 + entry.length as usize / 32).await;
         }
     }
     Ok(true)

@@ -5,9 +5,10 @@
 mod upload;
 
 use std::pin::pin;
+use std::rc::Rc;
 
-pub(crate) use self::upload::Restore;
 use self::upload::Step;
+pub(crate) use self::upload::{Order, Restore};
 use crate::api::{ApiError, Request, StreamEvent, StreamInfo};
 use crate::files::Trust;
 use crate::runtime::catch_panic;
@@ -17,10 +18,15 @@ use crate::stream::{Command, Failure, Item, Stream};
 impl Restore {
     /// Answers the request for a restore that announces `bytes` of messages. Returns `None` if that
     /// is refused, which ends the stream.
-    pub(crate) fn start(stream: &mut Stream, caller: Caller, bytes: u64) -> Option<Self> {
+    pub(crate) fn start(
+        stream: &mut Stream,
+        caller: Caller,
+        bytes: u64,
+        order: Option<Rc<Order>>,
+    ) -> Option<Self> {
         let account = stream.account().clone();
         let task = stream.task();
-        let restore = Self::new(account, stream.contents().config(), task, &caller);
+        let restore = Self::new(account, stream.contents().config(), task, &caller, order);
         let answer = restore
             .invite(bytes, stream.gate())
             .inspect_err(|_| stream.end());
@@ -37,7 +43,7 @@ impl Restore {
         let result = catch_panic(pin!(self.advance(stream, &mut others))).await;
         let rest = match result.unwrap_or_else(|panic| Some(Err(stream.contain(panic)))) {
             Some(result) => {
-                self.finish(result, stream.gate());
+                self.conclude(result, stream.gate());
                 None
             }
             None => Some(self),
@@ -66,7 +72,9 @@ impl Restore {
         match &result {
             Ok(info) => {
                 log::info!("{name} is restored with {} message(s)", info.state.messages);
-                stream.attach();
+                if !self.is_ordered() {
+                    stream.attach();
+                }
                 stream.gate().advise(StreamEvent::Created);
             }
             Err(error) => {
@@ -103,7 +111,7 @@ impl Restore {
                             stream.gate().answer(caller, Err(error));
                         }
                         // The link of the restore is about to close.
-                        Command::Attach | Command::Drain | Command::Stop => {
+                        Command::Attach | Command::Dismiss(_) | Command::Drain | Command::Stop => {
                             result = result.and(Err(ApiError::TEMPORARILY_UNAVAILABLE));
                             others.push(*command);
                         }

@@ -1,5 +1,6 @@
 //! Receiving a backup, and unpacking it into a new stream.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
@@ -32,6 +33,14 @@ pub(super) enum Step {
     Unpack(Share),
 }
 
+/// What a member needs to restore a stream for the catalogue.
+pub(crate) struct Order {
+    /// Id of the stream's directory.
+    pub(crate) id: u64,
+    /// The restore, once the stream is filled. The member finishes it when the stream serves.
+    pub(crate) filled: RefCell<Option<Restore>>,
+}
+
 /// A restore in progress.
 pub(crate) struct Restore {
     account: Rc<Account>,
@@ -46,6 +55,7 @@ pub(crate) struct Restore {
     /// The reply subject that waits for the result, once the archive is complete.
     last_reply: Option<Vec<u8>>,
     timer: Nanos,
+    order: Option<Rc<Order>>,
 }
 
 impl Restore {
@@ -54,6 +64,7 @@ impl Restore {
         config: &Rc<StreamConfig>,
         task: TaskId,
         caller: &Caller,
+        order: Option<Rc<Order>>,
     ) -> Self {
         let runtime = account.runtime();
         Self {
@@ -68,8 +79,27 @@ impl Restore {
             upload: Upload::new(runtime.random()),
             received: account.used_shares(config),
             last_reply: None,
+            order,
             timer: runtime.now() + PATIENCE,
             account,
+        }
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.order.is_some()
+    }
+
+    /// Ends the work of the stream's task. In a cluster, the answer to a success must still wait.
+    pub(super) fn conclude(mut self, result: Result<StreamInfo, ApiError>, gate: &mut Gate) {
+        gate.advise(StreamEvent::RestoreComplete {
+            client: &self.client,
+            start: self.started,
+            bytes: self.received.server.own(),
+        });
+        self.received.set(0);
+        match self.order.take().filter(|_| result.is_ok()) {
+            Some(order) => drop(order.filled.replace(Some(self))),
+            None => self.finish(result),
         }
     }
 
@@ -177,8 +207,15 @@ impl Restore {
         let room = self.room();
         let consumers_max = self.account.limits().max_consumers;
         let consumers_max = consumers_max.filter(|max| *max > 0).unwrap_or(u64::MAX);
-        let directory = (self.config.storage == Storage::File)
-            .then(|| Directory::new(self.account.name(), &self.config.name, runtime.random()));
+        let directory = (self.config.storage == Storage::File).then(|| {
+            Directory::new(
+                self.account.name(),
+                &self.config.name,
+                self.order
+                    .as_ref()
+                    .map_or_else(|| runtime.random(), |it| it.id),
+            )
+        });
         let job = runtime.spawn(move |disk| {
             let unpacked =
                 upload.unpack(disk, directory.as_ref(), &definition, room, consumers_max)?;
@@ -265,12 +302,7 @@ impl Restore {
     }
 
     /// Tells the client the result, as soon as the subscriptions of the stream are in effect.
-    pub(super) fn finish(self, result: Result<StreamInfo, ApiError>, gate: &mut Gate) {
-        gate.advise(StreamEvent::RestoreComplete {
-            client: &self.client,
-            start: self.started,
-            bytes: self.received.server.own(),
-        });
+    pub(crate) fn finish(self, result: Result<StreamInfo, ApiError>) {
         let Some(own) = self.account.links() else {
             return;
         };

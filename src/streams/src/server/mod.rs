@@ -196,6 +196,7 @@ impl Streams {
                 {
                     self.services.links().close(self.services.api_link());
                 }
+                self.with_agent(|agent, _| agent.note_reload());
                 self.open_links();
             }
             Input::Quota(name, quota) => {

@@ -35,6 +35,11 @@ impl Streams {
     pub(super) fn handle_route_event(&mut self, event: RouteEvent) {
         match event {
             RouteEvent::Frame(frame) => match group_of(&frame.bytes) {
+                Some(id)
+                    if self
+                        .agent
+                        .as_ref()
+                        .is_some_and(|it| !it.admits(&frame.member, id)) => {}
                 Some(id @ 1..) => self.groups.change(id, |it| it.receive(&frame)),
                 _ => drop(self.with_agent(|agent, local| agent.receive(frame, local))),
             },

@@ -169,7 +169,7 @@ impl Streams {
             Ok(Handler::NewStream(config)) => return self.create(account, caller, *config),
             Ok(Handler::Restore(config, bytes)) => {
                 return self.spawn_empty(account, *config, |stream| {
-                    Restore::start(stream, caller, bytes).map(|it| Driver::Restore(it.into()))
+                    Restore::start(stream, caller, bytes, None).map(|it| Driver::Restore(it.into()))
                 });
             }
             Ok(Handler::AllStreams(purged)) => {
@@ -267,6 +267,9 @@ impl Streams {
                     Handler::Server(json!({ "initiated": true })),
                     Handler::AllStreams,
                 ))
+            }
+            Request::RemoveReplica(..) | Request::RemoveMember(_) => {
+                Err(ApiError::CLUSTER_REQUIRED)
             }
             Request::AccountPurge(_) => Err(ApiError::bad_request(
                 "only the system account may purge an account",

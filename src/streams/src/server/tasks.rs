@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use super::worker::{Turn, Worker};
+use super::worker::{Driver, Turn, Worker};
 use crate::consumer::Board;
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
@@ -94,6 +94,14 @@ impl Tasks {
         self.tasks
             .get_mut(&id)
             .is_some_and(|it| !std::mem::replace(&mut it.is_stalled, is_stalled) && is_stalled)
+    }
+
+    /// Lets a driver have the next turn of a stream. In the middle of a turn, the driver is
+    /// dropped.
+    pub(super) fn offer(&mut self, id: TaskId, driver: Driver) {
+        if let Some(worker) = self.woken(id).and_then(|it| it.worker.as_mut()) {
+            worker.offer(driver);
+        }
     }
 
     pub(super) fn contains(&self, id: TaskId) -> bool {

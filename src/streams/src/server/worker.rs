@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use crate::cluster::Keeper;
 use crate::interface::Nanos;
-use crate::replica::Replica;
+use crate::replica::{Conversion, Replica};
 use crate::restore::Restore;
 use crate::stream::Stream;
 
@@ -16,6 +16,7 @@ pub(super) enum Driver {
     Restore(Box<Restore>),
     Replica(Box<Replica>),
     Catalogue(Box<Keeper>),
+    Conversion(Box<Conversion>),
 }
 
 /// A stream, and its driver if it has one.
@@ -34,6 +35,11 @@ impl Worker {
         &self.stream
     }
 
+    /// Lets a driver have the next turn, unless there is one.
+    pub(super) fn offer(&mut self, driver: Driver) {
+        self.driver.get_or_insert(driver);
+    }
+
     /// Returns when the worker needs a turn without new input.
     #[inline]
     pub(super) fn next_timer(&self) -> Nanos {
@@ -42,6 +48,7 @@ impl Worker {
             Some(Driver::Restore(restore)) => restore.timer(),
             Some(Driver::Replica(replica)) => replica.next_timer(),
             Some(Driver::Catalogue(keeper)) => keeper.next_timer(),
+            Some(Driver::Conversion(_)) => 0,
         }
     }
 
@@ -73,6 +80,10 @@ impl Driver {
             Self::Catalogue(mut keeper) => Box::pin(async move {
                 keeper.turn(&mut stream).await;
                 Some(Worker::new(stream, Some(Self::Catalogue(keeper))))
+            }),
+            Self::Conversion(conversion) => Box::pin(async move {
+                conversion.run(&mut stream).await;
+                Some(Worker::new(stream, None))
             }),
             Self::Restore(restore) => Box::pin(async move {
                 let rest = restore.turn(&mut stream).await;

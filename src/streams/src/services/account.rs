@@ -439,19 +439,22 @@ impl Account {
     /// checks the limits of the members.
     pub(crate) fn check_room(&self, config: &StreamConfig) -> Result<(), ApiError> {
         let streams = self.definitions();
-        let before = streams.get(&config.name).map(|it| it.reserved.own());
-        let count = || {
-            streams
-                .values()
-                .filter(|it| self.tiers.are_shared(&it.config, config))
-                .count() as u64
-        };
-        if before.is_none()
+        let old = streams.get(&config.name);
+        let before = old
+            .filter(|it| {
+                it.config.replicas() == config.replicas()
+                    || (it.config.replicas() > config.replicas()
+                        && self.tiers.are_shared(&it.config, config))
+            })
+            .map(|it| it.reserved.own());
+        let is_shared = |it: &&Definition| self.tiers.are_shared(&it.config, config);
+        let is_full = |max| max > 0 && streams.values().filter(is_shared).count() as u64 >= max;
+        if old.filter(is_shared).is_none()
             && self
                 .tiers
                 .limits(config)
                 .and_then(|it| it.max_streams)
-                .is_some_and(|max| max > 0 && count() >= max)
+                .is_some_and(is_full)
         {
             return Err(ApiError::MAX_STREAMS);
         }
@@ -462,7 +465,11 @@ impl Account {
             .services
             .limit(config.storage)
             .saturating_sub(self.services.totals(config.storage).reserved.get());
-        if more > self.tiers.unreserved(config)
+        if more
+            > self.tiers.unreserved(
+                config,
+                old.filter(|_| before.is_none()).map(|it| &*it.config),
+            )
             || (more > in_server && !self.services.is_clustered())
         {
             return Err(ApiError::exceeded(config.storage));

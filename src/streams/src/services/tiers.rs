@@ -127,12 +127,18 @@ impl Tiers {
         .saturating_sub(remote[config.replicas() - 1][storage])
     }
 
-    /// Returns the bytes by which the `max_bytes` of a stream may grow.
-    pub(super) fn unreserved(&self, config: &StreamConfig) -> u64 {
+    /// Returns the bytes by which the `max_bytes` of a stream may grow, if it gives up the
+    /// reservation of an `old` configuration.
+    pub(super) fn unreserved(&self, config: &StreamConfig, old: Option<&StreamConfig>) -> u64 {
+        let freed = |tier| {
+            old.filter(|it| it.replicas() - 1 == tier)
+                .map_or(0, |it| it.max_bytes.max(0) as u64)
+        };
         let reserved = |tier: usize| {
             self.tiers[tier].totals[config.storage as usize]
                 .reserved
                 .get()
+                .saturating_sub(freed(tier))
         };
         self.left_by_others(config, reserved)
             .saturating_sub(reserved(config.replicas() - 1))

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use crate::api::{Request, StreamConfig};
+use crate::group::Dismissal;
 use crate::interface::Narrowing;
 use crate::links::Address;
 use crate::links::protocol::Message;
@@ -27,7 +28,7 @@ pub(crate) enum Command {
     /// The catalogue has this revision of the configuration.
     Revise(Rc<(u64, Rc<StreamConfig>)>),
     /// The catalogue no longer assigns the stream to this member. It ends, and leaves its files.
-    Dismiss,
+    Dismiss(Dismissal),
     Stop,
 }
 

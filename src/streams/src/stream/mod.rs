@@ -59,6 +59,7 @@ use crate::consumer::{ConsumerId, Consumers};
 use crate::contents::{Contents, Reading};
 use crate::files::{Directory, Found, StreamDefinition, Trust};
 use crate::go_format::GoStream;
+use crate::group::Dismissal;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::links::{Address, Ping, Purpose};
@@ -93,7 +94,8 @@ pub(crate) struct Stream {
 impl Stream {
     /// Lists an empty stream in its account.
     ///
-    /// The caller then fills it from files, a backup or a group, or calls [`reserve`](Self::reserve).
+    /// The caller then fills it from files, a backup or a group, or calls
+    /// [`reserve`](Self::reserve).
     pub(crate) fn new(
         mailbox: Rc<Mailbox>,
         account: Rc<Account>,
@@ -486,7 +488,7 @@ impl Stream {
             }
             Command::EndPulls(changes) => self.consumers().end_denied_pulls(&changes).await,
             Command::Revise(revision) => return self.revise(revision.0, &revision.1).await,
-            Command::Dismiss => self.dismiss().await,
+            Command::Dismiss(dismissal) => self.dismiss(dismissal).await,
             Command::Drain => {
                 self.stage = Stage::Draining;
                 self.backups.abort(&self.contents, self.committer.gate());
@@ -681,7 +683,10 @@ impl Stream {
     }
 
     /// Answers the earlier clients, and waits until no job can write into the directory.
-    async fn come_to_rest(&mut self) {
+    pub(crate) async fn come_to_rest(&mut self) {
+        if self.account.services().is_clustered() {
+            self.committer.demand_everything(&self.contents.unwritten());
+        }
         self.commit_or_recover().await;
         self.await_disk_or_recover().await;
         until(|| (!self.runtime().has_running_jobs()).then_some(())).await;
@@ -777,24 +782,29 @@ impl Stream {
             self.update(config.clone())
                 .await
                 .or_else(|it| it.split().1)?;
-            if revision > 1 {
-                self.committer.gate().advise(StreamEvent::Updated);
-            }
         }
         self.commit_now().await?;
-        self.committer.summary().borrow_mut().revision = revision;
+        self.committer.summary().borrow_mut().revision = self.contents.revision();
         Ok(())
     }
 
-    /// Ends the stream as a deletion does, but leaves its files. A replica needs no round for that.
-    pub(crate) async fn dismiss(&mut self) {
-        if self.is_replica() {
-            self.writer.replicator_mut().end_reign(None);
-            self.committer.resign();
-        } else {
-            self.come_to_rest().await;
+    /// Ends all writing, because the files now belong to a replica.
+    pub(crate) fn abandon_files(&mut self) {
+        self.committer.close();
+    }
+
+    /// Ends the stream, but leaves its files. A replica needs no round for that.
+    pub(crate) async fn dismiss(&mut self, dismissal: Dismissal) {
+        match self.is_replica() {
+            true => self.writer.replicator_mut().end_reign(None),
+            false => self.come_to_rest().await,
         }
-        self.sources.leave(self.committer.gate());
+        if dismissal == Dismissal::Deleted {
+            self.committer.resign();
+            self.sources.leave(self.committer.gate());
+        } else {
+            self.consumers().resign();
+        }
         self.end();
         self.committer.send_farewells();
     }

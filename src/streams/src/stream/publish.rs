@@ -77,6 +77,10 @@ impl Intake {
     }
 
     pub(super) fn configure(&mut self, config: &StreamConfig) {
+        // Another number of replicas is another tier.
+        let bytes = self.used.server.own();
+        self.used = self.account.used_shares(config);
+        self.used.set(bytes);
         let transform = config.subject_transform.as_ref();
         self.transform = transform.and_then(|rule| rule.compile().ok());
         let republish = config.republish.as_ref();

@@ -14,7 +14,7 @@ use crate::engine::connections::Wait;
 use crate::engine::parts::Parts;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
-use crate::link::members::{Member, RouteCommand, RouteEvent, RouteView};
+use crate::link::members::{ClusterId, Member, RouteCommand, RouteEvent, RouteView};
 use crate::proto::route::{ChannelOffer, RouteInfo};
 use crate::time::Time;
 
@@ -41,6 +41,7 @@ pub(super) struct Members {
     /// Whether the routes may have changed since their last review.
     is_changed: bool,
     has_streams: bool,
+    is_superseded: bool,
     tick_at: Time,
     /// The view that the streams have got last.
     view: Option<RouteView>,
@@ -136,8 +137,13 @@ impl Routes {
         info: &RouteInfo,
     ) -> bool {
         let id = |info: &RouteInfo| info.channels.as_ref().map_or(0, |it| it.cluster);
-        let reason = match (id(&self.info), id(info)) {
-            (own @ 1.., other @ 1..) if own != other => "its store belongs to another cluster",
+        let (own, other) = (id(&self.info), id(info));
+        let is_kin = own != other && ClusterId(own).is_kin(other);
+        self.members.is_superseded |= is_kin && own < other;
+        let reason = match (own, other) {
+            _ if is_kin && own < other => "it has been rescued without this member",
+            _ if is_kin => "the cluster has been rescued without it",
+            (1.., 1..) if own != other => "its store belongs to another cluster",
             _ if info.jetstream && self.members.has_streams => {
                 "it is a nats-server with JetStream, and this cluster has streams of its own"
             }
@@ -160,7 +166,8 @@ impl Routes {
         let reported_for = refusals.remove(&name).map_or(REPORT_MIN, |last| {
             (3 * now.since(last.at)).clamp(last.reported_for, REPORT_MAX)
         });
-        if refusals.len() < REFUSALS_MAX {
+        // A lost member that returns is no fault of the survivors.
+        if refusals.len() < REFUSALS_MAX && !is_kin {
             refusals.insert(
                 name,
                 Refusal {
@@ -251,6 +258,7 @@ impl Routes {
             }
         }
         let (members, now) = (&mut self.members, parts.cx.now);
+        view.is_superseded = members.is_superseded;
         members.refusals.retain(|_, it| now < it.at + REPORT_MAX);
         let recent = members
             .refusals

@@ -1,16 +1,20 @@
 //! The requests that create, update and delete streams.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use serde_json::{Value, json};
 
 use super::desk::Desk;
-use crate::api::{Advisory, ApiError, StreamConfig, StreamEvent, StreamInfo, StreamRequest};
-use crate::cluster::entry::{Entry, Stage};
+use crate::api::{
+    Advisory, ApiError, RestoreRequest, StreamConfig, StreamEvent, StreamInfo, StreamRequest,
+};
+use crate::cluster::entry::{Entry, RestoreCall, Stage};
 use crate::cluster::messages::{Progress, Survey};
-use crate::cluster::placement;
+use crate::cluster::placement::Placer;
 use crate::files::CATALOGUE_ACCOUNT;
 use crate::interface::Member;
+use crate::services::Caller;
 use crate::stream::refuse_if;
 
 /// Returns whether a deleted stream waits for holders that are present.
@@ -42,7 +46,7 @@ async fn await_name(desk: &Desk, name: &str) -> Result<Option<Rc<Entry>>, ApiErr
     .await
 }
 
-async fn await_live(desk: &Desk, name: &str) -> Result<Rc<Entry>, ApiError> {
+pub(super) async fn await_live(desk: &Desk, name: &str) -> Result<Rc<Entry>, ApiError> {
     await_name(desk, name)
         .await?
         .filter(|it| it.stage == Stage::Live)
@@ -71,7 +75,9 @@ fn find_server(desk: &Desk, wanted: &Entry) -> Option<Result<Member, ApiError>> 
     let (member, holding) = roster.server(&entry)?;
     match (&holding.failure, &holding.progress) {
         (Some(reason), _) => Some(Err(ApiError::stream_offline(reason))),
-        (_, Progress::Serving(revision)) if *revision >= wanted.revision => {
+        (_, Progress::Serving(revision))
+            if *revision >= wanted.revision && !entry.is_converting =>
+        {
             Some(Ok(member.clone()))
         }
         _ => None,
@@ -118,33 +124,46 @@ fn advise(desk: &Desk, stream: &str, event: StreamEvent) {
         .advise(desk.account().control(), Advisory::Stream(stream, event));
 }
 
-pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
-    let account = desk.account();
+/// Checks a configuration, and returns the live stream that has its name. The catalogue is then
+/// quiet.
+async fn await_rival(
+    desk: &Desk,
+    request: &mut StreamRequest,
+) -> Result<Option<Rc<Entry>>, ApiError> {
     refuse_if(
-        account.name() == CATALOGUE_ACCOUNT,
+        desk.account().name() == CATALOGUE_ACCOUNT,
         ApiError::stream_create("the name of the account is reserved"),
     )?;
     let existing = await_name(desk, &request.config.name).await?;
-    account.check_config(&mut request)?;
-    let config = request.config;
-    let info = match existing {
-        Some(old) if old.stage != Stage::Live => {
-            return Err(ApiError::stream_create(format!(
-                "a deleted stream keeps this name until {} returns",
-                old.holders.join(" or ")
-            )));
-        }
-        Some(old) if *old.config != config => return Err(ApiError::STREAM_NAME_IN_USE),
+    desk.account().check_config(request)?;
+    match existing {
+        Some(old) if old.stage != Stage::Live => Err(ApiError::stream_create(format!(
+            "a deleted stream keeps this name until {} returns or is removed",
+            old.holders.join(" or ")
+        ))),
+        _ => Ok(existing),
+    }
+}
+
+/// Returns the entry for a new stream that starts with `bytes`.
+fn plan(desk: &Desk, config: StreamConfig, bytes: u64) -> Result<Entry, ApiError> {
+    let account = desk.account();
+    account.check_room(&config)?;
+    let holders = Placer::new(desk.cluster()).place(&config, bytes)?;
+    Ok(Entry::new(
+        account.runtime().random().max(1),
+        account.new_definition(config),
+        Stage::Planned,
+        holders,
+    ))
+}
+
+pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
+    let info = match await_rival(desk, &mut request).await? {
+        Some(old) if *old.config != request.config => return Err(ApiError::STREAM_NAME_IN_USE),
         Some(old) => await_info(desk, &old, None).await?,
         None => {
-            account.check_room(&config)?;
-            let holders = placement::choose(desk.cluster(), &config)?;
-            let entry = Entry::new(
-                account.runtime().random().max(1),
-                account.new_definition(config),
-                Stage::Planned,
-                holders,
-            );
+            let entry = plan(desk, request.config, 0)?;
             desk.commit(entry.clone()).await;
             await_info(desk, &entry, None)
                 .await
@@ -157,6 +176,40 @@ pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Va
     }))
 }
 
+/// Passes a restore to the first holder of a new stream, which answers the `caller`.
+pub(super) async fn restore(
+    desk: &Desk,
+    caller: &Caller,
+    request: RestoreRequest,
+) -> Result<(), ApiError> {
+    let bytes = request.state.bytes;
+    let mut request = StreamRequest {
+        config: request.config,
+        pedantic: false,
+    };
+    refuse_if(
+        await_rival(desk, &mut request).await?.is_some(),
+        ApiError::RESTORE_NAME_IN_USE,
+    )?;
+    let mut entry = plan(desk, request.config, bytes)?;
+    let run = desk
+        .cluster()
+        .roster()
+        .pulse(&entry.holders[0])
+        .map_or(0, |it| it.profile.run);
+    let [subject, reply, client] = [&caller.subject, &caller.reply, &caller.client]
+        .map(|it| String::from_utf8_lossy(it).into_owned());
+    entry.restore = Some(RestoreCall {
+        run,
+        subject,
+        reply,
+        client,
+        bytes,
+    });
+    desk.commit(entry).await;
+    Ok(())
+}
+
 pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
     desk.account().check_config(&mut request)?;
     // The id and the revision with which the stream has allowed the update.
@@ -166,13 +219,7 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
         let mut config = request.config.clone();
         config.check_update(&old.config)?;
         desk.account().check_room(&config)?;
-        placement::check_update(desk.cluster(), &old, &config)?;
-        let config = Rc::new(config);
-        if allowed.replace((old.id, old.revision)) != allowed {
-            await_info(desk, &old, Some(config)).await?;
-            continue;
-        }
-        let kept = std::collections::BTreeSet::from_iter(&config.subjects);
+        let kept = BTreeSet::from_iter(&config.subjects);
         let old_subjects = old
             .config
             .subjects
@@ -180,13 +227,19 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
             .filter(|it| !kept.contains(it))
             .cloned()
             .collect();
-        let entry = Entry {
-            config,
+        let mut entry = Entry {
+            config: config.into(),
             old_subjects,
             revision: old.revision + 1,
             ..(*old).clone()
         };
+        Placer::new(desk.cluster()).update(&mut entry, &old.config)?;
+        if allowed.replace((old.id, old.revision)) != allowed {
+            await_info(desk, &old, Some(entry.config)).await?;
+            continue;
+        }
         desk.commit(entry.clone()).await;
+        advise(desk, &entry.config.name, StreamEvent::Updated);
         // The update will take effect, so no other error may follow.
         return await_info(desk, &entry, None)
             .await
@@ -197,11 +250,7 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
 
 pub(super) async fn delete(desk: &Desk, name: &str) -> Result<Value, ApiError> {
     let old = await_live(desk, name).await?;
-    desk.commit(Entry {
-        stage: Stage::Deleting,
-        ..(*old).clone()
-    })
-    .await;
+    desk.commit(old.deleted()).await;
     advise(desk, name, StreamEvent::Deleted);
     await_end(desk, name).await?;
     Ok(json!({ "success": true }))

@@ -85,6 +85,11 @@ impl Desk {
         .await
     }
 
+    pub(super) async fn await_quiet(&self) -> Result<(), ApiError> {
+        self.wait(|| self.cluster.proposals().is_quiet().then_some(Ok(())))
+            .await
+    }
+
     /// Asks members about streams of the account, and returns the answers that come in time.
     pub(super) async fn survey(&self, members: Vec<Member>, mut survey: Survey) -> Vec<Findings> {
         let number = self.cluster.runtime().random();

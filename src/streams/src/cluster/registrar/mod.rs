@@ -6,12 +6,15 @@
 //! | file | content |
 //! | --- | --- |
 //! | `desk.rs` | the waits of a request |
-//! | `changes.rs`, `lists.rs` | the requests |
+//! | `changes.rs`, `removals.rs`, `lists.rs` | the requests |
+//! | `rescue.rs` | new first voters for groups without a majority |
 //! | `stages.rs` | the changes that follow from what the members report |
 
 mod changes;
 mod desk;
 mod lists;
+mod removals;
+mod rescue;
 mod stages;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +29,8 @@ use self::stages::Stages;
 use super::messages::Findings;
 use super::shared::Cluster;
 use crate::api::{ApiError, Request};
-use crate::interface::Member;
+use crate::group::TICK;
+use crate::interface::{Member, Nanos};
 use crate::services::{Account, Caller};
 
 /// Most requests of one account that run at the same time.
@@ -71,6 +75,8 @@ pub(crate) struct Registrar {
     last_writer: String,
     surveys: Rc<Surveys>,
     stages: Stages,
+    /// Time of the next look for groups without a majority.
+    review_at: Nanos,
 }
 
 impl Registrar {
@@ -105,7 +111,9 @@ impl Registrar {
         queue.requests.push_back((
             caller.weight(),
             Box::pin(async move {
-                let answer = Box::pin(answer(&desk, request)).await;
+                let Some(answer) = Box::pin(answer(&desk, &caller, request)).await else {
+                    return;
+                };
                 caller.answer(
                     desk.account(),
                     answer.and_then(|body| caller.success(&body)),
@@ -125,7 +133,11 @@ impl Registrar {
         if self.reign == 0 {
             return;
         }
-        stages::enrol(cluster, account);
+        stages::enrol(cluster, &account);
+        if self.review_at <= cluster.now() && cluster.proposals().is_quiet() {
+            self.review_at = cluster.now() + TICK;
+            rescue::advance(cluster, &account);
+        }
         let mut queues = Vec::from_iter(&mut self.queues);
         queues.sort_by_key(|(name, _)| **name <= self.last_writer);
         for (name, queue) in queues {
@@ -140,9 +152,10 @@ impl Registrar {
     }
 }
 
-async fn answer(desk: &Desk, request: Request) -> Result<Value, ApiError> {
+/// Returns the answer, unless another member gives it.
+async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Option<Result<Value, ApiError>> {
     desk.round().await;
-    match request {
+    Some(match request {
         Request::StreamCreate(request) => changes::create(desk, *request).await,
         Request::StreamUpdate(request) => changes::update(desk, *request).await,
         Request::StreamDelete(name) => changes::delete(desk, &name).await,
@@ -153,8 +166,13 @@ async fn answer(desk: &Desk, request: Request) -> Result<Value, ApiError> {
             .await
             .and(Err(ApiError::STREAM_NOT_FOUND)),
         Request::StepDown(_) => Err(ApiError::STREAM_NOT_FOUND),
-        Request::StreamRestore(_) | Request::AccountPurge(_) => {
-            Err(ApiError::UNSUPPORTED_IN_CLUSTER)
+        Request::StreamRestore(request) => {
+            Err(changes::restore(desk, caller, *request).await.err()?)
         }
-    }
+        Request::AccountPurge(name) => removals::purge_account(desk, &name).await,
+        Request::RemoveReplica(stream, peer) => {
+            removals::remove_replica(desk, &stream, &peer).await
+        }
+        Request::RemoveMember(peer) => removals::remove_member(desk, &peer).await,
+    })
 }

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use super::desk::PATIENCE;
 use crate::api::SECOND;
 use crate::cluster::entry::{Entry, Item, Key, Stage};
-use crate::cluster::messages::Progress;
+use crate::cluster::messages::{Holding, Progress};
+use crate::cluster::placement::Placer;
 use crate::cluster::shared::Cluster;
 use crate::interface::{Member, Mutant, Nanos};
 use crate::services::Account;
@@ -21,7 +22,11 @@ pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
     let mut proposals = cluster.proposals();
     for pulse in cluster.roster().fellows() {
         let known = catalogue.members().get(&pulse.profile.name);
-        if !proposals.is_quiet() || known == Some(&pulse.profile) {
+        if !proposals.is_quiet()
+            || known.is_some_and(|it| {
+                *it == pulse.profile || (it.is_removed && it.run == pulse.profile.run)
+            })
+        {
             continue;
         } else if known.is_some() || pulse.offers.is_empty() {
             proposals.put(Item::Member(pulse.profile.clone()));
@@ -44,16 +49,32 @@ pub(super) struct Stages(BTreeMap<u64, Nanos>);
 impl Stages {
     pub(super) fn advance(&mut self, cluster: &Cluster) {
         let before = std::mem::take(&mut self.0);
+        let mut placer = None;
         for old in cluster.catalogue().unsettled() {
-            let since = before.get(&old.id).map_or(cluster.now(), |it| *it);
+            // A restore takes as long as its data needs, while the first holder and a majority are
+            // there.
+            let absent = cluster.roster().absent(&old);
+            let is_restoring = old.restore.is_some()
+                && 2 * absent.len() < old.holders.len()
+                && !absent.contains(&old.holders[0]);
+            let since = before
+                .get(&old.id)
+                .map_or(cluster.now(), |it| *it)
+                .max(if is_restoring {
+                    cluster.now() - PATIENCE / 2
+                } else {
+                    0
+                });
             self.0.insert(old.id, since);
             let key = Key::Stream(old.id);
             let mut proposals = cluster.proposals();
             match proposals
                 .is_quiet_for(&key)
-                .then(|| next(cluster, &old, cluster.now() - since))
+                .then(|| next(cluster, &old, cluster.now() - since, &mut placer))
             {
-                Some(new) if new.holders.is_empty() => proposals.remove(key),
+                Some(new) if new.holders.is_empty() && new.dropped.is_empty() => {
+                    proposals.remove(key)
+                }
                 Some(new) if new != *old => proposals.put(Item::Stream(new)),
                 _ => {}
             }
@@ -62,7 +83,12 @@ impl Stages {
 }
 
 /// Returns what an entry should be, after it has been unsettled for some time.
-fn next(cluster: &Cluster, old: &Entry, time: Nanos) -> Entry {
+fn next<'a>(
+    cluster: &'a Cluster,
+    old: &Entry,
+    time: Nanos,
+    placer: &mut Option<Placer<'a>>,
+) -> Entry {
     let roster = cluster.roster();
     let any =
         |test: &dyn Fn(&Progress) -> bool| roster.holdings(old).any(|it| test(&it.1.progress));
@@ -73,7 +99,12 @@ fn next(cluster: &Cluster, old: &Entry, time: Nanos) -> Entry {
         2 * voters.len() > old.holders.len()
             && (time > GROWTH_TIME || !old.holders.iter().any(is_awaited))
     };
+    let has_no_files = |it: &Member| match roster.holding(it, old.id) {
+        Some(holding) => holding.progress == Progress::Gone(old.revision),
+        None => cluster.catalogue().is_removed(it) && !roster.is_present(it),
+    };
     let mut new = old.clone();
+    new.dropped.retain(|it| !has_no_files(it));
     match old.stage {
         Stage::Planned if any(&|it| matches!(it, Progress::Prepared(_))) => {
             new.stage = if old.has_group {
@@ -92,19 +123,12 @@ fn next(cluster: &Cluster, old: &Entry, time: Nanos) -> Entry {
             new.stage = Stage::Deleted
         }
         Stage::Planned | Stage::Growing if time > PATIENCE => new.stage = Stage::Deleted,
-        Stage::Live
-            if any(
-                &|it| matches!(it, Progress::Serving(revision) if *revision >= old.revision),
-            ) =>
-        {
-            new.old_subjects.clear()
+        Stage::Live => {
+            follow_stream(cluster, old, &mut new);
+            replace_holders(cluster, &mut new, placer);
         }
         Stage::Deleting | Stage::Deleted => {
-            new.holders.retain(|it| {
-                roster
-                    .holding(it, old.id)
-                    .is_none_or(|it| it.progress != Progress::Gone)
-            });
+            new.holders.retain(|it| !has_no_files(it));
             if !old.could_serve_with(new.holders.len())
                 || cluster.runtime().has_mutant(Mutant::NameFreedEarly)
             {
@@ -113,5 +137,67 @@ fn next(cluster: &Cluster, old: &Entry, time: Nanos) -> Entry {
         }
         _ => {}
     }
+    new.restore.take_if(|_| new.stage >= Stage::Live);
     new
+}
+
+/// Notes what a live stream has confirmed.
+fn follow_stream(cluster: &Cluster, old: &Entry, new: &mut Entry) {
+    let roster = cluster.roster();
+    new.is_converting &= roster
+        .holding(&old.holders[0], old.id)
+        .is_none_or(|it| it.moved.is_none());
+    let Some((
+        _,
+        server @ Holding {
+            progress: Progress::Serving(revision),
+            ..
+        },
+    )) = roster.server(old)
+    else {
+        return;
+    };
+    if *revision > old.revision
+        && let Some(config) = &server.config
+    {
+        // A rescue has lost this update in the catalogue, but not in the stream.
+        new.revision = *revision;
+        new.config = config.clone();
+    } else if *revision == old.revision {
+        new.old_subjects.clear();
+        let wanted = old.wanted();
+        let has_moved = |it: &Holding| it.moved == Some(old.revision);
+        if has_moved(server)
+            && 2 * roster.holdings(old).filter(|it| has_moved(it.1)).count() > wanted.len()
+        {
+            new.holders = wanted;
+            new.dropped.append(&mut new.leaving);
+            new.is_moving = false;
+            new.rescuer = None;
+        }
+    }
+}
+
+/// Moves a group away from removed members, and to a further one if it has too few.
+fn replace_holders<'a>(cluster: &'a Cluster, entry: &mut Entry, placer: &mut Option<Placer<'a>>) {
+    let mut kept = entry.wanted();
+    kept.retain(|it| !cluster.catalogue().is_removed(it));
+    if !entry.has_group {
+        return;
+    }
+    let count = kept.len() + 1;
+    let has_spare = cluster
+        .roster()
+        .fellows()
+        .any(|it| !entry.concerns(&it.profile.name) && !it.refuses_streams);
+    let is_extended = count <= entry.config.replicas()
+        && has_spare
+        && cluster.roster().is_led(entry)
+        && placer
+            .get_or_insert_with(|| Placer::new(cluster))
+            .extend(entry, kept.clone(), count)
+            .is_ok();
+    if !is_extended && !kept.is_empty() {
+        entry.move_to(&kept);
+    }
 }

@@ -3,16 +3,19 @@
 //! | file | content |
 //! | --- | --- |
 //! | `seat.rs` | founding or joining, and the own replica of the catalogue |
-//! | `holdings.rs` | the streams of this member, from their creation to their deletion |
+//! | `rescue.rs` | a new catalogue after a lost majority |
+//! | `holdings.rs`, `held.rs` | the streams of this member, from their creation to their deletion |
 //! | `reception.rs` | which member answers a request |
 //! | `watch.rs` | streams without leaders, and the bytes on other members |
 //! | `answers.rs` | surveys, stepdowns and advisories |
 //! | `report.rs` | the state for monitoring |
 
 mod answers;
+mod held;
 mod holdings;
 mod reception;
 mod report;
+mod rescue;
 mod seat;
 mod watch;
 
@@ -85,6 +88,15 @@ impl Agent {
         self.has_news = true;
     }
 
+    pub(super) fn note_reload(&mut self) {
+        self.seat.note_reload();
+    }
+
+    /// See [`Seat::admits`].
+    pub(super) fn admits(&self, member: &Member, group: u64) -> bool {
+        self.seat.admits(member, group)
+    }
+
     pub(super) fn leave(&mut self) {
         self.seat.leave();
         self.has_news = true;
@@ -131,7 +143,7 @@ impl Agent {
         let cluster = &self.cluster;
         self.has_news = true;
         match Message::decode(&bytes) {
-            Some(Message::Pulse(pulse)) => cluster.roster_mut().note_pulse(member, pulse),
+            Some(Message::Pulse(pulse)) => cluster.roster_mut().note_pulse(member, *pulse),
             Some(Message::Holdings(all)) => cluster.roster_mut().note_holdings(&member, all, true),
             Some(Message::Changes(some)) => {
                 cluster.roster_mut().note_holdings(&member, some, false)
@@ -184,11 +196,10 @@ impl Agent {
         }
         let changes = self.holdings.run(&self.seat, (is_tick, is_hurried), local);
         if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_tick {
-            output.routes.extend(self.seat.run(
-                self.report_in == 0,
-                !self.holdings.is_empty(),
-                local,
-            ));
+            output.routes.extend(
+                self.seat
+                    .advance(self.report_in == 0, &self.holdings, local),
+            );
             self.registrar.run(&cluster, |name| local.account(name));
             self.seat.start_round(local);
         }
@@ -236,7 +247,7 @@ impl Agent {
                 Some(entry) => account.define(entry.number, entry.claim()),
                 None => account.undefine(&changed.config.name),
             }
-            if changed.holders.contains(self.cluster.own()) {
+            if changed.concerns(self.cluster.own()) {
                 self.reception.want(&account);
                 self.holdings.add(&changed, account);
             }

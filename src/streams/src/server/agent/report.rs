@@ -16,7 +16,9 @@ impl Agent {
         let group = self.seat.describe(groups);
         let size = groups
             .get(self.seat.id())
-            .map_or(1 + view.members.len(), |it| 1 + it.other_members().len());
+            .map_or(1 + view.members.len(), |it| {
+                group.replicas.len() + usize::from(it.heard_leader().is_some())
+            });
         let mut meta = json!({ "name": group.name, "cluster_size": size, "pending": 0, "replicas": group.replicas });
         if !group.leader.is_empty() {
             meta["peer"] = json!(short_hash(&group.leader));
@@ -50,6 +52,9 @@ impl Agent {
                 .cloned()
                 .collect(),
             catalogue: lag,
+            rescue: self.seat.rescue().wait(self.seat.id(), groups),
+            is_removed: self.seat.is_removed(),
+            is_superseded: self.seat.is_superseded(),
             strays: self
                 .holdings
                 .strays()
@@ -142,6 +147,9 @@ impl Agent {
         let reason = match peers.iter().find(|it| !it.current) {
             _ if !absent.is_empty() => format!("it misses {}", absent.join(", ")),
             Some(peer) => format!("its replica on {} is not current", peer.name),
+            None if entry.wanted().len() < entry.config.replicas() => {
+                "no further member can take a replica".to_owned()
+            }
             None => return,
         };
         report

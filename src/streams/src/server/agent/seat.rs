@@ -1,16 +1,19 @@
 //! The place of this member in its cluster: its replica of the catalogue, and its pulse.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
+use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
 
 use super::answers;
-use crate::api::{ClusterInfo, subjects};
+use super::holdings::Holdings;
+use super::rescue::{Rescue, era_of};
+use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
 use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
-use crate::interface::{LinkId, Member, RouteCommand, Standing};
+use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
 use crate::links::Address;
 use crate::server::groups::Groups;
 use crate::server::local::Local;
@@ -23,6 +26,9 @@ const OFFERS_MAX: usize = 64;
 /// Most members of a cluster. Their group has a few more seats.
 const MEMBERS_MAX: usize = 60;
 
+/// Ticks after which an absent member no longer counts for the majority of the catalogue.
+const ABSENT_TICKS: u32 = 3000;
+
 /// What this member is to its cluster.
 pub(super) struct Seat {
     cluster: Rc<Cluster>,
@@ -33,7 +39,13 @@ pub(super) struct Seat {
     /// Why the store cannot be used.
     fault: Option<String>,
     founding: Founding,
-    offers: Vec<Entry>,
+    rescue: Rescue,
+    /// See [`Inventory::take_offers`].
+    offers: Vec<(bool, Entry)>,
+    /// Ticks since each member was present.
+    absences: BTreeMap<Member, u32>,
+    /// Whether the cluster has been rescued without this member.
+    is_superseded: bool,
     is_fresh: bool,
     is_leaving: bool,
     /// The link that has the subscription to the API.
@@ -52,6 +64,12 @@ impl Seat {
             run: cluster.runtime().random(),
             fault: inventory.as_ref().err().map(io::Error::to_string),
             founding: Founding::default(),
+            rescue: Rescue::new(
+                cluster.clone(),
+                inventory.as_mut().ok().and_then(|it| it.consent.take()),
+            ),
+            absences: BTreeMap::new(),
+            is_superseded: false,
             offers: inventory
                 .as_mut()
                 .map(|it| it.take_offers(cluster.own()))
@@ -86,6 +104,41 @@ impl Seat {
         self.is_fresh
     }
 
+    pub(super) fn run(&self) -> u64 {
+        self.run
+    }
+
+    pub(super) fn rescue(&self) -> &Rescue {
+        &self.rescue
+    }
+
+    pub(super) fn note_reload(&mut self) {
+        self.rescue.note_reload();
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.is_superseded
+    }
+
+    /// Returns whether an operator has removed this member since its start.
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_fresh && self.cluster.catalogue().is_removed(self.cluster.own())
+    }
+
+    /// Returns whether a stream may run here. A removed member keeps its replicas until they have
+    /// moved.
+    pub(super) fn may_hold(&self, entry: &Entry) -> bool {
+        !self.is_superseded && (entry.has_group || !self.is_removed())
+    }
+
+    /// Returns whether the frame of a member for a group counts. In a rescue, the old catalogue and
+    /// the lost members get no say.
+    pub(super) fn admits(&self, member: &Member, group: u64) -> bool {
+        self.rescue
+            .leaving(self.id)
+            .is_none_or(|it| group != self.id && it.survivors.contains(member))
+    }
+
     pub(super) fn is_leaving(&self) -> bool {
         self.is_leaving
     }
@@ -108,6 +161,7 @@ impl Seat {
     fn takes_part(&self) -> bool {
         self.fault.is_none()
             && !self.is_guest()
+            && !self.is_superseded
             && (self.is_fresh
                 || self.standing.has_streams
                 || self
@@ -132,6 +186,9 @@ impl Seat {
                 Driver::Catalogue(Keeper::new(self.cluster.clone(), group, replica).into())
             },
         );
+        local
+            .groups
+            .change(id, |it| it.condition().era = era_of(id));
         self.steer(local.groups);
     }
 
@@ -142,8 +199,23 @@ impl Seat {
             .roster()
             .pulses()
             .map(|it| it.cluster)
-            .find(|it| *it != 0);
+            .filter(|it| *it != 0)
+            .max();
         if self.id != 0 {
+            for name in self.cluster.catalogue().members().keys() {
+                let ticks = self.absences.entry(name.clone()).or_default();
+                *ticks = if self.cluster.roster().is_present(name) {
+                    0
+                } else {
+                    ticks.saturating_add(1)
+                };
+            }
+            if let Some(id) = self.rescue.tick(self.id, local) {
+                // The new catalogue may pass earlier states.
+                self.run = self.cluster.runtime().random();
+                self.is_fresh = false;
+                self.open(id, &[], local);
+            }
             local.groups.change(self.id, |it| {
                 if it.other_members().len() >= it.voters().len() {
                     it.hurry()
@@ -153,7 +225,11 @@ impl Seat {
             log::info!("JetStream joins the cluster {id:016x}");
             self.open(id, &[], local);
         } else if let Some(founders) = self.founding.tick(&self.cluster) {
-            self.open(self.cluster.runtime().random().max(1), &founders, local);
+            self.open(
+                ClusterId::draw(self.cluster.runtime().random()),
+                &founders,
+                local,
+            );
             log::info!(
                 "JetStream founds the cluster {:016x} with {}",
                 self.id,
@@ -176,49 +252,71 @@ impl Seat {
                     .chain(&voters)
                     .cloned(),
             );
+            let is_ample = self
+                .cluster
+                .roster()
+                .fellows()
+                .filter(|it| it.has_vote)
+                .count()
+                >= 3;
+            wanted.retain(|it| {
+                !(catalogue.is_removed(it)
+                    || is_ample && self.absences.get(it) >= Some(&ABSENT_TICKS))
+            });
+            // A removed member that runs stays until it has given up its replicas.
             for pulse in self.cluster.roster().fellows() {
-                if wanted.len() < MEMBERS_MAX {
+                if wanted.len() < MEMBERS_MAX && !pulse.profile.is_removed {
                     wanted.insert(pulse.profile.name.clone());
                 }
             }
             group.assign(Vec::from_iter(wanted));
             let founders = catalogue.founders();
-            group.condition().is_held =
-                founders.is_empty() || founders.iter().any(|it| !voters.contains(it));
+            group.condition().is_held = era_of(self.id) == 0
+                && (founders.is_empty() || founders.iter().any(|it| !voters.contains(it)));
             group.condition().announces_commits = true;
         });
     }
 
     /// Follows the catalogue and the routes. Sends the pulse if it has changed or `is_due`.
-    pub(super) fn run(
+    pub(super) fn advance(
         &mut self,
         is_due: bool,
-        has_holdings: bool,
+        holdings: &Holdings,
         local: &mut Local,
     ) -> Option<RouteCommand> {
         let cluster = self.cluster.clone();
         let catalogue = cluster.catalogue();
         let profile = catalogue.members().get(cluster.own());
         self.is_fresh |= profile.is_some_and(|it| it.run == self.run);
-        self.offers
-            .retain(|it| profile.is_none() && catalogue.can_adopt(it, &local.account(&it.account)));
+        self.is_superseded |= cluster.roster().view().is_some_and(|it| it.is_superseded);
+        self.offers.retain(|it| holdings.is_stray(it.1.id));
+        let is_rescue = self.is_fresh && self.rescue.consent().is_some();
+        let offers = self.offers.iter().filter(|(is_new, it)| {
+            (is_rescue || (*is_new && profile.is_none()))
+                && catalogue.can_adopt(it, &local.account(&it.account))
+        });
+        let offers = offers.take(OFFERS_MAX).map(|it| it.1.clone()).collect();
+        // While the survivors change their id, they must accept both.
+        let hides_id = self.rescue.leaving(self.id).is_some()
+            || (era_of(self.id) > 0 && cluster.runtime().has_mutant(Mutant::RescueKeepsId));
         let standing = Standing {
-            cluster: self.id,
-            has_streams: self.id != 0 && (has_holdings || catalogue.entries().next().is_some()),
+            cluster: if hides_id { 0 } else { self.id },
+            has_streams: self.id != 0
+                && (!holdings.is_empty() || catalogue.entries().next().is_some()),
         };
         let command = (std::mem::replace(&mut self.standing, standing) != standing)
             .then_some(RouteCommand::Stand(standing));
         self.steer(local.groups);
         self.listen();
 
-        let pulse = self.pulse(local.groups);
+        let pulse = self.pulse(offers, local.groups);
         let last = cluster.roster().pulse(cluster.own()).cloned();
         if cluster.is_leader() && last.as_ref().is_none_or(|it| it.leader != pulse.leader) {
             log::info!("JetStream leads the catalogue of its cluster");
             answers::advise_of_catalogue(&cluster, &self.describe(local.groups));
         }
         if is_due || last.as_ref() != Some(&pulse) {
-            cluster.broadcast(&Message::Pulse(pulse));
+            cluster.broadcast(&Message::Pulse(pulse.into()));
         }
         command
     }
@@ -249,7 +347,7 @@ impl Seat {
         }
     }
 
-    fn pulse(&self, groups: &Groups) -> Pulse {
+    fn pulse(&self, offers: Vec<Entry>, groups: &Groups) -> Pulse {
         let cluster = &self.cluster;
         let options = cluster.services().options();
         let own = options.cluster.clone().unwrap_or_default();
@@ -264,6 +362,7 @@ impl Seat {
                 tags: own.tags,
                 limits: [options.max_storage, options.max_memory],
                 max_groups: own.max_ha_assets,
+                is_removed: self.is_removed() && groups.iter().nth(1).is_none(),
             },
             cluster: self.id,
             founders: Founding::proposal(cluster)
@@ -271,9 +370,16 @@ impl Seat {
                 .filter(|_| self.id == 0 && self.takes_part() && !self.is_leaving)
                 .unwrap_or_default(),
             leader: cluster.is_leader().then(|| cluster.own().clone()).or(heard),
-            is_listening: self.listening_on.is_some(),
-            refuses_streams: self.is_leaving || cluster.services().is_disk_full(),
-            offers: self.offers.iter().take(OFFERS_MAX).cloned().collect(),
+            is_listening: self.listening_on.is_some() && !self.is_removed(),
+            refuses_streams: self.is_leaving
+                || self.is_removed()
+                || cluster.services().is_disk_full(),
+            offers,
+            is_fresh: self.is_fresh,
+            has_vote: groups
+                .get(self.id)
+                .is_some_and(|it| it.voters().contains(cluster.own())),
+            rescue: self.rescue.consent().cloned(),
         }
     }
 
@@ -283,6 +389,21 @@ impl Seat {
             .get(self.id)
             .map(|it| it.describe())
             .unwrap_or_default();
+        for name in self
+            .cluster
+            .catalogue()
+            .remaining()
+            .map(|it| it.name.to_string())
+        {
+            if name != info.leader && info.replicas.iter().all(|it| it.name != name) {
+                info.replicas.push(PeerInfo {
+                    peer: short_hash(&name),
+                    name,
+                    offline: true,
+                    ..PeerInfo::default()
+                });
+            }
+        }
         let has_said_so = self
             .cluster
             .roster()

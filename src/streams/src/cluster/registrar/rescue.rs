@@ -1,0 +1,182 @@
+//! New first voters for the streams whose groups have lost their majority for good.
+//!
+//! That can lose messages, so it needs the rescue of an operator. The exception is a group of two
+//! voters, of which each has all that is committed.
+
+use std::rc::Rc;
+
+use gnatsd_core::quote::Printable;
+
+use super::removals::propose_removal;
+use crate::cluster::entry::{Entry, Item, Stage};
+use crate::cluster::messages::{Plan, Progress};
+use crate::cluster::shared::Cluster;
+use crate::group::Position;
+use crate::interface::Member;
+use crate::services::{Account, StreamName};
+
+/// Returns the first term of the era after the one with this term. No group has that many
+/// elections.
+fn next_era(term: u64) -> u64 {
+    (term | u64::from(u32::MAX)).saturating_add(1)
+}
+
+/// Returns the stranded replicas of a stream, the most advanced one last.
+fn positions(cluster: &Cluster, entry: &Entry) -> Vec<(Position, Member)> {
+    let mut all =
+        Vec::from_iter(cluster.roster().holdings(entry).filter_map(
+            |(member, it)| match &it.progress {
+                Progress::Stranded(position) => Some((position.clone(), member.clone())),
+                _ => None,
+            },
+        ));
+    all.sort();
+    all
+}
+
+/// Proposes a replica as the first voter, unless it is about to become that.
+fn appoint(
+    cluster: &Cluster,
+    entry: &Entry,
+    (position, member): &(Position, Member),
+    consequence: &str,
+) {
+    if entry.rescuer.as_ref() != Some(member) || entry.era <= position.term {
+        log::warn!(
+            "{} goes on from its replica on {}, {consequence}",
+            StreamName::new(&entry.account, &entry.config.name),
+            Printable(member.as_bytes())
+        );
+        cluster.proposals().put(Item::Stream(Entry {
+            era: next_era(entry.era.max(position.term)),
+            rescuer: Some(member.clone()),
+            is_moving: true,
+            revision: entry.revision + 1,
+            ..entry.clone()
+        }));
+    }
+}
+
+/// Takes the next step. The catalogue must be quiet.
+pub(super) fn advance(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
+    let roster = cluster.roster();
+    let catalogue = cluster.catalogue();
+    let plan = roster.fellows().find_map(|it| {
+        Some(&it.rescue.as_ref()?.plan)
+            .filter(|plan| plan.cluster == it.cluster && plan.cluster != catalogue.rescued())
+    });
+    if let Some(plan) = plan {
+        return carry_out(cluster, plan, account);
+    }
+    for entry in roster
+        .stranded()
+        .into_iter()
+        .filter_map(|id| catalogue.get(id))
+        .filter(|it| it.stage == Stage::Live)
+    {
+        let all = positions(cluster, &entry);
+        let is_lost =
+            |(member, replica): &(Member, u64)| match all.iter().find(|it| it.1 == *member) {
+                Some((position, _)) => position.replica != *replica,
+                None => catalogue.is_removed(member) && !roster.is_present(member),
+            };
+        let is_last = |it: &Position| {
+            it.is_voter
+                && it.voters.len() == 2
+                && !it.has_open_change
+                && it.term >= entry.era
+                && it.voters.iter().any(is_lost)
+        };
+        if let Some(last) = all
+            .iter()
+            .rfind(|it| is_last(&it.0))
+            .filter(|_| !roster.is_led(&entry))
+        {
+            appoint(
+                cluster,
+                &entry,
+                last,
+                "which has all that its only other voter had confirmed",
+            );
+        }
+    }
+}
+
+fn carry_out(cluster: &Cluster, plan: &Plan, account: impl Fn(&str) -> Rc<Account>) {
+    let roster = cluster.roster();
+    let catalogue = cluster.catalogue();
+    if let Some(member) = plan
+        .lost
+        .iter()
+        .find(|it| !catalogue.is_removed(it) && !roster.is_present(it))
+    {
+        return propose_removal(cluster, member);
+    }
+    let is_ready = |member: &Member| {
+        catalogue.is_removed(member)
+            || roster
+                .fellows()
+                .any(|it| it.profile.name == *member && it.is_fresh)
+    };
+    if !plan.survivors.iter().all(is_ready) {
+        return;
+    }
+    let offers = || roster.fellows().flat_map(|it| &it.offers);
+    if let Some(offer) = offers().find(|it| catalogue.can_adopt(it, &account(&it.account))) {
+        log::warn!(
+            "{} returns to the catalogue, although it may have been deleted",
+            StreamName::new(&offer.account, &offer.config.name)
+        );
+        let copies = offers()
+            .filter(|it| it.id == offer.id && it.has_group == offer.has_group)
+            .take(offer.config.replicas());
+        return cluster.proposals().put(Item::Stream(Entry {
+            holders: copies.flat_map(|it| it.holders.clone()).collect(),
+            ..offer.clone()
+        }));
+    }
+    let mut is_complete = offers().next().is_none();
+    for entry in catalogue
+        .entries()
+        .filter(|it| it.stage == Stage::Live && it.has_group && !it.is_converting)
+    {
+        let all = positions(cluster, entry);
+        let has_majority = |it: &Position| {
+            2 * it
+                .voters
+                .iter()
+                .filter(|voter| all.iter().any(|it| it.0.replica == voter.1))
+                .count()
+                > it.voters.len()
+        };
+        let is_known = |member: &Member| {
+            !roster.is_present(member)
+                || roster.holding(member, entry.id).is_some_and(|it| {
+                    it.failure.is_some() || matches!(it.progress, Progress::Stranded(_))
+                })
+        };
+        // A leader that has just lost its majority still says that it serves.
+        let working = roster
+            .holdings(entry)
+            .filter(|it| matches!(it.1.progress, Progress::Serving(_) | Progress::Following(_)))
+            .count();
+        if roster.server(entry).is_some() && 2 * working > entry.holders.len() {
+            continue;
+        } else if !entry.holders.iter().all(is_known) {
+            is_complete = false;
+        } else if let Some(best) = all
+            .last()
+            .filter(|it| it.0.index > 0 && !all.iter().any(|it| has_majority(&it.0)))
+        {
+            appoint(
+                cluster,
+                entry,
+                best,
+                "and may have lost messages or its deletion",
+            );
+        }
+    }
+    if is_complete {
+        cluster.proposals().put(Item::Rescued(plan.cluster));
+    }
+}

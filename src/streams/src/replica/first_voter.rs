@@ -1,0 +1,202 @@
+//! The three ways to the files of a *first voter*, from which a group grows: a new stream, a stream
+//! that had no group, and a rescue.
+
+use std::cell::Cell;
+use std::io;
+use std::rc::Rc;
+
+use super::home::Home;
+use super::supplier;
+use crate::contents::Contents;
+use crate::files::staging::{self, Staged};
+use crate::files::{self, Directory};
+use crate::format::{
+    Checkpoint, Journal, Membership, Runs, SEGMENT_BYTES, Version, decode_messages,
+};
+use crate::group::{Dismissal, Log, LogFile};
+use crate::interface::Seat;
+use crate::replicator::{Replicator, Setback};
+use crate::runtime::{Runtime, until};
+use crate::store::Fault;
+use crate::stream::Stream;
+
+/// Makes a replica the only one in a journal. The index rises, so each further one starts with a
+/// snapshot.
+fn seat_alone(journal: &mut Journal, replica: u64, term: u64, runtime: &Runtime) {
+    let place = &mut journal.notes.checkpoint;
+    let members = Membership(vec![Seat {
+        replica,
+        member: runtime.server_name().into(),
+        is_voter: true,
+    }]);
+    *place = Checkpoint {
+        replica,
+        index: place.index + 1,
+        term,
+        members,
+        ..place.clone()
+    };
+    journal.notes.lineage.advance(runtime.random(), false);
+}
+
+/// Works like [`seat_alone`] for a new id, and returns the steps that write its log.
+fn start_log(
+    journal: &mut Journal,
+    directory: &Directory,
+    runtime: &Runtime,
+) -> Vec<files::log::Step> {
+    let log = Log::new(runtime);
+    let steps = LogFile::new(directory.salt(), runtime).write(&log);
+    seat_alone(journal, log.replica(), 1, runtime);
+    steps
+}
+
+/// Writes the files of an empty stream, unless there is a journal.
+pub(super) async fn found(contents: &Contents, home: &Home) -> io::Result<()> {
+    let mut journal = Journal {
+        version: Version::Three,
+        definition: contents.definition().encode(),
+        mark: contents.config().first_seq.saturating_sub(1),
+        ..Journal::default()
+    };
+    let steps = start_log(&mut journal, &home.directory, home.runtime());
+    home.on_disk(move |disk, directory| {
+        if files::replica::has_journal(disk, directory) {
+            return Ok(());
+        }
+        files::log::write(disk, directory, &steps)?;
+        files::replica::write_journal(disk, directory, &journal)
+    })
+    .await
+}
+
+/// Applies the whole log, and starts the era of a rescue with one write. The contents must then be
+/// loaded again.
+pub(super) async fn rescue(
+    contents: &mut Contents,
+    replicator: &mut Replicator,
+    home: &Home,
+) -> Result<(), Setback> {
+    home.group.borrow_mut().commit_all();
+    replicator.follow(contents).await?;
+    replicator.save(contents).await?;
+    let replica = home.group.borrow().replica();
+    if replica == 0 || home.group.borrow().committed() < home.group.borrow().last() {
+        return Ok(());
+    }
+    let mut journal = replicator.settled().clone();
+    seat_alone(
+        &mut journal,
+        replica,
+        home.group.borrow_mut().condition().era,
+        home.runtime(),
+    );
+    home.close_log().await;
+    home.on_disk(move |disk, directory| files::replica::write_journal(disk, directory, &journal))
+        .await?;
+    Err(Setback::Outdated)
+}
+
+/// The last turn of a stream without a group, which leaves the files of a first voter.
+pub(crate) struct Conversion {
+    /// The directory of the replica.
+    pub(crate) directory: Directory,
+    /// Whether that directory has the stream.
+    pub(crate) is_done: Rc<Cell<bool>>,
+}
+
+impl Conversion {
+    /// Ends the stream. After a failure, one in memory goes on, and one in files must be loaded
+    /// again.
+    pub(crate) async fn run(self, stream: &mut Stream) {
+        let services = stream.account().services().clone();
+        let ping = stream.stop_listening();
+        until(|| {
+            services.links().wake_on_room();
+            ping.is_none_or(|it| services.links().is_confirmed(it))
+                .then_some(())
+        })
+        .await;
+        stream.turn().await;
+        if stream.has_ended() {
+            return;
+        }
+        stream.come_to_rest().await;
+        if stream.health().failure().is_some() {
+            return stream.attach();
+        }
+        let contents = stream.contents();
+        if let Err(fault) = self.write(contents, services.runtime()).await {
+            log::error!("{} cannot start its group: {fault}", contents.name());
+        }
+        if !self.is_done.get() && contents.directory().is_none() {
+            return stream.attach();
+        }
+        stream.abandon_files();
+        stream.dismiss(Dismissal::Unassigned).await;
+    }
+
+    async fn write(&self, contents: &mut Contents, runtime: &Runtime) -> Result<(), Fault> {
+        let new = self.directory.clone();
+        let mut journal = contents.first_journal().map_err(Fault::Disk)?;
+        let steps = start_log(&mut journal, &new, runtime);
+        let old = contents.directory();
+        if old.is_none() {
+            self.stage(contents, runtime).await?;
+        }
+        let job =
+            runtime.spawn(move |disk| {
+                let result = files::log::write(disk, old.as_ref().unwrap_or(&new), &steps)
+                    .and_then(|()| match &old {
+                        Some(old) => files::replica::write_journal(disk, old, &journal)
+                            .and_then(|()| files::replica::rename(disk, old, &new)),
+                        None => staging::install(disk, &new, &journal, false),
+                    });
+                (files::replica::has_journal(disk, &new), result)
+            });
+        let (is_done, result) = job.wait().await;
+        self.is_done.set(is_done);
+        result.map_err(Fault::Disk)
+    }
+
+    /// Writes the messages of a stream in memory as staged segments.
+    async fn stage(&self, contents: &mut Contents, runtime: &Runtime) -> Result<(), Fault> {
+        let directory = self.directory.clone();
+        let salt = directory.salt();
+        runtime
+            .spawn(move |disk| {
+                files::replica::create_directory(disk, &directory)
+                    .and_then(|()| staging::discard(disk, &directory))
+            })
+            .wait()
+            .await
+            .map_err(Fault::Disk)?;
+        let mut next = 1;
+        loop {
+            let mut bytes = Vec::new();
+            supplier::read(
+                &Runs::from(next..u64::MAX),
+                runtime.scaled(SEGMENT_BYTES),
+                contents,
+                (runtime, salt),
+                &mut bytes,
+            )
+            .await?;
+            let records = decode_messages(&bytes, salt, 0).unwrap_or_default();
+            let Some((first, last)) = records.first().zip(records.last()) else {
+                return Ok(());
+            };
+            let staged = Staged {
+                first: first.sequence,
+                ..Staged::default()
+            };
+            next = last.sequence + 1;
+            let directory = self.directory.clone();
+            runtime
+                .spawn(move |disk| staged.write(disk, &directory, &bytes))
+                .wait()
+                .await
+                .map_err(Fault::Disk)?;
+        }
+    }
+}

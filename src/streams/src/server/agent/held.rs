@@ -1,0 +1,453 @@
+//! One stream on this member, from its creation to the deletion of its files.
+//!
+//! Each step compares the entry with what the member has, so it can be repeated after a crash. Only
+//! a [fresh](Seat::is_fresh) catalogue creates or deletes files, or lets a stream without a group
+//! serve.
+
+use std::cell::Cell;
+use std::io;
+use std::rc::{Rc, Weak};
+
+use super::seat::Seat;
+use crate::api::{ApiError, SECOND, Storage, StreamConfig};
+use crate::cluster::{Cluster, Entry, Holding, Progress, Stage};
+use crate::files::{Builder, Directory};
+use crate::format::Version;
+use crate::group::{Dismissal, Group};
+use crate::interface::{Disk, Mutant, Nanos};
+use crate::replica::Conversion;
+use crate::restore::{Order, Restore};
+use crate::runtime::{Job, TaskId};
+use crate::server::groups::Groups;
+use crate::server::local::{LOADING_MAX, Local};
+use crate::server::worker::Driver;
+use crate::services::{Account, Caller, Listed, StreamName};
+use crate::stream::Command;
+
+/// Time before a failed step is repeated.
+const RETRY_DELAY: Nanos = 2 * SECOND;
+
+enum State {
+    Idle,
+    /// A job creates the files, and returns their directory, or deletes them.
+    Working(Job<io::Result<Option<Directory>>>),
+    Failed(String),
+    Running(TaskId),
+    /// The task has been told to end.
+    Ending(TaskId),
+    Gone,
+}
+
+/// One stream of this member.
+pub(super) struct Held {
+    cluster: Rc<Cluster>,
+    account: Rc<Account>,
+    /// The last entry that has concerned this member.
+    entry: Rc<Entry>,
+    files: Option<Directory>,
+    state: State,
+    retry_at: Nanos,
+    /// The revision that waits in the mailbox.
+    revising: Weak<(u64, Rc<StreamConfig>)>,
+    /// See [`Conversion::is_done`].
+    is_converted: Rc<Cell<bool>>,
+    restore: Option<Rc<Order>>,
+}
+
+impl Held {
+    pub(super) fn new(
+        cluster: Rc<Cluster>,
+        entry: Rc<Entry>,
+        account: Rc<Account>,
+        files: Option<Directory>,
+    ) -> Self {
+        Self {
+            cluster,
+            account,
+            entry,
+            files,
+            state: State::Idle,
+            retry_at: 0,
+            revising: Weak::new(),
+            is_converted: Rc::default(),
+            restore: None,
+        }
+    }
+
+    pub(super) fn account(&self) -> &Account {
+        &self.account
+    }
+
+    pub(super) fn entry(&self) -> &Entry {
+        &self.entry
+    }
+
+    pub(super) fn into_files(self) -> Option<Directory> {
+        self.files
+    }
+
+    fn listed<T>(&self, read: impl FnOnce(&Listed) -> T) -> Option<T> {
+        self.account
+            .streams()
+            .get(&self.entry.config.name)
+            .filter(|it| matches!(self.state, State::Running(task) if task == it.task))
+            .map(read)
+    }
+
+    /// Returns the task if this member answers for the stream.
+    pub(super) fn serving_task(&self, groups: &Groups) -> Option<TaskId> {
+        self.listed(|it| it.task).filter(|_| {
+            groups
+                .get(self.entry.id)
+                .map_or(self.entry.stage == Stage::Live, |it| it.reign() != 0)
+        })
+    }
+
+    fn is_filled(&self) -> bool {
+        self.restore
+            .as_ref()
+            .is_some_and(|it| it.filled.borrow().is_some())
+    }
+
+    pub(super) fn observe(&self, groups: &Groups) -> Holding {
+        let entry = &self.entry;
+        let group = groups
+            .get(entry.id)
+            .filter(|_| matches!(self.state, State::Running(_)));
+        let moved = |it: &Group| {
+            if it.has_let_go(&entry.leaving) {
+                entry.revision
+            } else {
+                0
+            }
+        };
+        let mut holding = Holding {
+            id: entry.id,
+            moved: group
+                .as_deref()
+                .filter(|it| entry.is_moving && it.last() > 0)
+                .map(moved),
+            ..Holding::default()
+        };
+        let revision = self.listed(|listed| {
+            let summary = listed.summary.borrow();
+            holding.bytes = summary.state.bytes;
+            holding.consumers = summary.state.consumer_count;
+            holding.failure.clone_from(&summary.failure);
+            holding.config = (summary.revision > entry.revision).then(|| listed.config.clone());
+            summary.revision
+        });
+        let is_prepared = match entry.restore {
+            Some(_) => self.is_filled(),
+            None => self.files.is_some() || entry.config.storage == Storage::Memory,
+        };
+        holding.progress = match (&self.state, group) {
+            _ if self.serving_task(groups).is_some() => Progress::Serving(revision.unwrap_or(0)),
+            (State::Gone, _) => Progress::Gone(entry.revision),
+            (State::Failed(reason), _) => {
+                holding.failure = Some(reason.clone());
+                Progress::Waiting
+            }
+            (_, Some(group)) if group.is_leader() => Progress::Prepared(group.voters()),
+            (_, Some(group)) if group.is_stranded() => group
+                .position()
+                .map_or(Progress::Waiting, Progress::Stranded),
+            (_, Some(group)) => group
+                .heard_leader()
+                .cloned()
+                .map_or(Progress::Waiting, Progress::Following),
+            _ if is_prepared && !entry.has_group => Progress::Prepared(Vec::new()),
+            _ => Progress::Waiting,
+        };
+        holding
+    }
+
+    /// Takes the next step. Returns `false` once the stream no longer concerns this member.
+    pub(super) fn advance(
+        &mut self,
+        seat: &Seat,
+        is_hurried: bool,
+        loading: &Rc<Cell<usize>>,
+        local: &mut Local,
+    ) -> bool {
+        let was_live = self.entry.stage == Stage::Live;
+        let new = self
+            .cluster
+            .catalogue()
+            .get(self.entry.id)
+            .filter(|it| it.concerns(self.cluster.own()));
+        let is_listed = new.map(|it| self.entry = it).is_some();
+        let is_deleted = self.entry.stage > Stage::Live;
+        let is_holder = !is_deleted && self.entry.holders.contains(self.cluster.own());
+        let may_run = is_holder && (is_listed || !seat.is_fresh()) && seat.may_hold(&self.entry);
+        self.poll(local);
+        match self.state {
+            State::Idle | State::Gone if may_run => self.start(seat, loading, local),
+            State::Running(task) if !may_run => self.dismiss(
+                task,
+                if is_deleted {
+                    Dismissal::Deleted
+                } else {
+                    Dismissal::Unassigned
+                },
+                local,
+            ),
+            State::Running(task)
+                if !was_live && self.entry.stage == Stage::Live && !self.entry.has_group =>
+            {
+                local.tasks.send(task, Command::Attach)
+            }
+            State::Idle | State::Gone if !is_listed => return false,
+            State::Idle if !is_holder && seat.is_fresh() => {
+                let all = [
+                    self.files.clone(),
+                    self.entry.plain_directory(),
+                    self.entry.has_group.then(|| self.entry.replica_directory()),
+                ];
+                let mut all = Vec::from_iter(all.into_iter().flatten());
+                all.dedup_by(|a, b| a.path() == b.path());
+                self.work(move |disk| all.iter().try_for_each(|it| it.delete(disk)).map(|()| None));
+            }
+            _ => {}
+        }
+        if let State::Running(task) = self.state {
+            local
+                .groups
+                .change(self.entry.id, |group| self.steer(group, seat, is_hurried));
+            if is_hurried {
+                self.revise(task, local);
+            }
+        }
+        self.finish_restore();
+        true
+    }
+
+    fn fail(&mut self, reason: String) {
+        self.state = State::Failed(reason);
+        self.retry_at = self.cluster.now() + RETRY_DELAY;
+    }
+
+    /// Notes the end of a job or of the task.
+    fn poll(&mut self, local: &mut Local) {
+        match &self.state {
+            State::Working(job) => match job.take() {
+                None => {}
+                Some(Ok(files)) => {
+                    self.state = if files.is_some() {
+                        State::Idle
+                    } else {
+                        State::Gone
+                    };
+                    self.files = files;
+                }
+                Some(Err(error)) => {
+                    log::error!(
+                        "{} cannot create or delete its files: {error}",
+                        StreamName::new(self.account.name(), &self.entry.config.name)
+                    );
+                    self.fail(error.kind().to_string());
+                }
+            },
+            State::Failed(_) if self.retry_at <= self.cluster.now() => self.state = State::Idle,
+            State::Running(task) | State::Ending(task) if !local.tasks.contains(*task) => {
+                local.groups.remove(self.entry.id);
+                self.state = State::Idle;
+                if self.is_converted.take() {
+                    self.files = Some(self.entry.replica_directory());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn work(
+        &mut self,
+        work: impl FnOnce(&dyn Disk) -> io::Result<Option<Directory>> + Send + 'static,
+    ) {
+        self.state = State::Working(self.account.runtime().spawn(work));
+    }
+
+    /// Creates the files or starts the task, if that is due.
+    fn start(&mut self, seat: &Seat, loading: &Rc<Cell<usize>>, local: &mut Local) {
+        let entry = self.entry.clone();
+        let is_first = entry.holders[0] == *self.cluster.own();
+        let is_planned = entry.stage == Stage::Planned;
+        let replica = self.files.clone().filter(Directory::is_replica);
+        let may_start = if entry.is_starting() {
+            seat.is_fresh() && is_first
+        } else {
+            seat.is_fresh() || (entry.has_group && replica.is_some())
+        };
+        self.state = State::Idle;
+        // An earlier stream with this name may not have ended yet.
+        if !may_start
+            || self.account.streams().contains_key(&entry.config.name)
+            || loading.get() >= LOADING_MAX
+        {
+            return;
+        } else if is_planned && entry.restore.is_some() && !(self.is_filled() && replica.is_some())
+        {
+            return self.start_restore(seat, local);
+        }
+        let account = self.account.clone();
+        let definition = entry.definition();
+        let last = entry.config.first_seq.saturating_sub(1);
+        let task = match self.files.clone().or(entry.plain_directory()) {
+            _ if replica.is_some() || (entry.has_group && !entry.is_converting) => {
+                // A stream in memory starts empty if a crash has interrupted its conversion.
+                let is_founder = is_planned
+                    || (entry.is_converting && entry.config.storage == Storage::Memory)
+                    || (is_first && account.runtime().has_mutant(Mutant::SecondFirstVoter));
+                let directory = self
+                    .files
+                    .insert(replica.unwrap_or(entry.replica_directory()))
+                    .clone();
+                local.spawn_replica(account, definition, directory, is_founder, |it, _| {
+                    Driver::Replica(it.into())
+                })
+            }
+            Some(directory) if is_planned && self.files.is_none() => {
+                return self.work(move |disk| {
+                    let mut builder = Builder::new(disk, directory.clone(), definition)?;
+                    builder.require(Version::Three);
+                    builder.finish(last, 0).map(|()| Some(directory))
+                });
+            }
+            _ if is_planned => return,
+            // Without its files, the stream is offline until they return.
+            Some(directory) => local.load(directory, Some(definition), loading.clone()),
+            None => local.spawn(account, definition, None, |stream, _| {
+                stream.contents().skip_to(last, 0);
+                None
+            }),
+        };
+        local.tasks.send(task, Command::Attach);
+        self.state = State::Running(task);
+    }
+
+    fn start_restore(&mut self, seat: &Seat, local: &mut Local) {
+        let Some(call) = self
+            .entry
+            .restore
+            .clone()
+            .filter(|it| it.run == seat.run() && self.restore.is_none())
+        else {
+            return self.fail("its restore has failed".to_owned());
+        };
+        if !self.account.is_enabled() {
+            return;
+        }
+        let order = self
+            .restore
+            .insert(Rc::new(Order {
+                id: self.entry.id,
+                filled: Default::default(),
+            }))
+            .clone();
+        let caller = Caller {
+            kind: "stream_restore",
+            subject: call.subject.into(),
+            reply: call.reply.into(),
+            client: call.client.into(),
+            ..Caller::default()
+        };
+        self.state = State::Running(local.spawn(
+            self.account.clone(),
+            self.entry.definition(),
+            None,
+            |stream, _| {
+                Restore::start(stream, caller, call.bytes, Some(order))
+                    .map(|it| Driver::Restore(it.into()))
+            },
+        ));
+    }
+
+    /// Answers the client of a restore once a majority has the stream, or the stream is given up.
+    fn finish_restore(&self) {
+        let is_served = || {
+            self.cluster
+                .roster()
+                .server(&self.entry)
+                .is_some_and(|it| it.1.progress != Progress::Serving(0))
+        };
+        if let Some(restore) = self.restore.as_ref().and_then(|it| {
+            it.filled
+                .borrow_mut()
+                .take_if(|_| self.entry.stage > Stage::Live || is_served())
+        }) {
+            restore.finish(
+                self.listed(|it| {
+                    it.summary
+                        .borrow()
+                        .clone()
+                        .into_info(&it.config, &self.account)
+                })
+                .ok_or(ApiError::TEMPORARILY_UNAVAILABLE),
+            );
+        }
+    }
+
+    fn steer(&self, group: &mut Group, seat: &Seat, is_hurried: bool) {
+        let entry = &self.entry;
+        // A first voter is joined only once the catalogue allows no second one.
+        group.assign(if entry.is_starting() {
+            entry.holders[..1].to_vec()
+        } else {
+            entry.wanted()
+        });
+        let condition = group.condition();
+        condition.assigned_revision = Some(entry.revision);
+        condition.is_held = entry.stage < Stage::Live;
+        condition.is_draining = seat.is_leaving();
+        condition.era = entry.era;
+        condition.is_rescuer = entry.rescuer.as_ref() == Some(self.cluster.own());
+        if is_hurried && (entry.stage < Stage::Live || entry.is_converting) {
+            group.hurry();
+        }
+    }
+
+    /// Gives the running stream its group or its configuration, if it lacks one of them.
+    fn revise(&mut self, task: TaskId, local: &mut Local) {
+        let entry = &self.entry;
+        let revision = self.listed(|it| {
+            let summary = it.summary.borrow();
+            summary.failure.is_none().then_some(summary.revision)
+        });
+        let Some(revision) = revision.flatten().filter(|_| self.account.is_enabled()) else {
+            return;
+        };
+        let is_serving = self.serving_task(local.groups).is_some();
+        if entry.has_group && local.groups.get(entry.id).is_none() {
+            if (is_serving || self.is_filled())
+                && self.retry_at <= self.cluster.now()
+                && local.tasks.stream(task).is_some()
+            {
+                self.retry_at = self.cluster.now() + RETRY_DELAY;
+                local.tasks.offer(
+                    task,
+                    Driver::Conversion(
+                        Conversion {
+                            directory: entry.replica_directory(),
+                            is_done: self.is_converted.clone(),
+                        }
+                        .into(),
+                    ),
+                );
+            }
+        } else if is_serving && revision < entry.revision && self.revising.strong_count() == 0 {
+            let revision = Rc::new((entry.revision, entry.config.clone()));
+            self.revising = Rc::downgrade(&revision);
+            local.tasks.send(task, Command::Revise(revision));
+        }
+    }
+
+    fn dismiss(&mut self, task: TaskId, dismissal: Dismissal, local: &mut Local) {
+        self.state = State::Ending(task);
+        match local.groups.find(self.entry.id) {
+            Some(_) => local
+                .groups
+                .change(self.entry.id, |it| it.dismiss(dismissal)),
+            None => local.tasks.send(task, Command::Dismiss(dismissal)),
+        }
+    }
+}
