@@ -157,14 +157,7 @@ fn drop_later_rewrites(
 ) -> io::Result<()> {
     let intact = |name| {
         let (listing, is_sound) = scan_segment(disk, directory, name).ok()?;
-        is_sound.then(|| {
-            Runs::from_iter(
-                listing
-                    .entries
-                    .iter()
-                    .map(|it| it.sequence..it.sequence + 1),
-            )
-        })
+        is_sound.then(|| listing.sequences())
     };
     for place in (1..found.segments.len()).rev() {
         let rewritten = found.segments[place - 1];

@@ -76,12 +76,8 @@ pub(crate) fn find(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<Sta
     let mut all = list(disk, directory)?;
     for staged in &mut all {
         let (file, _) = read_file(disk, directory, &staged.path(directory))?;
-        let entries = SegmentIndex::scan(&file, directory.salt())?.entries;
         staged.bytes = file.len() as u64;
-        staged.sequences = entries
-            .iter()
-            .map(|it| it.sequence..it.sequence + 1)
-            .collect();
+        staged.sequences = SegmentIndex::scan(&file, directory.salt())?.sequences();
     }
     Ok(all)
 }
@@ -135,4 +131,32 @@ pub(crate) fn install(
     }
     disk.sync_directory(directory.path())?;
     write_journal(disk, directory, journal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulated::SimulatedDisk;
+
+    #[test]
+    fn install_without_a_history_keeps_only_the_last_copies_of_abandoned_messages() {
+        let disk = SimulatedDisk::default();
+        let directory = Directory::of_replica("A", "S", 1);
+        for (first, number) in [(1, 1), (10, 2), (20, 3)] {
+            let name = SegmentName { first, number };
+            disk.put(&directory.segment(name), &[first as u8]);
+            disk.put(&directory.index(name), b"index");
+        }
+        let mut journal = Journal {
+            version: Version::Three,
+            ..Journal::default()
+        };
+        journal.notes.checkpoint.index = 7;
+        journal.notes.losses.abandoned = Runs::from(12..20);
+        install(&disk, &directory, &journal, false).unwrap();
+        let mut files = disk.files();
+        assert!(files.remove(&directory.journal()).is_some());
+        let aside = format!("{}/{:020}-2.aside7", directory.path(), 10);
+        assert_eq!(files, [(aside, vec![10])].into());
+    }
 }

@@ -105,6 +105,14 @@ impl SegmentIndex {
         self.entries.iter().map(|entry| entry.length as usize).sum()
     }
 
+    /// Returns the sequences of all entries.
+    pub(crate) fn sequences(&self) -> Runs {
+        self.entries
+            .iter()
+            .map(|it| it.sequence..it.sequence + 1)
+            .collect()
+    }
+
     /// Removes the entries behind a sequence from the list.
     pub(crate) fn hide_after(&mut self, sequence: u64) {
         self.entries.retain(|entry| entry.sequence <= sequence);
