@@ -7,6 +7,7 @@ use gnatsd_core::quote::Printable;
 use super::aside::take_duplicates;
 use super::directory::Directory;
 use super::read::{Trust, about, find_streams, open, scan_segment};
+use super::replica;
 use super::survey::{Survey, Verdicts};
 use crate::format::Runs;
 use crate::interface::Disk;
@@ -14,7 +15,7 @@ use crate::interface::Disk;
 /// Result of [`check`].
 #[derive(Debug, Default)]
 pub struct Check {
-    /// Number of streams.
+    /// Number of streams, with replicas but without the catalogue of a cluster.
     pub streams: u64,
     /// Number of intact messages.
     pub messages: u64,
@@ -27,9 +28,10 @@ pub struct Check {
 /// Verifies every record of every stream, and changes nothing.
 pub fn check(disk: &dyn Disk) -> Check {
     let mut check = Check::default();
-    let mut directories = find_streams(disk, Trust::AsTheyAre).unwrap_or_else(|error| {
+    let found = find_streams(disk, Trust::AsTheyAre).and_then(|it| Ok((it, replica::find(disk)?)));
+    let (mut directories, replicas) = found.unwrap_or_else(|error| {
         check.findings.push(error.to_string());
-        Vec::new()
+        Default::default()
     });
     for (duplicate, winner) in take_duplicates(disk, &mut directories) {
         let text = format!(
@@ -43,6 +45,14 @@ pub fn check(disk: &dyn Disk) -> Check {
         check.streams += 1;
         if let Err(error) = check.add_stream(disk, &directory) {
             let text = format!("cannot be opened: {error}. A start leaves it offline");
+            check.findings.push(line(&directory, &text));
+        }
+    }
+    for directory in replicas {
+        check.streams += u64::from(!directory.is_catalogue());
+        if let Err(error) = check.add_replica(disk, &directory) {
+            let text =
+                format!("cannot be opened: {error}. The replica does not serve while that lasts");
             check.findings.push(line(&directory, &text));
         }
     }
@@ -89,6 +99,51 @@ impl Check {
         }
         self.messages += messages;
         self.add_verdicts(directory, &survey.finish());
+        Ok(())
+    }
+
+    /// Verifies a replica up to its checkpoint. A start takes all later records from the log.
+    fn add_replica(&mut self, disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
+        const CATCH_UP: &str = "The replica fetches the stream from its leader";
+        let mut report = |text: String| self.findings.push(line(directory, &text));
+        let path = directory.journal();
+        let Some(found) = replica::read_checkpoint(disk, directory, Trust::AsTheyAre)? else {
+            if replica::has_journal(disk, directory) {
+                report(format!("{path} is damaged. {CATCH_UP}"));
+            } else if replica::segments(disk, directory)?.is_empty() {
+                let text = format!("has no checkpoint yet. {CATCH_UP}");
+                self.notes.push(line(directory, &text));
+            } else {
+                report(format!("{path} is missing. {CATCH_UP}"));
+            }
+            return Ok(());
+        };
+        let journal = &found.journal;
+        if journal.has_flaws {
+            report(format!(
+                "{path} is damaged or torn. A start uses its last intact checkpoint"
+            ));
+        }
+        let mut intact = Vec::new();
+        for name in found.segments.iter().filter(|it| it.first <= journal.mark) {
+            let path = directory.segment(*name);
+            let (listing, is_sound) = scan_segment(disk, directory, *name).map_err(about(&path))?;
+            intact.extend(listing.sequences().iter());
+            if !is_sound {
+                report(format!(
+                    "{path} is damaged. A start uses its intact messages"
+                ));
+            }
+        }
+        let holes = journal.expected.without(&Runs::from_unordered(intact));
+        for messages in describe(&holes) {
+            report(format!(
+                "{messages} damaged or missing. The replica asks the others for a copy at its start, or at the first read or scan"
+            ));
+        }
+        if !directory.is_catalogue() {
+            self.messages += journal.expected.count() - holes.count();
+        }
         Ok(())
     }
 

@@ -106,6 +106,22 @@ pub(crate) fn write_journal(
     replace_via(disk, directory, &directory.journal(), TEMPORARY, &file)
 }
 
+/// Works like [`read::open`], but returns `None` if the journal is missing or damaged.
+pub(super) fn read_checkpoint(
+    disk: &dyn Disk,
+    directory: &Directory,
+    trust: Trust,
+) -> io::Result<Option<Found>> {
+    if !has_journal(disk, directory) {
+        return Ok(None);
+    }
+    match read::open(disk, directory, trust) {
+        Ok(found) if found.journal.missing_batches == 0 => Ok(Some(found)),
+        Err(error) if !is_journal_damaged(disk, directory)? => Err(error),
+        _ => Ok(None),
+    }
+}
+
 /// Reads the checkpoint of a replica, cuts off the later records, and completes its erasures.
 /// Returns `None` if the journal is missing or damaged.
 ///
@@ -115,13 +131,8 @@ pub(crate) fn open(
     directory: &Directory,
     damaged: &Runs,
 ) -> io::Result<Option<Found>> {
-    if !has_journal(disk, directory) {
+    let Some(mut found) = read_checkpoint(disk, directory, Trust::AfterSync)? else {
         return Ok(None);
-    }
-    let mut found = match read::open(disk, directory, Trust::AfterSync) {
-        Ok(found) if found.journal.missing_batches == 0 => found,
-        Err(error) if !is_journal_damaged(disk, directory)? => return Err(error),
-        _ => return Ok(None),
     };
     for name in covering(&found.segments, damaged) {
         remove_if_present(disk, &directory.index(name))?;
