@@ -23,6 +23,8 @@ pub(super) const DIRECTORY_MODE: u32 = 0o700;
 const OPEN_FILES_MAX: u64 = 4096;
 /// Time between two attempts to read a block.
 const READ_ERROR_PAUSE: Duration = Duration::from_millis(750);
+/// Size and alignment of a read that bypasses the page cache. A write may have to wait for one.
+const DIRECT_READ_BYTES: usize = 256 << 10;
 /// Type that `statfs` reports for a file system in memory.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -78,6 +80,23 @@ fn with_bad_block(error: io::Error) -> io::Error {
         }
         _ => error,
     }
+}
+
+/// Reads up to `length` bytes from the start of a file, in aligned pieces for `O_DIRECT`.
+fn read_aligned(file: &File, length: usize) -> io::Result<Vec<u8>> {
+    let mut space = vec![0_u8; 2 * DIRECT_READ_BYTES];
+    let start = space.as_ptr().addr().wrapping_neg() % DIRECT_READ_BYTES;
+    let piece = &mut space[start..start + DIRECT_READ_BYTES];
+    let mut bytes: Vec<u8> = Vec::with_capacity(length);
+    while bytes.len() < length {
+        let count = file.read_at(piece, bytes.len() as u64)?;
+        let wanted = count.min(length - bytes.len());
+        bytes.extend_from_slice(&piece[..wanted]);
+        if count < DIRECT_READ_BYTES {
+            break;
+        }
+    }
+    Ok(bytes)
 }
 
 impl RealDisk {
@@ -219,6 +238,21 @@ impl Disk for RealDisk {
         Ok(filled)
     }
 
+    fn read_uncached(&self, path: &str, length: usize) -> io::Result<Vec<u8>> {
+        let direct = self.open(path, Access::Read, OFlags::DIRECT);
+        match direct.and_then(|file| read_aligned(&file, length)) {
+            // The file system has no direct reads.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                let file = self.open(path, Access::Read, OFlags::empty())?;
+                rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+                let result = read_aligned(&file, length);
+                rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+                result
+            }
+            result => result,
+        }
+    }
+
     fn pause_after_read_error(&self) {
         std::thread::sleep(READ_ERROR_PAUSE);
     }
@@ -319,6 +353,17 @@ mod tests {
         disk.remove(&own("d0")).unwrap();
         assert_eq!(disk.read_if_cached(&own("d0"), 0, &mut [0]), 0);
         assert_eq!(disk.sync_stats().count, 3);
+    }
+
+    #[test]
+    fn uncached_read_takes_any_length() {
+        let (disk, folder) = disk();
+        let content = Vec::from_iter((0..DIRECT_READ_BYTES + 77).map(|it| (it % 251) as u8));
+        fs::write(folder.path().join("a"), &content).unwrap();
+        for length in [5, DIRECT_READ_BYTES, content.len(), 2 * content.len()] {
+            let read = disk.read_uncached("a", length).unwrap();
+            assert_eq!(read, &content[..length.min(content.len())]);
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod dictionaries;
 mod directory;
 mod judge;
 pub(crate) mod log;
+mod probe;
 mod read;
 mod rename;
 pub(crate) mod replica;
@@ -30,6 +31,7 @@ pub(crate) use definition::{
     ConsumerDefinition, StreamDefinition, consumer_version, stream_version,
 };
 pub(crate) use directory::{CATALOGUE_ACCOUNT, Directory, ROOT, SegmentName};
+pub(crate) use probe::Probe;
 pub(crate) use read::{
     Found, FoundSegment, Trust, covering, find_streams, list_segment, open, open_until,
 };

@@ -41,6 +41,10 @@ pub trait Disk: Send + Sync {
     /// is [`io::ErrorKind::InvalidData`].
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
+    /// Returns up to `length` first bytes of a file, as the device has them. The page cache
+    /// stays as it is, if the file system allows that.
+    fn read_uncached(&self, path: &str, length: usize) -> io::Result<Vec<u8>>;
+
     /// Waits for a moment, so that a passing error can end before a read is repeated.
     fn pause_after_read_error(&self) {}
 

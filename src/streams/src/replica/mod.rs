@@ -256,6 +256,7 @@ impl Replica {
             contents.rest();
         }
         contents.forget_old_ids();
+        contents.search().read_suspects().await?;
         contents.free_space(&self.home.account).await;
         self.listing
             .show(

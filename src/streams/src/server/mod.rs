@@ -9,6 +9,7 @@ mod local;
 mod replicas;
 mod report;
 mod requests;
+mod scanner;
 mod start;
 mod tasks;
 mod worker;
@@ -22,6 +23,7 @@ use self::deferred::Deferred;
 use self::groups::Groups;
 use self::input::Refusals;
 use self::local::Local;
+use self::scanner::Scanner;
 use self::start::Start;
 use self::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND, subjects};
@@ -88,6 +90,9 @@ pub struct Streams {
     awaited_version: Option<u64>,
     /// When links that the server has closed are opened again.
     reopen_at: Nanos,
+    scanner: Scanner,
+    /// The earliest time at which `reopen_at` or the scanner can be due.
+    rare_work_at: Nanos,
     space_job: Option<Job<bool>>,
     space_check_at: Nanos,
 }
@@ -111,6 +116,8 @@ impl Streams {
             interest_check: (0, 0),
             awaited_version: None,
             reopen_at: NEVER,
+            scanner: Scanner::default(),
+            rare_work_at: 0,
             space_job: None,
             space_check_at: 0,
         }
@@ -127,8 +134,8 @@ impl Streams {
         self.services.runtime().set_now(now);
         self.handle_deferred_requests();
         input.drain(..).for_each(|input| self.handle(input));
-        if self.reopen_at <= now {
-            self.open_links();
+        if self.rare_work_at <= now {
+            self.do_rare_work(now);
         }
         self.run_groups(output);
         self.run_tasks();
@@ -155,7 +162,7 @@ impl Streams {
         self.services.runtime().take_jobs(&mut output.jobs);
         output.wake_at = Some(
             timer
-                .min(self.reopen_at)
+                .min(self.rare_work_at)
                 .min(next_tick)
                 .min(self.tasks.next_timer())
                 .min(if self.deferred.has_requests() {
@@ -211,6 +218,7 @@ impl Streams {
             Input::Narrowed(changes) => self.end_denied_pulls(changes),
             Input::ClockStep(lead) => {
                 self.services.runtime().note_clock_step(lead);
+                self.scanner.note_clock_step(self.services.runtime().now());
                 self.groups.change_all(Group::note_clock_step);
                 self.tasks.send_to_all(|| Command::FollowClock);
             }
@@ -345,9 +353,23 @@ impl Streams {
         }
     }
 
+    /// Runs the timers that share one comparison in each step.
+    #[cold]
+    fn do_rare_work(&mut self, now: Nanos) {
+        if self.reopen_at <= now {
+            self.open_links();
+        }
+        self.rare_work_at = self.reopen_at;
+        if self.phase <= Phase::Running {
+            self.scanner.run(self.services.runtime(), &mut self.tasks);
+            self.rare_work_at = self.reopen_at.min(self.scanner.due());
+        }
+    }
+
     /// Opens and closes links so that they match the options.
     fn open_links(&mut self) {
         self.reopen_at = NEVER;
+        self.rare_work_at = self.scanner.due();
         if self.phase > Phase::Running || !self.start.has_loaded() {
             return;
         }
@@ -383,6 +405,7 @@ impl Streams {
     fn note_closed(&mut self, link: LinkId) {
         self.services.links().close(link);
         self.reopen_at = self.reopen_at.min(self.services.runtime().now() + SECOND);
+        self.rare_work_at = self.rare_work_at.min(self.reopen_at);
     }
 
     /// Lets the consumers ask again if subscriptions have changed. Returns when to call again.

@@ -108,6 +108,10 @@ impl Tasks {
         self.tasks.contains_key(&id)
     }
 
+    pub(super) fn ids(&self) -> Vec<TaskId> {
+        self.tasks.keys().copied().collect()
+    }
+
     pub(super) fn count(&self) -> usize {
         self.tasks.len()
     }
@@ -183,7 +187,7 @@ impl Tasks {
     }
 
     pub(super) fn send_to_all(&mut self, command: impl Fn() -> Command) {
-        for id in Vec::from_iter(self.tasks.keys().copied()) {
+        for id in self.ids() {
             self.send(id, command());
         }
     }

@@ -253,6 +253,12 @@ impl SimulatedDisk {
         tree.sync_directory(parent).expect("a directory");
     }
 
+    /// Inverts a synced byte on the device, while the page cache keeps the right one.
+    pub fn damage_behind_cache(&self, path: &str, offset: usize) {
+        let tree = &mut self.state().tree;
+        tree.file(path).expect("a file").damage_behind_cache(offset);
+    }
+
     /// Creates or overwrites a file durably, with its directories. Tests prepare and damage files
     /// with it. Panics if the path names a directory.
     pub fn put(&self, path: &str, content: &[u8]) {
@@ -328,6 +334,17 @@ impl Disk for SimulatedDisk {
         let len = state.tree.file(path)?.read(offset, buffer);
         state.counts.read_bytes += len as u64;
         Ok(len)
+    }
+
+    fn read_uncached(&self, path: &str, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        // The faults and counts are those of any read.
+        self.read(path, 0, &mut bytes)?;
+        let mut file = self.state().tree.file(path)?.clone();
+        file.drop_cache();
+        let count = file.read(0, &mut bytes);
+        bytes.truncate(count);
+        Ok(bytes)
     }
 
     fn read_if_cached(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {

@@ -134,6 +134,11 @@ impl File {
             .retain(|change| !matches!(change, Change::Sector(..)) || random.chance(percent));
     }
 
+    /// Inverts a synced byte on the device only.
+    pub(super) fn damage_behind_cache(&mut self, offset: usize) {
+        self.image.sectors[offset] ^= 0xff;
+    }
+
     /// Replaces the clean sectors of the cache with those of the device.
     pub(super) fn drop_cache(&mut self) {
         let mut image = self.image.clone();

@@ -15,6 +15,7 @@
 //! | `write.rs` | the store's part of a commit |
 //! | `recover.rs` | the store's part of a recovery |
 //! | `losses.rs` | messages that are lost, but may return |
+//! | `suspects.rs` | the store's part of the scan for damage |
 //! | `space.rs` | freeing the space of removed messages |
 //! | `packing.rs` | choosing segments for compression |
 
@@ -31,10 +32,12 @@ mod search;
 mod segment;
 mod space;
 mod subjects;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod write;
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -50,7 +53,7 @@ pub(crate) use self::subjects::{SubjectId, Subjects};
 use crate::api::ApiError;
 use crate::files::{Directory, SegmentName};
 use crate::format::{
-    Entry, FileKind, Flags, Losses, Record, SEGMENT_BYTES, Salt, Unpacker, Version,
+    Entry, FileKind, Flags, Losses, Record, Runs, SEGMENT_BYTES, Salt, Unpacker, Version,
 };
 use crate::interface::{CLOCK_STEP_MIN, Mutant, Nanos};
 use crate::runtime::{Runtime, Share};
@@ -120,6 +123,8 @@ pub(crate) struct Store {
     losses: Losses,
     /// Whether `losses` has changed since the last batch of the journal.
     has_new_losses: bool,
+    /// Messages that the scan for damage has missed in their file, until they are read.
+    suspects: RefCell<Runs>,
     unwritten_bytes: usize,
     /// Buffer of the last commit, for the next one.
     spare: Vec<u8>,
@@ -164,6 +169,7 @@ impl Store {
             removed: Vec::new(),
             losses: Losses::default(),
             has_new_losses: false,
+            suspects: RefCell::default(),
             unwritten_bytes: 0,
             spare: Vec::new(),
             payload: Vec::new(),

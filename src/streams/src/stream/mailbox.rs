@@ -25,6 +25,8 @@ pub(crate) enum Command {
     EndPulls(Rc<[Narrowing]>),
     /// The system's clock has been set.
     FollowClock,
+    /// The scan for damage has left suspects in the store.
+    ReadSuspects,
     /// The catalogue has this revision of the configuration.
     Revise(Rc<(u64, Rc<StreamConfig>)>),
     /// The catalogue no longer assigns the stream to this member. It ends, and leaves its files.

@@ -31,6 +31,7 @@ mod reading;
 mod sources;
 mod stage;
 mod subscriptions;
+mod suspects;
 mod writing;
 
 use std::io;
@@ -469,6 +470,7 @@ impl Stream {
     async fn obey(&mut self, command: Command) -> Result<(), Fault> {
         match command {
             Command::Api(caller, request) => return self.call(caller, request).await,
+            Command::ReadSuspects => return self.read_suspects().await,
             Command::CheckInterest => self.consumers().check_interest(),
             Command::DeadLetters(parcel) => {
                 let is_ready = self.stage != Stage::Detached;

@@ -34,6 +34,7 @@ mod remote_copies;
 mod remote_origins;
 mod replicas;
 mod resets;
+mod scans;
 mod schedules;
 mod summaries;
 mod ways_in;
