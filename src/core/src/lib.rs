@@ -6,8 +6,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   placement > engine > leaf > route > client, interest, link > proto > accounts > auth >
-//!   permissions > allocation, close_reason, conf, meter, port, quote, rng, shard_set,
+//!   link_table, placement > engine > leaf > route > client, interest, link > proto > accounts >
+//!   auth > permissions > allocation, close_reason, conf, meter, port, quote, rng, shard_set,
 //!   stream_limits, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
@@ -23,6 +23,7 @@ pub mod engine;
 pub mod interest;
 pub mod leaf;
 pub mod link;
+pub mod link_table;
 pub mod meter;
 pub mod permissions;
 pub mod placement;

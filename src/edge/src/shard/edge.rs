@@ -364,8 +364,10 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn release(&mut self, key: ConnKey) {
         if let Some(socket) = self.sockets.remove(key) {
             self.io.detach(socket.token);
-        } else if let Some(links) = self.sockets.links.with_key(key) {
-            links.release(self.io, key);
+        } else if let Some(links) = self.sockets.links.with_key(key)
+            && let Some(token) = links.release(key)
+        {
+            self.io.return_token(token);
         }
     }
 }

@@ -20,7 +20,7 @@ impl LinkOwners {
 
     /// Returns the links of `owner`, which becomes active.
     pub(super) fn of_owner(&mut self, owner: LinkOwner) -> Option<&mut Links> {
-        self.activate(|links| links.owner() == owner)
+        self.activate(|links| links.port().owner == owner)
     }
 
     /// Returns the links that include `key`. Their owner becomes active.

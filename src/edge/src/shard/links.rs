@@ -1,177 +1,96 @@
-//! The [links](gnatsd_core::link) of one owner on shard 0, with queues in place of sockets.
-//!
-//! What the engine writes to links during a turn goes to their owner in one *hand-over*. A
-//! link acts like a full socket while it is paused, or while the owner is behind. Its backlog
-//! then stays in the engine, which slows its publishers down. A turn visits no idle link.
-//!
-//! A request to the API must see the messages that were published before it. The output of the
-//! link for these requests is therefore held until the unpaused ones have written their backlog.
+//! The way from shard 0 to the owner of some links, and the messages in the other direction.
 
-mod link;
-mod port;
-
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::IoSlice;
-use std::mem;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use crossbeam_channel::Sender;
-use gnatsd_core::engine::{Address, Audience, Engine, EngineConfig, Ready, Received, Sent};
-use gnatsd_core::interest::ConnKey;
-use gnatsd_core::link::{
-    LinkCommand, LinkEvent, LinkId, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
-};
-use gnatsd_core::time::Time;
-use gnatsd_shards::Io;
+use gnatsd_core::engine::Address;
+use gnatsd_core::interest::AccountId;
+use gnatsd_core::link::{LinkCommand, LinkEvent};
+use gnatsd_core::link_table::{LinkTable, Port};
+use gnatsd_shards::Token;
 
-use link::Link;
-pub use port::{LinkControl, LinkOwner, LinkPort, WaitingBytes};
-
-/// Backlog of all links in bytes from which paused ones are read.
-const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Shortest time between two log lines about refused messages.
-const DROP_LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of bytes that wait for an owner, from which none of its links is read.
+const WAITING_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// All links of one owner.
-#[derive(Debug)]
-pub(super) struct Links {
-    port: LinkPort,
-    links: BTreeMap<ConnKey, Link>,
-    /// Keys of the links that accept commands.
-    keys: BTreeMap<LinkId, ConnKey>,
-    /// Notifications for the next turn of the engine.
-    ready: Vec<Ready>,
-    /// Links that have refused a write, and wait to be reported as writable.
-    blocked: BTreeSet<ConnKey>,
-    /// Whether the owner takes the output of this turn.
-    has_room: bool,
-    is_stopping: bool,
-    /// Events of the next hand-over.
-    events: Vec<LinkEvent>,
-    /// Output of the system account's link.
-    requests: Vec<LinkEvent>,
-    /// Links that `requests` wait for, each with the number of bytes that it must have written.
-    awaited_writes: Vec<(ConnKey, u64)>,
-    /// Links whose input has been taken since the last hand-over, and the sum of these bytes.
-    taken: (Vec<ConnKey>, usize),
-    questions: Vec<Question>,
-    /// Ids and reply subjects of the questions for other shards.
-    searches: BTreeMap<u16, Vec<(u64, Address)>>,
-    /// Inboxes that other shards have found, with the ids of their questions.
-    inboxes: Vec<(u64, Option<Address>)>,
-    /// Version of the interest whose end causes a hand-over.
-    awaited_version: Option<u64>,
-    /// Gets a signal when all input has been handled.
-    flushed: Option<Sender<()>>,
-    /// Number of refused messages that the log has reported, and the time of its next line.
-    logged_drops: (u64, Time),
+pub(super) type Links = LinkTable<LinkPort>;
+
+/// Part of the server that opens links, and gets their events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkOwner {
+    /// The stream thread.
+    Streams,
+    /// The services of the system account.
+    System,
+    /// The auth callout whose service is in this account.
+    Callout(AccountId),
+    /// The resolver of accounts.
+    Resolver,
 }
 
-impl Links {
-    pub(super) fn new(port: LinkPort) -> Self {
-        Links {
-            port,
-            links: BTreeMap::new(),
-            keys: BTreeMap::new(),
-            ready: Vec::new(),
-            blocked: BTreeSet::new(),
-            has_room: true,
-            is_stopping: false,
-            events: Vec::new(),
-            requests: Vec::new(),
-            awaited_writes: Vec::new(),
-            taken: (Vec::new(), 0),
-            questions: Vec::new(),
-            searches: BTreeMap::new(),
-            inboxes: Vec::new(),
-            awaited_version: None,
+/// Message of an owner to the shard that has its links.
+#[derive(Debug)]
+pub enum LinkControl {
+    /// The commands of one step. An empty list only causes a turn.
+    Commands(Vec<LinkCommand>),
+    /// Requests a signal when the engine has handled the input of all links of the owner.
+    Flush(Sender<()>),
+    /// The inboxes that another shard has found for some questions. `None` is a request that has
+    /// ended.
+    Inboxes(Vec<(u64, Option<Address>)>),
+}
+
+/// Count of the bytes that have been handed over, and that the owner has not handled yet.
+#[derive(Clone, Debug, Default)]
+pub struct WaitingBytes(Arc<AtomicUsize>);
+
+impl WaitingBytes {
+    /// Returns the number of bytes for which a hand-over counts.
+    pub fn of(events: &Vec<LinkEvent>) -> usize {
+        let received = events.iter().map(|event| match event {
+            LinkEvent::Received { bytes, .. } => bytes.len(),
+            _ => 0,
+        });
+        received.sum::<usize>() + events.capacity() * size_of::<LinkEvent>()
+    }
+
+    /// Subtracts bytes that have been handled. Returns whether the shard may wait for that, and
+    /// needs a turn.
+    #[must_use]
+    pub fn release(&self, bytes: usize) -> bool {
+        bytes > 0 && self.0.fetch_sub(bytes, SeqCst) >= WAITING_BYTES_MAX
+    }
+}
+
+/// Sending side of the hand-overs. It never blocks.
+pub struct LinkPort {
+    pub(super) owner: LinkOwner,
+    waiting: WaitingBytes,
+    deliver: Box<dyn Fn(Vec<LinkEvent>, u64) + Send>,
+    /// Gets a signal when all input has been handled.
+    flushed: Option<Sender<()>>,
+}
+
+impl std::fmt::Debug for LinkPort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("LinkPort").field(&self.owner).finish()
+    }
+}
+
+impl LinkPort {
+    /// Creates a port. The shard calls `deliver` with the events of each hand-over, and with the
+    /// version of the interest.
+    pub fn new(
+        owner: LinkOwner,
+        waiting: WaitingBytes,
+        deliver: impl Fn(Vec<LinkEvent>, u64) + Send + 'static,
+    ) -> Self {
+        LinkPort {
+            owner,
+            waiting,
+            deliver: Box::new(deliver),
             flushed: None,
-            logged_drops: (0, Time::ZERO),
-        }
-    }
-
-    pub(super) fn owner(&self) -> LinkOwner {
-        self.port.owner
-    }
-
-    pub(super) fn contains(&self, key: ConnKey) -> bool {
-        self.links.contains_key(&key)
-    }
-
-    /// Returns whether the next turn has nothing to do for these links, unless it uses one. The
-    /// streams also wait for changes in the engine, so their links are never idle.
-    pub(super) fn is_idle(&self) -> bool {
-        self.owner() != LinkOwner::Streams
-            && self.has_room
-            && self.ready.is_empty()
-            && self.blocked.is_empty()
-    }
-
-    /// Carries out a command of the owner. A turn must follow.
-    pub(super) fn execute(
-        &mut self,
-        io: &mut impl Io,
-        (engine, config): (&mut Engine, &EngineConfig),
-        command: LinkCommand,
-        now: Time,
-    ) {
-        match command {
-            LinkCommand::Open { .. } if engine.is_stopping() => {}
-            LinkCommand::Open {
-                link,
-                account,
-                pacing,
-            } => {
-                let token = io.lend_token();
-                // A token is a `u32`.
-                let key = ConnKey(token.index() as u32);
-                let is_for_streams = self.owner() == LinkOwner::Streams;
-                let is_open = match is_for_streams {
-                    true => engine.open_link(key, &account, pacing, now),
-                    false => engine.open_service_link(key, &account, now),
-                };
-                if !is_open {
-                    io.return_token(token);
-                    return self.events.push(LinkEvent::Closed(link));
-                }
-                let is_system = config
-                    .accounts
-                    .system()
-                    .is_some_and(|it| is_for_streams && **it.name() == account);
-                self.links.insert(key, Link::new(link, token, is_system));
-                self.keys.insert(link, key);
-            }
-            LinkCommand::Send(id, bytes) => self.add_input(id, |link| link.push_input(bytes)),
-            LinkCommand::Close(id) => {
-                self.add_input(id, |link| link.is_closing = true);
-                self.keys.remove(&id);
-            }
-            LinkCommand::Pause(id, is_paused) => {
-                if let Some(link) = self.keys.get(&id).and_then(|key| self.links.get_mut(key)) {
-                    (link.is_paused, link.overflow_bytes) = (is_paused && !self.is_stopping, 0);
-                }
-            }
-            LinkCommand::Pace(id, pacing) => {
-                if let Some(key) = self.keys.get(&id) {
-                    engine.pace_link(*key, pacing);
-                }
-            }
-            LinkCommand::Ask(question) => self.questions.push(question),
-            LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
-        }
-    }
-
-    /// Lets `add` change the input of an open link, and reports that as readable.
-    fn add_input(&mut self, id: LinkId, add: impl FnOnce(&mut Link)) {
-        if let Some(&key) = self.keys.get(&id)
-            && let Some(link) = self.links.get_mut(&key)
-        {
-            add(link);
-            self.ready.push(Ready {
-                key,
-                readable: true,
-                writable: false,
-            });
         }
     }
 
@@ -179,237 +98,38 @@ impl Links {
     pub(super) fn await_flush(&mut self, flushed: Sender<()>) {
         self.flushed = Some(flushed);
     }
+}
 
-    /// Reads the input of a link. Also returns whether its end follows.
-    pub(super) fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> (Received, bool) {
-        let Some(link) = self.links.get_mut(&key) else {
-            return (Received::Failed, false);
-        };
-        let received = match link.read(into) {
-            0 if link.is_closing => Received::Eof,
-            0 => Received::Blocked,
-            len => {
-                self.taken
-                    .0
-                    .extend((link.taken_bytes == len).then_some(key));
-                self.taken.1 += len;
-                Received::Bytes(len)
-            }
-        };
-        (received, link.is_closing)
+impl Port for LinkPort {
+    type Token = Token;
+
+    fn is_for_streams(&self) -> bool {
+        self.owner == LinkOwner::Streams
     }
 
-    /// Takes output of the engine for the next hand-over.
-    pub(super) fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
-        let offered = slices.iter().map(|slice| slice.len()).sum();
-        let len = self.room(key).min(offered);
-        let Some(link) = self.links.get_mut(&key) else {
-            return Sent::Failed;
-        };
-        if len < offered {
-            self.blocked.insert(key);
-        }
-        link.overflow_bytes = link.overflow_bytes.saturating_sub(len);
-        match link.is_system {
-            _ if len == 0 => return Sent::Blocked,
-            _ if link.is_closing => {}
-            true => link.write(slices, len, &mut self.requests),
-            false => link.write(slices, len, &mut self.events),
-        }
-        Sent::Bytes(len)
+    fn has_room(&self) -> bool {
+        self.waiting.0.load(SeqCst) < WAITING_BYTES_MAX
     }
 
-    /// Returns the number of bytes that a link accepts now.
-    fn room(&self, key: ConnKey) -> usize {
-        match self.links.get(&key) {
-            Some(link) if link.is_closing || self.is_stopping => usize::MAX,
-            Some(link) if link.is_system && !self.awaited_writes.is_empty() => 0,
-            Some(link) if self.has_room && link.is_paused => link.overflow_bytes,
-            Some(_) if self.has_room => usize::MAX,
-            _ => 0,
-        }
+    fn hand_over(&mut self, events: Vec<LinkEvent>, interest_version: u64) {
+        self.waiting.0.fetch_add(WaitingBytes::of(&events), SeqCst);
+        (self.deliver)(events, interest_version);
     }
 
-    /// Reports the end of a link, unless its owner expects it.
-    pub(super) fn end(&mut self, key: ConnKey) {
-        if let Some(link) = self.links.get_mut(&key).filter(|_| !self.is_stopping) {
-            link.is_closing = true;
-            let id = link.id;
-            if self.keys.remove(&id).is_some() {
-                self.report_taken();
-                self.events.push(LinkEvent::Closed(id));
-            }
-        }
+    fn awaits_flush(&self) -> bool {
+        self.flushed.is_some()
     }
 
-    /// Forgets a link that the engine has released.
-    pub(super) fn release(&mut self, io: &mut impl Io, key: ConnKey) {
-        self.report_taken();
-        if let Some(link) = self.links.remove(&key) {
-            self.keys.remove(&link.id);
-            self.blocked.remove(&key);
-            self.ready.retain(|ready| ready.key != key);
-            self.awaited_writes.retain(|(other, _)| *other != key);
-            io.return_token(link.token);
-        }
-    }
-
-    /// Appends the notifications for the next turn of the engine to `ready`.
-    pub(super) fn begin_turn(&mut self, engine: &Engine, ready: &mut Vec<Ready>) {
-        if engine.is_stopping() && !mem::replace(&mut self.is_stopping, true) {
-            self.links
-                .values_mut()
-                .for_each(|link| link.is_paused = false);
-        }
-        self.unblock(engine);
-        ready.append(&mut self.ready);
-    }
-
-    /// Reports the blocked links that accept output again as writable. A paused one does if the
-    /// backlog is large, so that only the streams that are behind refuse their messages.
-    fn unblock(&mut self, engine: &Engine) {
-        self.has_room = self.port.has_room();
-        if self.blocked.is_empty() {
-            return;
-        }
-        let mut blocked = mem::take(&mut self.blocked);
-        let total: usize = blocked.iter().map(|&key| engine.pending_bytes(key)).sum();
-        let limit = match total >= BACKLOG_BYTES_MAX {
-            true => BACKLOG_BYTES_MAX / blocked.len(),
-            false => usize::MAX,
-        };
-        blocked.retain(|&key| {
-            let pending = engine.pending_bytes(key);
-            if let Some(link) = self
-                .links
-                .get_mut(&key)
-                .filter(|it| it.is_paused && pending >= limit)
-            {
-                link.overflow_bytes = pending - limit + limit / 64;
-            }
-            let writable = self.room(key) > 0;
-            self.ready.extend(writable.then_some(Ready {
-                key,
-                readable: false,
-                writable,
-            }));
-            !writable
-        });
-        self.blocked = blocked;
-    }
-
-    /// Hands the events of a turn over. Returns whether the links need another turn.
-    pub(super) fn end_turn(&mut self, engine: &mut Engine, now: Time) -> bool {
-        if self.owner() == LinkOwner::Streams {
-            self.log_drops(engine, now);
-        }
-        if !self.requests.is_empty() {
-            self.release_requests(engine);
-        }
-        // The subscriptions of a moving connection are on no shard for a moment.
-        if !engine.is_halted() {
-            self.answer_questions(engine);
-        }
-        let version = engine.interest_version();
-        let has_changed = self
-            .awaited_version
-            .take_if(|old| *old != version)
-            .is_some();
-        if has_changed || !self.events.is_empty() || self.taken.1 >= TAKEN_BYTES_UNREPORTED_MAX {
-            self.report_taken();
-            self.port.hand_over(mem::take(&mut self.events), version);
-        }
-        let is_busy =
-            |(&key, link): (_, &Link)| link.has_input() || engine.has_unhandled_input(key);
-        if let Some(flushed) = self.flushed.take_if(|_| !self.links.iter().any(is_busy)) {
+    fn confirm_flush(&mut self) {
+        if let Some(flushed) = self.flushed.take() {
             let _ = flushed.try_send(());
         }
-        self.unblock(engine);
-        !self.ready.is_empty()
     }
 
-    /// Returns whether a hand-over is likely, which needs the current interest of all shards.
-    pub(super) fn has_news(&self) -> bool {
-        let has_questions = !(self.questions.is_empty() && self.inboxes.is_empty());
-        has_questions || !(self.events.is_empty() && self.requests.is_empty())
-    }
-
-    /// Adds the requests to the hand-over, unless earlier messages are still in the engine.
-    fn release_requests(&mut self, engine: &Engine) {
-        if self.awaited_writes.is_empty() {
-            for key in engine.queued_links().chain(self.blocked.iter().copied()) {
-                let end = |link: &Link| link.written_bytes() + engine.pending_bytes(key) as u64;
-                self.awaited_writes
-                    .extend(self.links.get(&key).map(|link| (key, end(link))));
-            }
-        }
-        self.awaited_writes.retain(|(key, end)| {
-            self.links.get(key).is_some_and(|link| {
-                link.written_bytes() < *end
-                    && !(link.is_paused || link.is_closing || link.is_system)
-            })
-        });
-        if self.awaited_writes.is_empty() {
-            self.events.append(&mut self.requests);
-        }
-    }
-
-    /// Answers the questions, or keeps them for the shards that know their inboxes.
-    fn answer_questions(&mut self, engine: &mut Engine) {
-        let mut audiences = Vec::new();
-        for question in self.questions.drain(..) {
-            let literal_in = match &question.receivers {
-                Receivers::Any => None,
-                Receivers::Literal => Some(&[][..]),
-                Receivers::Group(name) => Some(&**name),
-            };
-            let key = self.keys.get(&question.link);
-            let audience = key.map(|&key| engine.audience(key, &question.subject, literal_in));
-            audiences.push((question.id, audience));
-        }
-        // This shard decides itself, so that the answer holds for the version of its hand-over.
-        for (id, inbox) in self.inboxes.drain(..) {
-            audiences.push((id, inbox.map(|inbox| engine.audience_of_inbox(&inbox))));
-        }
-        for (id, audience) in audiences {
-            match audience.unwrap_or(Audience::Known(false)) {
-                Audience::Known(answer) => self.events.push(LinkEvent::Answer(id, answer)),
-                Audience::BehindRequest(shard, reply) => {
-                    self.searches.entry(shard).or_default().push((id, reply));
-                }
-            }
-        }
-    }
-
-    /// Removes and returns the reply subjects that other shards must look up, grouped by shard.
-    pub(super) fn take_searches(&mut self) -> BTreeMap<u16, Vec<(u64, Address)>> {
-        mem::take(&mut self.searches)
-    }
-
-    /// Stores the inboxes that another shard has looked up. The caller must run a turn to use them.
-    pub(super) fn add_inboxes(&mut self, inboxes: Vec<(u64, Option<Address>)>) {
-        self.inboxes.extend(inboxes);
-    }
-
-    fn report_taken(&mut self) {
-        self.taken.1 = 0;
-        for key in self.taken.0.drain(..) {
-            if let Some(link) = self.links.get_mut(&key) {
-                self.events
-                    .push(LinkEvent::Taken(link.id, mem::take(&mut link.taken_bytes)));
-            }
-        }
-    }
-
-    fn log_drops(&mut self, engine: &Engine, now: Time) {
-        let ((logged, due), all) = (self.logged_drops, engine.dropped_by_links());
-        if all > logged && (now >= due || self.is_stopping) {
-            let count = all - logged;
-            log::error!(
-                "JetStream has refused {count} message(s), because too many wait for its thread, \
-                 or their route was late after a change of leader"
-            );
-            self.logged_drops = (all, now + DROP_LOG_INTERVAL);
-        }
+    fn log_refusals(&self, count: u64) {
+        log::error!(
+            "JetStream has refused {count} message(s), because too many wait for its thread, \
+             or their route was late after a change of leader"
+        );
     }
 }

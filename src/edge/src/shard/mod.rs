@@ -394,10 +394,18 @@ impl ShardService {
         match (message, self.sockets.links.of_owner(owner)) {
             (LinkControl::Commands(commands), Some(links)) => {
                 for command in commands {
-                    links.execute(io, (&mut self.engine, config), command, now);
+                    let reserve = || {
+                        let token = io.lend_token();
+                        (key_of(token), token)
+                    };
+                    if let Some(token) =
+                        links.execute(reserve, (&mut self.engine, config), command, now)
+                    {
+                        io.return_token(token);
+                    }
                 }
             }
-            (LinkControl::Flush(flushed), Some(links)) => links.await_flush(flushed),
+            (LinkControl::Flush(flushed), Some(links)) => links.port_mut().await_flush(flushed),
             (LinkControl::Inboxes(inboxes), Some(links)) => links.add_inboxes(inboxes),
             (_, None) => {}
         }

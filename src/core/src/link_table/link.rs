@@ -3,15 +3,14 @@
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
-use gnatsd_core::link::{LinkEvent, LinkId};
-use gnatsd_shards::Token;
+use crate::link::{LinkEvent, LinkId};
 
 /// Most bytes in one event. The allocator maps much larger blocks anew each time.
 const CHUNK_BYTES_MAX: usize = 128 * 1024;
 
 /// State of a link on its shard.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct Link<Token> {
     pub(super) id: LinkId,
     pub(super) token: Token,
     /// Whether the link receives the requests to the API of JetStream, in the system account.
@@ -30,7 +29,7 @@ pub(super) struct Link {
     offset: usize,
 }
 
-impl Link {
+impl<Token> Link<Token> {
     pub(super) fn new(id: LinkId, token: Token, is_system: bool) -> Self {
         Link {
             id,
