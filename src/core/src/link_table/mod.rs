@@ -131,7 +131,8 @@ impl<P: Port> LinkTable<P> {
 
     /// Carries out a command of the owner. A turn must follow.
     ///
-    /// `reserve` provides the key of a new link. Its token is returned if the link cannot be opened.
+    /// `reserve` provides the key of a new link. Its token is returned if the link cannot be
+    /// opened.
     pub fn execute(
         &mut self,
         reserve: impl FnOnce() -> (ConnKey, P::Token),

@@ -107,7 +107,7 @@ pub(crate) struct Holding {
     /// Why its files cannot be created, read or changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
-    /// In a move: the revision whose leaving members this replica has let go, or 0.
+    /// For a replica in a move: the revision whose leaving members it no longer needs, or 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moved: Option<u64>,
     /// The stream's configuration, if its revision is higher than that in the catalogue.

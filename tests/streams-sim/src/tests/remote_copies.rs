@@ -18,7 +18,10 @@ fn request(to: &str, start: u64) -> Message {
 impl Server {
     fn start_source(&mut self, to: &str, start: u64) -> Inbox {
         assert_eq!(self.code(request(to, start)), 0);
-        self.subscribe(to)
+        let inbox = self.subscribe(to);
+        // A subscription right after another change is seen only by the second check of the interest.
+        self.advance(MILLISECOND);
+        inbox
     }
 
     /// Returns the payloads that have arrived, and the subject of the flow control behind them.
