@@ -109,9 +109,7 @@ impl Consumer {
         now: Nanos,
     ) -> Result<Self, Fault> {
         let config = &definition.config;
-        let is_stored = Self::would_be_stored(config, store)
-            || (store.is_replica()
-                && (stored.is_some() || Self::is_replicated(config, stream.retention)));
+        let is_stored = Self::would_be_stored(config, store);
         let acks = match stored {
             Some(progress) => AckState::resumed(progress, is_stored),
             None => {
@@ -178,25 +176,10 @@ impl Consumer {
             + 16 * self.cursor.initial().len() as u64
     }
 
-    /// Returns whether a consumer with this configuration survives a restart.
+    /// Returns whether a consumer with this configuration survives a restart. A group ignores
+    /// `mem_storage`, because clients take up to 20 s to notice that a watcher is gone.
     pub(crate) fn would_be_stored(config: &ConsumerConfig, store: &Store) -> bool {
-        store.directory().is_some() && !config.mem_storage && !config.direct
-    }
-
-    /// Returns whether a group keeps a consumer even with `mem_storage`. Ordered consumers and
-    /// watchers end with the reign, because their clients create them again.
-    fn is_replicated(config: &ConsumerConfig, retention: Retention) -> bool {
-        !config.direct
-            && (config.ack_policy != AckPolicy::None
-                || config.is_durable()
-                || retention != Retention::Limits)
-    }
-
-    /// Lets a group keep the consumer from now on, if an update demands that. Returns whether it
-    /// does.
-    pub(crate) fn start_storing(&mut self, retention: Retention) -> bool {
-        Self::is_replicated(self.config(), retention)
-            && !std::mem::replace(&mut self.is_stored, true)
+        store.directory().is_some() && !config.direct && (!config.mem_storage || store.is_replica())
     }
 
     /// Brings the state into agreement with the messages that the store has.

@@ -477,7 +477,6 @@ impl Contents {
             .update(id, config, &mut self.store, &self.runtime);
         update.await?;
         self.define_consumer(id);
-        self.store_former_watchers([id]);
         Ok(())
     }
 

@@ -8,7 +8,6 @@ use std::io;
 use super::write::Unjournaled;
 use super::{Cause, Contents, Reading};
 use crate::api::Storage;
-use crate::consumer::ConsumerId;
 use crate::files::{Directory, Found, StreamDefinition, Trust, covering};
 use crate::format::{Effects, Journal, Ledger, Record, Revision, Runs, Salt, Version};
 use crate::store::Fault;
@@ -33,20 +32,6 @@ impl Contents {
     /// Returns whether the next entry erases a message.
     pub(crate) fn has_erasures(&self) -> bool {
         !self.unjournaled.erased.is_empty()
-    }
-
-    /// Replicates the consumers that an update has turned from watchers into ordinary ones.
-    pub(super) fn store_former_watchers(&mut self, ids: impl IntoIterator<Item = ConsumerId>) {
-        for id in ids {
-            if self.store.is_replica()
-                && self
-                    .consumers
-                    .wake(id)
-                    .is_some_and(|it| it.start_storing(self.config.retention))
-            {
-                self.define_consumer(id);
-            }
-        }
     }
 
     /// Returns the whole state of a stream that gets a group, which also keeps consumers in memory.

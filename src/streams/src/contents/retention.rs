@@ -128,7 +128,6 @@ impl Contents {
         }
         if self.config.retention != old.retention {
             self.consumers.adapt_to(self.config.retention);
-            self.store_former_watchers(self.consumers.ids());
             self.remove_unneeded().await?;
         }
         Ok(())

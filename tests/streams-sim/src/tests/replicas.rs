@@ -91,7 +91,7 @@ fn leader_without_a_majority_says_only_that_it_has_lost_the_leadership() {
 }
 
 #[test]
-fn only_a_watcher_ends_with_its_leader() {
+fn ephemeral_consumers_outlast_their_leader() {
     let mut cluster = trio(json!({}));
     for (name, acks, is_in_memory) in [
         ("watcher", "none", true),
@@ -104,7 +104,7 @@ fn only_a_watcher_ends_with_its_leader() {
     cluster.advance(4 * SECOND);
     cluster.elect(1);
     // The inactivity counts from the election.
-    for names in [json!(["reader", "worker"]), json!([])] {
+    for names in [json!(["reader", "watcher", "worker"]), json!([])] {
         cluster.advance(3 * SECOND);
         assert_eq!(
             cluster.api("CONSUMER.NAMES.S", Value::Null)["consumers"],
@@ -306,30 +306,6 @@ fn clock_that_is_set_ahead_costs_no_message_and_no_id() {
         cluster.elect(wrong);
         assert_eq!(cluster.request(message).json()["seq"], 1);
         assert_eq!(cluster.messages(), 1);
-    }
-}
-
-#[test]
-fn update_can_turn_a_watcher_into_a_replicated_consumer() {
-    let watcher = |durable| {
-        consumer_request(
-            "S",
-            "C",
-            json!({"durable_name": durable, "ack_policy": "none", "mem_storage": true}),
-        )
-    };
-    for update in [
-        watcher("C"),
-        Message::api(
-            "STREAM.UPDATE.S",
-            &stream_config("S", json!({"retention": "interest"})),
-        ),
-    ] {
-        let mut cluster = trio(json!({}));
-        cluster.request(watcher(""));
-        cluster.request(update);
-        cluster.elect(1);
-        assert_eq!(cluster.api("CONSUMER.INFO.S.C", Value::Null)["name"], "C");
     }
 }
 
