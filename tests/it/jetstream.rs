@@ -1,9 +1,11 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
+mod founding;
 mod isolation;
 mod lifecycle;
 mod links;
 mod monitoring;
+mod replicas;
 mod rights;
 mod takeover;
 

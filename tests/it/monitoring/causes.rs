@@ -1,7 +1,6 @@
 //! Provokes each cause on a running server, and looks for it in `/healthz`, the page, `/metrics`,
 //! the alert rules, the log and the notifications for the service manager.
 
-mod frozen;
 mod members;
 mod watched;
 
@@ -16,7 +15,9 @@ use std::thread;
 use std::time::Duration;
 
 use gnatsd_support::cluster::{cluster_conf, member};
-use gnatsd_support::{Builder, Driver, RawClient, Server, TIMEOUT, reserve_port, wait_until};
+use gnatsd_support::{
+    Builder, Driver, Frozen, RawClient, Server, TIMEOUT, reserve_port, wait_until,
+};
 use gnatsd_tiers::is_second_tier;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
@@ -29,7 +30,6 @@ use crate::callout;
 use crate::jetstream::{fill, login, request};
 use crate::operator::{self, A, push, try_push};
 use crate::reload::{reload, reload_fails};
-use frozen::Frozen;
 use watched::{Effect, Watched};
 
 /// Program that runs its arguments with a seccomp filter, by which each `fsync` fails with `EIO`.

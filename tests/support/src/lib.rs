@@ -7,6 +7,8 @@
 //! | --- | --- |
 //! | `server`, `builder` | start and stop the real binary on free ports, read its log |
 //! | `cluster` | members of a cluster, and waits for their routes and interest |
+//! | `members` | clusters that store streams, and the leaders of those |
+//! | `frozen` | stops single threads of a server |
 //! | `driver` | the drivers, and whether this machine allows them |
 //! | `matrix` | runs a test with several drivers and shard counts |
 //! | `client` | [`RawClient`], which sends and expects literal protocol text |
@@ -49,10 +51,12 @@ pub mod cluster;
 pub mod crc32c;
 pub mod delays;
 pub mod driver;
+pub mod frozen;
 pub mod heavy;
 pub mod http;
 pub mod load;
 pub mod matrix;
+pub mod members;
 pub mod message;
 pub mod nkey;
 pub mod ports;
@@ -73,9 +77,11 @@ pub use checker::{Body, Checker, Counts, Report, WatchId};
 pub use client::RawClient;
 pub use delays::{assert_has_lasted, repeat_if_delayed};
 pub use driver::Driver;
+pub use frozen::Frozen;
 pub use heavy::heavy;
 pub use http::Response;
 pub use matrix::{both_drivers, has_forced_moves, on_shards, on_shards_with_moves};
+pub use members::Members;
 pub use message::Message;
 pub use nkey::Nkey;
 pub use ports::reserve_port;

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
 
-use gnatsd_support::Server;
+use super::server::Server;
 
 /// Program that holds the threads in its arguments with `ptrace` until its input ends. The call
 /// would need `unsafe` code in Rust.
@@ -22,11 +22,12 @@ sys.stdin.read()
 ";
 
 /// Threads that do not run until this value is dropped.
-pub(super) struct Frozen(Child);
+#[derive(Debug)]
+pub struct Frozen(Child);
 
 impl Frozen {
     /// Stops the threads whose names begin with `name`. Returns `None` if the system forbids that.
-    pub(super) fn new(server: &Server, name: &str) -> Option<Self> {
+    pub fn new(server: &Server, name: &str) -> Option<Self> {
         let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
         let chosen = threads.flatten().filter(|thread| {
             fs::read_to_string(thread.path().join("comm")).is_ok_and(|it| it.starts_with(name))
