@@ -4,6 +4,7 @@
 //! one that `GNATSD_UNDER_TEST` names.
 #![cfg(test)]
 
+mod failover;
 mod lame_duck;
 mod logins;
 mod messaging;
