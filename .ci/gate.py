@@ -24,6 +24,13 @@ INSTALL = "PYTHONPATH=scripts python3 -B -c 'import installs, sys; installs.debi
 SUITES = "../shared"
 # Each driver runs once, one of them with a single shard.
 BOTH = ("--driver uring --cores 4", "--driver epoll --cores 1")
+# Commands that end a job unless the machine can give a server a network with a filter, and a disk of its own.
+NEEDS_ROOT = f"""
+    truncate -s 8M {LOGS}/probe.img
+    unshare --mount --net --pid --fork --mount-proc sh -ec '
+        ip link add type veth; ip link add type bridge; nft add table bridge probe
+        mkfs.ext4 -qF {LOGS}/probe.img; mount -o loop {LOGS}/probe.img {LOGS}' ||
+        {{ echo "skipped: this needs root, namespaces, nftables and loop devices"; exit 0; }}"""
 
 
 def second_tier(programs: str, targets: str) -> str:
@@ -43,10 +50,10 @@ def script(name: str, *scripts: str) -> Job:
     return Job(name, WAITS, "\n".join(f"scripts/{it} {SERVER}" for it in scripts), needs=("release", "tools"))
 
 
-def suite(name: str, *runs: str, places: int = 1, before: str = "") -> Job:
+def suite(name: str, *runs: str, places: int = 1, before: str = "", server: str = SERVER) -> Job:
     """Returns a job that tests the release build from outside. Each run is a program in SUITES with its arguments."""
     programs = [run.split(" ", 1) for run in runs]
-    lines = [f"python3 {SUITES}/{program} --server {SERVER} {arguments}" for program, arguments in programs]
+    lines = [f"python3 {SUITES}/{program} --server {server} {arguments}" for program, arguments in programs]
     commands = "\n".join(["source target/tools/peers", before, *lines])
     return Job(name, WAITS, commands, ("release", "tools"), places, only_with=f"{SUITES}/{programs[0][0]}")
 
@@ -65,6 +72,8 @@ JOBS = [
             {INSTALL} "$program"
         done
         {INSTALL} ip iproute2
+        {INSTALL} nft nftables
+        {INSTALL} mkfs.ext4 e2fsprogs
         if [ -x {SUITES}/peers/install ]; then {SUITES}/peers/install; fi >target/tools/peers
         for tool in natscli/nats@v0.5.0 nats-server/v2@v2.15.3; do
             GOBIN="$PWD/target/tools" go install "github.com/nats-io/$tool" || echo "$tool cannot be installed"
@@ -73,6 +82,7 @@ JOBS = [
     Job("tests", WAITS, f"""
         cargo tree --locked --depth 0  # fails if the next command would change Cargo.lock
         {INSTALL} openssl
+        {INSTALL} faketime
         export GNATSD_TEST_LIST={TIERED}
         rm -f {TIERED}
         cargo test --workspace""", places=PLACES),
@@ -85,7 +95,10 @@ JOBS = [
             if grep Compiling <<<"$units"; then echo "$package is built again: see tests/features"; exit 1; fi
         done""", ("tests",)),
     Job("async-nats-build", COMPUTES, f"cargo test --no-run {ASYNC_NATS}", ("tests",)),
-    Job("async-nats", WAITS, f"GNATSD_TEST_ALL=1 cargo test {ASYNC_NATS}", ("async-nats-build",), PLACES),
+    Job("async-nats", WAITS, f"GNATSD_TEST_ALL=1 cargo test {ASYNC_NATS} -- --skip failover", ("async-nats-build",),
+        PLACES),
+    # This test waits for minutes, so it leaves a place to others.
+    Job("async-failover", WAITS, f"cargo test {ASYNC_NATS} failover", ("async-nats-build",)),
     Job("instructions", COMPUTES, "scripts/instructions", ("release", "tools")),
     Job("loom", COMPUTES, """
         export RUSTFLAGS="--cfg loom" CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=false
@@ -108,6 +121,14 @@ JOBS = [
     suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
     suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
+    # One scenario is left out, because a member cannot take over the volume of a member of nats-server.
+    suite("replicas", *(
+        f"scenarios/cluster/run.py --only '^(?!c/volumes-of-a-go-cluster$)' --jobs 12 -- {extra}" for extra in BOTH)),
+    suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
+          before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
+    suite("faults", "scenarios/faults/run.py --seconds 10 --mode kill --mode power-all --mode partition --mode wipe "
+          "--mode replicas -- --cores 2", before=NEEDS_ROOT),
+    script("failover", "failover"),
     script("browsers", "check-page", "websocket-browser"),
     # The pages need the newest nats-server, and not that of Debian.
     Job("pages", WAITS, f'PATH="$PWD/target/tools:$PATH" scripts/pages {SERVER}', ("release", "tools")),
