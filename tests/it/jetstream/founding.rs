@@ -38,14 +38,24 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Checks that a server names its mistake, is not healthy, and changes no file below `store`.
 #[track_caller]
 fn expect_refusal(server: Builder, store: &Path, mistake: &str) {
+    let changed = refuse(server, store, mistake);
+    assert!(changed.is_empty(), "{changed:?}");
+}
+
+/// Checks that a server names its mistake and is not healthy. Returns the files that it changes.
+#[track_caller]
+fn refuse(server: Builder, store: &Path, mistake: &str) -> Vec<PathBuf> {
     let before = files(store);
     let server = server.start();
     server.wait_log(mistake, TIMEOUT);
     assert_eq!(server.http("/healthz").status, 503);
     stop(server);
     let after = files(store);
-    let mut paths = before.keys().chain(after.keys());
-    assert_eq!(paths.find(|it| before.get(*it) != after.get(*it)), None);
+    let paths = before.keys().chain(after.keys());
+    paths
+        .filter(|it| before.get(*it) != after.get(*it))
+        .cloned()
+        .collect()
 }
 
 #[test]
@@ -98,16 +108,13 @@ fn store_of_a_member_serves_only_under_its_name_and_in_its_cluster() {
     let conf = strangers
         .conf(0, "", "")
         .replace(&path(&strangers), &path(&members));
-    // The server opens its own catalogue before it meets a stranger, which writes to that log.
-    let mut paths = files(store).into_keys();
-    let journal = paths
-        .find(|it| it.ends_with("journal") && !it.to_string_lossy().contains("$CLUSTER"))
-        .unwrap();
-    expect_refusal(
+    // The server opens the logs of its own replicas before it meets a stranger.
+    let changed = refuse(
         strangers.member(0).conf(&conf),
-        journal.parent().unwrap(),
+        store,
         "its store belongs to another cluster",
     );
+    assert!(changed.iter().all(|it| it.ends_with("log")), "{changed:?}");
 
     assert_eq!(
         members.start()[0].wait_stream("S", |_| true)["state"]["messages"],
