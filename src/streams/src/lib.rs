@@ -6,12 +6,13 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   fuzzing, server > cluster > replica, restore > stream > replicator > contents >
-//!   consumer, go_format > commit, group, store > services > files > api > links, subjects >
-//!   format, runtime, simulated > interface
+//!   fuzzing, server > agent > tasks > cluster > replica, restore > stream > replicator >
+//!   contents > consumer, go_format > commit, group, store > services > files > api >
+//!   links, subjects > format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
 
+mod agent;
 pub mod api;
 mod cluster;
 mod commit;
@@ -34,6 +35,7 @@ pub mod simulated;
 mod store;
 mod stream;
 mod subjects;
+mod tasks;
 
 pub use files::rescue::request_rescue;
 pub use files::{Check, check, rename_account};

@@ -5,16 +5,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::services::Caller;
+use crate::services::Unparsed;
 
 /// Work for one account in one step, in units of about 10 ns. Its last request may exceed this.
 const WORK_PER_STEP: usize = 200_000;
 
 /// Bytes of the waiting requests of one account.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-
-/// A request that has not been parsed, with the value of `Nats-Required-Api-Level`.
-pub(super) type Unparsed = (Caller, Vec<u8>);
 
 #[derive(Default)]
 struct Queue {

@@ -1,31 +1,22 @@
 //! All streams of a server: their start, their input and their stop.
 
-mod agent;
 mod deferred;
-mod first_turn;
-mod groups;
 mod input;
-mod local;
 mod replicas;
 mod report;
 mod requests;
 mod scanner;
 mod start;
-mod tasks;
-mod worker;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use self::agent::Agent;
+use crate::agent::Agent;
 use self::deferred::Deferred;
-use self::groups::Groups;
+use crate::tasks::{Groups, Local, Tasks};
 use self::input::Refusals;
-use self::local::Local;
 use self::scanner::Scanner;
 use self::start::Start;
-use self::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND, subjects};
 use crate::files::{self, RESERVE_BYTES};
 use crate::group::Group;
@@ -34,8 +25,7 @@ use crate::interface::{
 };
 use crate::links::Address;
 use crate::runtime::{IdMap, Job, NEVER};
-use crate::services::Account;
-use crate::services::Services;
+use crate::services::{Account, Accounts, Services};
 use crate::stream::{Command, Item};
 
 /// Shortest time between two checks of all consumers for their subscribers.
@@ -47,28 +37,6 @@ const PERIOD_PER_QUESTION: Nanos = MILLISECOND / 20;
 
 /// Time between two checks whether a full disk has space again.
 const SPACE_PERIOD: Nanos = 200 * MILLISECOND;
-
-/// The accounts that have streams or have sent a request.
-#[derive(Clone, Default)]
-struct Accounts(Rc<RefCell<BTreeMap<String, Rc<Account>>>>);
-
-impl Accounts {
-    fn find(&self, name: &str) -> Option<Rc<Account>> {
-        self.0.borrow().get(name).cloned()
-    }
-
-    fn find_or_add(&self, name: &str, services: &Rc<Services>) -> Rc<Account> {
-        self.0
-            .borrow_mut()
-            .entry(name.to_owned())
-            .or_insert_with(|| Rc::new(Account::new(name, services.clone())))
-            .clone()
-    }
-
-    fn all(&self) -> Vec<Rc<Account>> {
-        self.0.borrow().values().cloned().collect()
-    }
-}
 
 /// All streams and consumers of a server. They stay on the thread that has created them.
 pub struct Streams {

@@ -3,7 +3,7 @@
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
-use super::worker::Driver;
+use crate::tasks::Driver;
 use crate::api::StreamConfig;
 use crate::files::Directory;
 use crate::group::group_of;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Streams, Tasks};
 use crate::api::{ConsumerInfo, SequenceInfo, SourceInfo, Storage};
-use crate::consumer::stored_info;
+use crate::tasks::consumer_infos;
 use crate::interface::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFaults, StreamReport,
@@ -196,47 +196,6 @@ impl Streams {
             ..StreamReport::default()
         }
     }
-}
-
-/// Returns the state of up to `most` consumers from the name `first` on, unless their stream is
-/// loading, or is a follower in the middle of a turn.
-pub(super) fn consumer_infos(
-    tasks: &Tasks,
-    account: &Account,
-    listed: &Listed,
-    first: &str,
-    most: usize,
-) -> Option<Vec<ConsumerInfo>> {
-    let name = &listed.config.name;
-    let now = account.runtime().time_of_day();
-    let cluster = account.cluster_info(name);
-    let is_replica = listed.summary.borrow().group.is_some();
-    let mut infos: Vec<_> = match tasks.stream(listed.task) {
-        Some(idle) if is_replica && !idle.replicator().leads() => {
-            let stored = idle
-                .replicator()
-                .ledger()
-                .journal()
-                .consumers
-                .range(first.to_owned()..);
-            stored
-                .take(most)
-                .filter_map(|it| stored_info(it.1, name, now))
-                .collect()
-        }
-        Some(idle) => idle
-            .consumer_table()
-            .visible_from(first)
-            .take(most)
-            .map(|it| it.info(name, now))
-            .collect(),
-        None if is_replica && listed.summary.borrow().revision == 0 => return None,
-        None => tasks.board(listed.task)?.infos(name, first, most, now),
-    };
-    infos
-        .iter_mut()
-        .for_each(|it| it.cluster.clone_from(&cluster));
-    Some(infos)
 }
 
 /// Adds what is wrong with the streams of an account to `report`.

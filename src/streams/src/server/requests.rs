@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Streams;
-use super::deferred::Unparsed;
-use super::worker::{Driver, Worker};
+use crate::services::{Unparsed, Account, Caller};
+use crate::tasks::{Driver, Worker};
 use crate::api::PublishHeaders;
 use crate::api::{
     self, ApiError, LIST_PAGE, ListRequest, Page, Request, Storage, StreamCall, StreamConfig,
@@ -17,7 +17,6 @@ use crate::interface::{Phase, Usage};
 use crate::links::protocol::{Message, nats_field};
 use crate::restore::Restore;
 use crate::runtime::TaskId;
-use crate::services::{Account, Caller};
 use crate::stream::{Command, Stream};
 
 /// Length up to which the body of a request or an answer does not count as work.
@@ -320,7 +319,7 @@ impl Streams {
         self.tasks.spawn(task, |mailbox| {
             let mut stream = Stream::new(mailbox, account.clone(), definition, directory);
             Box::pin(async move {
-                super::first_turn::create(&mut stream, caller).await;
+                crate::tasks::first_turn::create(&mut stream, caller).await;
                 Worker::new(stream, None).turn().await
             })
         });

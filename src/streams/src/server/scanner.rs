@@ -7,7 +7,7 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::tasks::Tasks;
+use crate::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND};
 use crate::files::Probe;
 use crate::format::Runs;

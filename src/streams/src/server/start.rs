@@ -7,8 +7,8 @@ use std::rc::Rc;
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
-use super::agent::Agent;
-use super::local::LOADING_MAX;
+use crate::agent::Agent;
+use crate::tasks::LOADING_MAX;
 use crate::api::{SECOND, StreamConfig};
 use crate::cluster;
 use crate::files::{self, Directory, RESERVE_BYTES, Trust};

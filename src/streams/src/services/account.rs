@@ -564,3 +564,26 @@ impl Account {
             .update(|count| count + u64::from(has_failed));
     }
 }
+
+/// The accounts that have streams or have sent a request.
+#[derive(Clone, Default)]
+pub(crate) struct Accounts(Rc<RefCell<BTreeMap<String, Rc<Account>>>>);
+
+impl Accounts {
+pub(crate) fn find(&self, name: &str) -> Option<Rc<Account>> {
+        self.0.borrow().get(name).cloned()
+    }
+
+pub(crate) fn find_or_add(&self, name: &str, services: &Rc<Services>) -> Rc<Account> {
+        self.0
+            .borrow_mut()
+            .entry(name.to_owned())
+            .or_insert_with(|| Rc::new(Account::new(name, services.clone())))
+            .clone()
+    }
+
+pub(crate) fn all(&self) -> Vec<Rc<Account>> {
+        self.0.borrow().values().cloned().collect()
+    }
+}
+

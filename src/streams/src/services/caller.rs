@@ -9,6 +9,9 @@ use crate::links::{Ping, protocol};
 /// The JSON of a successful request, or the error.
 pub(crate) type Answer = Result<Vec<u8>, ApiError>;
 
+/// A request that has not been parsed, with the value of `Nats-Required-Api-Level`.
+pub(crate) type Unparsed = (Caller, Vec<u8>);
+
 /// A request of the API that waits for its answer.
 #[derive(Default)]
 pub(crate) struct Caller {

@@ -14,9 +14,9 @@ mod tiers;
 use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 
-pub(crate) use self::account::{Account, Listed, Summary};
+pub(crate) use self::account::{Account, Accounts, Listed, Summary};
 pub(crate) use self::allowance::{Allowance, Demand};
-pub(crate) use self::caller::{Answer, Caller};
+pub(crate) use self::caller::{Answer, Caller, Unparsed};
 pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
 use self::quotas::Quotas;

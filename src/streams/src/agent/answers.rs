@@ -5,9 +5,7 @@ use crate::api::{Advisory, ApiError, ClusterInfo, StepDown, StreamConfig, Stream
 use crate::cluster::{Cluster, Findings, Survey, placement};
 use crate::interface::Usage;
 use crate::links::Ping;
-use crate::server::local::Local;
-use crate::server::report::consumer_infos;
-use crate::server::tasks::Tasks;
+use crate::tasks::{Local, consumer_infos, Tasks};
 use crate::services::Account;
 use crate::stream::refuse_if;
 

@@ -15,9 +15,7 @@ use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profi
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
 use crate::links::Address;
-use crate::server::groups::Groups;
-use crate::server::local::Local;
-use crate::server::worker::Driver;
+use crate::tasks::{Groups, Local, Driver};
 use crate::services::Account;
 
 /// Most streams that one pulse offers.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
-use super::tasks::Tasks;
+use super::table::Tasks;
 use crate::api::SECOND;
 use crate::files::{self, Directory};
 use crate::group::{Group, LogFile, Memory, SharedGroup, TICK};
@@ -67,7 +67,7 @@ impl Slot {
 
 /// All groups of a member, by the tasks of their replicas.
 #[derive(Default)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     slots: BTreeMap<TaskId, Slot>,
     tasks: BTreeMap<u64, TaskId>,
     /// The groups that may have output.
@@ -82,11 +82,11 @@ pub(super) struct Groups {
 
 impl Groups {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         id: u64,
         task: TaskId,
@@ -112,35 +112,35 @@ impl Groups {
     }
 
     /// Forgets the group with this id, whose replica has ended.
-    pub(super) fn remove(&mut self, id: u64) {
+    pub(crate) fn remove(&mut self, id: u64) {
         if let Some(task) = self.tasks.remove(&id) {
             self.slots.remove(&task);
         }
     }
 
-    pub(super) fn get(&self, id: u64) -> Option<Ref<'_, Group>> {
+    pub(crate) fn get(&self, id: u64) -> Option<Ref<'_, Group>> {
         Some(self.find(id)?.1.borrow())
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
         self.slots.values().map(|it| it.group.borrow())
     }
 
-    pub(super) fn find(&self, id: u64) -> Option<(TaskId, &SharedGroup)> {
+    pub(crate) fn find(&self, id: u64) -> Option<(TaskId, &SharedGroup)> {
         self.tasks
             .get(&id)
             .map(|task| (*task, &self.slots[task].group))
     }
 
     /// Changes the group with this id, if the member has it.
-    pub(super) fn change(&mut self, id: u64, change: impl FnOnce(&mut Group)) {
+    pub(crate) fn change(&mut self, id: u64, change: impl FnOnce(&mut Group)) {
         if let Some((task, group)) = self.find(id) {
             change(&mut group.borrow_mut());
             self.touched.insert(task);
         }
     }
 
-    pub(super) fn change_all(&mut self, change: impl Fn(&mut Group)) {
+    pub(crate) fn change_all(&mut self, change: impl Fn(&mut Group)) {
         self.slots
             .values()
             .for_each(|it| change(&mut it.group.borrow_mut()));
@@ -149,7 +149,7 @@ impl Groups {
 
     /// Notes that the group of a task may have output, if that task has one.
     #[inline]
-    pub(super) fn touch(&mut self, task: TaskId) {
+    pub(crate) fn touch(&mut self, task: TaskId) {
         if self.slots.contains_key(&task) {
             self.touched.insert(task);
         }
@@ -158,7 +158,7 @@ impl Groups {
     /// Ticks if that is due, carries out the output of the groups, and wakes the replicas that have
     /// news. Returns the time of the next tick.
     #[inline(never)]
-    pub(super) fn run(
+    pub(crate) fn run(
         &mut self,
         services: &Services,
         tasks: &mut Tasks,

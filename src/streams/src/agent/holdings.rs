@@ -12,8 +12,7 @@ use crate::cluster::{Cluster, Entry, Holding, Progress};
 use crate::files::Directory;
 use crate::interface::Nanos;
 use crate::runtime::TaskId;
-use crate::server::groups::Groups;
-use crate::server::local::Local;
+use crate::tasks::{Groups, Local};
 use crate::services::Account;
 
 /// Time after a change of its entry for which a stream is looked at in each step, and not only at

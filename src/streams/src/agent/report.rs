@@ -7,10 +7,10 @@ use crate::api::short_hash;
 use crate::cluster::{Entry, Founding, Progress, Stage};
 use crate::group::group_name;
 use crate::interface::{ClusterReport, StreamReport};
-use crate::server::groups::Groups;
+use crate::tasks::Groups;
 
 impl Agent {
-    pub(in crate::server) fn report(&self, groups: &Groups) -> ClusterReport {
+    pub(crate) fn report(&self, groups: &Groups) -> ClusterReport {
         let cluster = &self.cluster;
         let view = cluster.roster().view().cloned().unwrap_or_default();
         let group = self.seat.describe(groups);
@@ -158,7 +158,7 @@ impl Agent {
     }
 
     /// Adds the group of a stream to its report.
-    pub(in crate::server) fn describe(
+    pub(crate) fn describe(
         &self,
         account: &str,
         groups: &Groups,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::answers;
 use crate::api::ApiError;
 use crate::cluster::{Cluster, Entry, Stage};
-use crate::server::local::Local;
+use crate::tasks::Local;
 use crate::services::RemoteBytes;
 
 /// Ticks without a leader after which requests get an error. An election takes fewer.

@@ -18,9 +18,7 @@ use crate::interface::{Disk, Mutant, Nanos};
 use crate::replica::Conversion;
 use crate::restore::{Order, Restore};
 use crate::runtime::{Job, TaskId};
-use crate::server::groups::Groups;
-use crate::server::local::{LOADING_MAX, Local};
-use crate::server::worker::Driver;
+use crate::tasks::{Groups, LOADING_MAX, Local, Driver};
 use crate::services::{Account, Caller, Listed, StreamName};
 use crate::stream::Command;
 

@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
-use super::Accounts;
+use crate::services::Accounts;
 use super::groups::Groups;
-use super::tasks::Tasks;
+use super::table::Tasks;
 use super::worker::{Driver, Worker};
 use crate::api::StreamConfig;
 use crate::files::{self, Directory, StreamDefinition, Trust};
@@ -20,23 +20,23 @@ use crate::stream::Stream;
 
 /// Most streams that are loaded at the same time. This bounds the memory for the indexes of their
 /// segments.
-pub(super) const LOADING_MAX: usize = 32;
+pub(crate) const LOADING_MAX: usize = 32;
 
 /// The streams of this server.
-pub(super) struct Local<'a> {
-    pub(super) services: &'a Rc<Services>,
-    pub(super) accounts: &'a Accounts,
-    pub(super) tasks: &'a mut Tasks,
-    pub(super) groups: &'a mut Groups,
+pub(crate) struct Local<'a> {
+    pub(crate) services: &'a Rc<Services>,
+    pub(crate) accounts: &'a Accounts,
+    pub(crate) tasks: &'a mut Tasks,
+    pub(crate) groups: &'a mut Groups,
 }
 
 impl Local<'_> {
-    pub(super) fn account(&self, name: &str) -> Rc<Account> {
+    pub(crate) fn account(&self, name: &str) -> Rc<Account> {
         self.accounts.find_or_add(name, self.services)
     }
 
     /// Starts the task of a stream that reads no files by itself. `prepare` may return its driver.
-    pub(super) fn spawn(
+    pub(crate) fn spawn(
         &mut self,
         account: Rc<Account>,
         definition: StreamDefinition,
@@ -54,7 +54,7 @@ impl Local<'_> {
 
     /// Starts the group and the task of a replica. A founder creates the stream unless it has
     /// files.
-    pub(super) fn spawn_replica(
+    pub(crate) fn spawn_replica(
         &mut self,
         account: Rc<Account>,
         definition: StreamDefinition,
@@ -85,7 +85,7 @@ impl Local<'_> {
 
     /// Starts the task of a stored stream. If its journal is unreadable, it has the `expected`
     /// definition, or else the names in its directory.
-    pub(super) fn load(
+    pub(crate) fn load(
         &mut self,
         directory: Directory,
         expected: Option<StreamDefinition>,

@@ -26,15 +26,13 @@ use self::holdings::Holdings;
 use self::reception::Reception;
 use self::seat::Seat;
 use self::watch::Watch;
-use super::deferred::Unparsed;
-use super::groups::Groups;
-use super::local::Local;
+use crate::services::{Unparsed, Account, Caller, Parcel};
+use crate::tasks::{Groups, Local};
 use crate::api::{ApiError, MILLISECOND, Request, StepDown};
 use crate::cluster::{Cluster, Courier, Inventory, Message, Registrar};
 use crate::group::TICK;
 use crate::interface::{Frame, Member, Nanos, Output, RouteCommand, RouteView};
 use crate::links::Ping;
-use crate::services::{Account, Caller, Parcel};
 use crate::stream::Command;
 
 /// Ticks between two complete reports to the other members.
@@ -44,7 +42,7 @@ const REPORT_TICKS: u64 = 10;
 const HURRY_PERIOD: Nanos = 5 * MILLISECOND;
 
 /// The part of a server that belongs to its cluster.
-pub(super) struct Agent {
+pub(crate) struct Agent {
     cluster: Rc<Cluster>,
     seat: Seat,
     holdings: Holdings,
@@ -63,7 +61,7 @@ pub(super) struct Agent {
 }
 
 impl Agent {
-    pub(super) fn new(inventory: io::Result<Inventory>, local: &mut Local) -> Self {
+    pub(crate) fn new(inventory: io::Result<Inventory>, local: &mut Local) -> Self {
         let cluster = Rc::new(Cluster::new(local.services.clone()));
         let directories = inventory.iter().flat_map(|it| it.directories.clone());
         Self {
@@ -82,28 +80,28 @@ impl Agent {
         }
     }
 
-    pub(super) fn set_view(&mut self, view: RouteView) {
+    pub(crate) fn set_view(&mut self, view: RouteView) {
         self.cluster.roster_mut().set_view(view);
         self.report_in = 0;
         self.has_news = true;
     }
 
-    pub(super) fn note_reload(&mut self) {
+    pub(crate) fn note_reload(&mut self) {
         self.seat.note_reload();
     }
 
     /// See [`Seat::admits`].
-    pub(super) fn admits(&self, member: &Member, group: u64) -> bool {
+    pub(crate) fn admits(&self, member: &Member, group: u64) -> bool {
         self.seat.admits(member, group)
     }
 
-    pub(super) fn leave(&mut self) {
+    pub(crate) fn leave(&mut self) {
         self.seat.leave();
         self.has_news = true;
     }
 
     /// Returns a request if this member must answer it now.
-    pub(super) fn sort_request(
+    pub(crate) fn sort_request(
         &mut self,
         account: &Rc<Account>,
         request: Unparsed,
@@ -114,18 +112,18 @@ impl Agent {
     }
 
     /// Returns the requests that have waited, and that this member must answer now.
-    pub(super) fn take_due_requests(&mut self, groups: &Groups) -> Vec<(Rc<Account>, Unparsed)> {
+    pub(crate) fn take_due_requests(&mut self, groups: &Groups) -> Vec<(Rc<Account>, Unparsed)> {
         self.reception
             .take_due((&self.holdings, &self.watch, groups))
     }
 
     /// Passes a request to the registrar.
-    pub(super) fn register(&mut self, account: &Rc<Account>, caller: Caller, request: Request) {
+    pub(crate) fn register(&mut self, account: &Rc<Account>, caller: Caller, request: Request) {
         self.registrar.push(&self.cluster, account, caller, request);
         self.has_news = true;
     }
 
-    pub(super) fn step_down(
+    pub(crate) fn step_down(
         &self,
         account: &Account,
         request: &StepDown,
@@ -134,12 +132,12 @@ impl Agent {
         answers::step_down(&self.cluster, self.seat.id(), account, request, local)
     }
 
-    pub(super) fn send_parcel(&mut self, parcel: Parcel) {
+    pub(crate) fn send_parcel(&mut self, parcel: Parcel) {
         self.courier.send(&self.cluster, parcel);
     }
 
     /// Handles a frame that belongs to no group. One that is not understood is ignored.
-    pub(super) fn receive(&mut self, Frame { member, bytes, .. }: Frame, local: &mut Local) {
+    pub(crate) fn receive(&mut self, Frame { member, bytes, .. }: Frame, local: &mut Local) {
         let cluster = &self.cluster;
         self.has_news = true;
         match Message::decode(&bytes) {
@@ -178,7 +176,7 @@ impl Agent {
     }
 
     /// Does what is due after the tasks have run, and returns the time of the next call.
-    pub(super) fn run(&mut self, local: &mut Local, output: &mut Output) -> Nanos {
+    pub(crate) fn run(&mut self, local: &mut Local, output: &mut Output) -> Nanos {
         let cluster = self.cluster.clone();
         let now = cluster.now();
         self.define_changed(local);

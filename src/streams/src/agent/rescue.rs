@@ -19,8 +19,7 @@ use crate::files::{self, CATALOGUE_ACCOUNT, Directory};
 use crate::group::Dismissal;
 use crate::interface::{Disk, Member};
 use crate::runtime::Job;
-use crate::server::groups::Groups;
-use crate::server::local::Local;
+use crate::tasks::{Groups, Local};
 
 /// Ticks before a request is followed, in which a lost member may still connect.
 const REQUEST_TICKS: u32 = 30;

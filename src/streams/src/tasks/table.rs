@@ -5,7 +5,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::worker::{Driver, Turn, Worker};
-use crate::consumer::Board;
+use crate::services::{Account, Listed};
+use crate::api::ConsumerInfo;
+use crate::consumer::{Board, stored_info};
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
 use crate::stream::{Command, Mailbox, Stream};
@@ -43,7 +45,7 @@ struct Task {
 
 /// The tasks of all streams.
 #[derive(Default)]
-pub(super) struct Tasks {
+pub(crate) struct Tasks {
     tasks: IdMap<TaskId, Task>,
     schedule: Schedule<TaskId>,
     backlog: usize,
@@ -59,7 +61,7 @@ pub(super) struct Tasks {
 
 impl Tasks {
     /// Adds a task with its first work.
-    pub(super) fn spawn(&mut self, id: TaskId, start: impl FnOnce(Rc<Mailbox>) -> Turn) {
+    pub(crate) fn spawn(&mut self, id: TaskId, start: impl FnOnce(Rc<Mailbox>) -> Turn) {
         let mailbox = Rc::new(Mailbox::new(id));
         let turn = Some(start(mailbox.clone()));
         self.tasks.insert(
@@ -80,17 +82,17 @@ impl Tasks {
         self.wake(id);
     }
 
-    pub(super) fn mark_replica(&mut self, id: TaskId) {
+    pub(crate) fn mark_replica(&mut self, id: TaskId) {
         self.tasks.entry(id).and_modify(|it| it.is_replica = true);
     }
 
     /// Returns the replicas that were polled since the last call.
-    pub(super) fn take_polled_replicas(&mut self) -> impl Iterator<Item = TaskId> {
+    pub(crate) fn take_polled_replicas(&mut self) -> impl Iterator<Item = TaskId> {
         self.polled_replicas.drain(..)
     }
 
     /// Sets whether a replica is stalled. Returns whether that begins now.
-    pub(super) fn set_stalled(&mut self, id: TaskId, is_stalled: bool) -> bool {
+    pub(crate) fn set_stalled(&mut self, id: TaskId, is_stalled: bool) -> bool {
         self.tasks
             .get_mut(&id)
             .is_some_and(|it| !std::mem::replace(&mut it.is_stalled, is_stalled) && is_stalled)
@@ -98,41 +100,41 @@ impl Tasks {
 
     /// Lets a driver have the next turn of a stream. In the middle of a turn, the driver is
     /// dropped.
-    pub(super) fn offer(&mut self, id: TaskId, driver: Driver) {
+    pub(crate) fn offer(&mut self, id: TaskId, driver: Driver) {
         if let Some(worker) = self.woken(id).and_then(|it| it.worker.as_mut()) {
             worker.offer(driver);
         }
     }
 
-    pub(super) fn contains(&self, id: TaskId) -> bool {
+    pub(crate) fn contains(&self, id: TaskId) -> bool {
         self.tasks.contains_key(&id)
     }
 
-    pub(super) fn ids(&self) -> Vec<TaskId> {
+    pub(crate) fn ids(&self) -> Vec<TaskId> {
         self.tasks.keys().copied().collect()
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.tasks.len()
     }
 
     /// Returns a stream unless it is in the middle of a turn.
-    pub(super) fn stream(&self, id: TaskId) -> Option<&Stream> {
+    pub(crate) fn stream(&self, id: TaskId) -> Option<&Stream> {
         self.tasks.get(&id)?.worker.as_ref().map(Worker::stream)
     }
 
     /// Returns the consumers of a stream, also in the middle of a turn.
-    pub(super) fn board(&self, id: TaskId) -> Option<&Board> {
+    pub(crate) fn board(&self, id: TaskId) -> Option<&Board> {
         self.tasks.get(&id)?.board.as_ref()
     }
 
     /// Returns whether no input waits for any stream.
-    pub(super) fn have_taken_input(&self) -> bool {
+    pub(crate) fn have_taken_input(&self) -> bool {
         self.tasks.values().all(|task| task.mailbox.is_empty())
     }
 
     /// Returns whether all streams have handled their input and sent their answers.
-    pub(super) fn are_quiet(&self) -> bool {
+    pub(crate) fn are_quiet(&self) -> bool {
         self.tasks.values().all(|task| {
             task.mailbox.is_empty()
                 && task
@@ -149,7 +151,7 @@ impl Tasks {
         Some(task)
     }
 
-    pub(super) fn wake(&mut self, id: TaskId) {
+    pub(crate) fn wake(&mut self, id: TaskId) {
         self.woken(id);
     }
 
@@ -158,7 +160,7 @@ impl Tasks {
     /// `pausable` is the link of the input if that link can be paused. `is_overflow` tells that a
     /// paused link had to be read, which leaves no room in a stream that lags.
     #[inline]
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &mut self,
         id: TaskId,
         pausable: Option<LinkId>,
@@ -180,24 +182,24 @@ impl Tasks {
         Some((&task.mailbox, task.mailbox.backlog() <= limit))
     }
 
-    pub(super) fn send(&mut self, id: TaskId, command: Command) {
+    pub(crate) fn send(&mut self, id: TaskId, command: Command) {
         if let Some(task) = self.woken(id) {
             task.mailbox.push(command);
         }
     }
 
-    pub(super) fn send_to_all(&mut self, command: impl Fn() -> Command) {
+    pub(crate) fn send_to_all(&mut self, command: impl Fn() -> Command) {
         for id in self.ids() {
             self.send(id, command());
         }
     }
 
-    pub(super) fn is_watching(&self) -> bool {
+    pub(crate) fn is_watching(&self) -> bool {
         !self.watching.is_empty()
     }
 
     /// Lets the consumers ask for their subscribers. Returns the number of questions.
-    pub(super) fn check_interest(&mut self) -> usize {
+    pub(crate) fn check_interest(&mut self) -> usize {
         let ids = std::mem::take(&mut self.watching);
         self.checks += 1;
         ids.iter().for_each(|id| self.tell_of_check(*id));
@@ -223,12 +225,12 @@ impl Tasks {
     }
 
     /// Returns whether [`links_to_pause`](Self::links_to_pause) can find any.
-    pub(super) fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         !self.loaded.is_empty()
     }
 
     /// Returns the links of the streams that are behind.
-    pub(super) fn links_to_pause(&self) -> BTreeSet<LinkId> {
+    pub(crate) fn links_to_pause(&self) -> BTreeSet<LinkId> {
         let tasks = self.loaded.iter().filter_map(|id| self.tasks.get(id));
         tasks
             .filter(|task| task.backlog > self.backlog_max() && !task.is_stalled)
@@ -236,19 +238,19 @@ impl Tasks {
             .collect()
     }
 
-    pub(super) fn next_timer(&self) -> Nanos {
+    pub(crate) fn next_timer(&self) -> Nanos {
         self.schedule.next_timer()
     }
 
     /// Returns the streams that are between two turns.
-    pub(super) fn streams(&self) -> impl Iterator<Item = &Stream> {
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &Stream> {
         self.tasks
             .values()
             .filter_map(|task| task.worker.as_ref().map(Worker::stream))
     }
 
     /// Polls each task that has work once. Returns the streams that have ended, with their input.
-    pub(super) fn run(&mut self, runtime: &Runtime) -> Vec<(Worker, Rc<Mailbox>)> {
+    pub(crate) fn run(&mut self, runtime: &Runtime) -> Vec<(Worker, Rc<Mailbox>)> {
         while let Some(id) = self.schedule.pop_due(runtime.now()) {
             if let Some(task) = self.tasks.get_mut(&id) {
                 self.schedule.fire(id, &mut task.place);
@@ -329,3 +331,45 @@ fn set(tasks: &mut BTreeSet<TaskId>, id: TaskId, is_member: bool) {
         tasks.remove(&id)
     };
 }
+
+/// Returns the state of up to `most` consumers from the name `first` on, unless their stream is
+/// loading, or is a follower in the middle of a turn.
+pub(crate) fn consumer_infos(
+    tasks: &Tasks,
+    account: &Account,
+    listed: &Listed,
+    first: &str,
+    most: usize,
+) -> Option<Vec<ConsumerInfo>> {
+    let name = &listed.config.name;
+    let now = account.runtime().time_of_day();
+    let cluster = account.cluster_info(name);
+    let is_replica = listed.summary.borrow().group.is_some();
+    let mut infos: Vec<_> = match tasks.stream(listed.task) {
+        Some(idle) if is_replica && !idle.replicator().leads() => {
+            let stored = idle
+                .replicator()
+                .ledger()
+                .journal()
+                .consumers
+                .range(first.to_owned()..);
+            stored
+                .take(most)
+                .filter_map(|it| stored_info(it.1, name, now))
+                .collect()
+        }
+        Some(idle) => idle
+            .consumer_table()
+            .visible_from(first)
+            .take(most)
+            .map(|it| it.info(name, now))
+            .collect(),
+        None if is_replica && listed.summary.borrow().revision == 0 => return None,
+        None => tasks.board(listed.task)?.infos(name, first, most, now),
+    };
+    infos
+        .iter_mut()
+        .for_each(|it| it.cluster.clone_from(&cluster));
+    Some(infos)
+}
+

@@ -9,9 +9,8 @@ use super::watch::Watch;
 use crate::api::{ApiError, Request, SECOND, subjects};
 use crate::cluster::{Cluster, Stage};
 use crate::interface::Nanos;
-use crate::server::deferred::Unparsed;
-use crate::server::groups::Groups;
-use crate::services::Account;
+use crate::services::{Unparsed, Account};
+use crate::tasks::Groups;
 
 /// Longest wait of a request for its account, or for a stream that is about to serve here.
 const WAIT_MAX: Nanos = 2 * SECOND;

@@ -11,7 +11,7 @@ use crate::services::Caller;
 use crate::stream::{Failure, Stream};
 
 /// Writes the directory of a new stream, and answers the request for it.
-pub(super) async fn create(stream: &mut Stream, caller: Caller) {
+pub(crate) async fn create(stream: &mut Stream, caller: Caller) {
     let created = catch_panic(pin!(try_to_create(stream))).await;
     let answer = match created {
         Ok(Ok(info)) => caller.success(&info),

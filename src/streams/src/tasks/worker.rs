@@ -9,10 +9,10 @@ use crate::restore::Restore;
 use crate::stream::Stream;
 
 /// Future of one turn. It owns its worker, and returns it at the end.
-pub(super) type Turn = Pin<Box<dyn Future<Output = Option<Worker>>>>;
+pub(crate) type Turn = Pin<Box<dyn Future<Output = Option<Worker>>>>;
 
 /// The part that decides when a stream has its turn.
-pub(super) enum Driver {
+pub(crate) enum Driver {
     Restore(Box<Restore>),
     Replica(Box<Replica>),
     Catalogue(Box<Keeper>),
@@ -20,29 +20,29 @@ pub(super) enum Driver {
 }
 
 /// A stream, and its driver if it has one.
-pub(super) struct Worker {
+pub(crate) struct Worker {
     stream: Box<Stream>,
     driver: Option<Driver>,
 }
 
 impl Worker {
-    pub(super) fn new(stream: Box<Stream>, driver: Option<Driver>) -> Self {
+    pub(crate) fn new(stream: Box<Stream>, driver: Option<Driver>) -> Self {
         Self { stream, driver }
     }
 
     #[inline]
-    pub(super) fn stream(&self) -> &Stream {
+    pub(crate) fn stream(&self) -> &Stream {
         &self.stream
     }
 
     /// Lets a driver have the next turn, unless there is one.
-    pub(super) fn offer(&mut self, driver: Driver) {
+    pub(crate) fn offer(&mut self, driver: Driver) {
         self.driver.get_or_insert(driver);
     }
 
     /// Returns when the worker needs a turn without new input.
     #[inline]
-    pub(super) fn next_timer(&self) -> Nanos {
+    pub(crate) fn next_timer(&self) -> Nanos {
         match &self.driver {
             None => self.stream.next_timer(),
             Some(Driver::Restore(restore)) => restore.timer(),
@@ -53,7 +53,7 @@ impl Worker {
     }
 
     #[inline]
-    pub(super) fn turn(self) -> Turn {
+    pub(crate) fn turn(self) -> Turn {
         let mut stream = self.stream;
         match self.driver {
             // With the allocation first, the kilobytes of the future are not copied into it.
