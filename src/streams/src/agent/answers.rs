@@ -5,9 +5,9 @@ use crate::api::{Advisory, ApiError, ClusterInfo, StepDown, StreamConfig, Stream
 use crate::cluster::{Cluster, Findings, Survey, placement};
 use crate::interface::Usage;
 use crate::links::Ping;
-use crate::tasks::{Local, consumer_infos, Tasks};
 use crate::services::Account;
 use crate::stream::refuse_if;
+use crate::tasks::{Local, Tasks, consumer_infos};
 
 /// Returns the answer to a survey, and the PINGs that it must wait for.
 pub(super) fn survey(

@@ -18,9 +18,9 @@ use crate::interface::{Disk, Mutant, Nanos};
 use crate::replica::Conversion;
 use crate::restore::{Order, Restore};
 use crate::runtime::{Job, TaskId};
-use crate::tasks::{Groups, LOADING_MAX, Local, Driver};
 use crate::services::{Account, Caller, Listed, StreamName};
 use crate::stream::Command;
+use crate::tasks::{Driver, Groups, LOADING_MAX, Local};
 
 /// Time before a failed step is repeated.
 const RETRY_DELAY: Nanos = 2 * SECOND;
@@ -99,6 +99,21 @@ impl Held {
                 .get(self.entry.id)
                 .map_or(self.entry.stage == Stage::Live, |it| it.reign() != 0)
         })
+    }
+
+    /// Returns whether a replica still has the role that the others were `told`, and awaits
+    /// nothing.
+    pub(super) fn is_steady(&self, told: &Holding, groups: &Groups) -> bool {
+        !self.entry.is_moving
+            && groups
+                .get(self.entry.id)
+                .is_some_and(|group| match &told.progress {
+                    Progress::Serving(revision) => {
+                        *revision == self.entry.revision && group.reign() != 0
+                    }
+                    Progress::Following(leader) => group.heard_leader() == Some(leader),
+                    _ => false,
+                })
     }
 
     fn is_filled(&self) -> bool {

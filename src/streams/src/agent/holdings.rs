@@ -12,12 +12,15 @@ use crate::cluster::{Cluster, Entry, Holding, Progress};
 use crate::files::Directory;
 use crate::interface::Nanos;
 use crate::runtime::TaskId;
-use crate::tasks::{Groups, Local};
 use crate::services::Account;
+use crate::tasks::{Groups, Local};
 
 /// Time after a change of its entry for which a stream is looked at in each step, and not only at
 /// ticks.
 const BUSY_TIME: Nanos = SECOND;
+
+/// Ticks between two looks at a stream that is steady.
+const LOOK_TICKS: u64 = 5;
 
 /// All streams of this member, by their ids.
 pub(super) struct Holdings {
@@ -29,6 +32,7 @@ pub(super) struct Holdings {
     /// The streams that a client may wait for, each with the end of its [`BUSY_TIME`].
     busy: BTreeMap<u64, Nanos>,
     loading: Rc<Cell<usize>>,
+    ticks: u64,
 }
 
 impl Holdings {
@@ -39,6 +43,7 @@ impl Holdings {
             strays: directories.map(|it| (it.id(), it)).collect(),
             busy: BTreeMap::new(),
             loading: Rc::default(),
+            ticks: 0,
         }
     }
 
@@ -113,7 +118,8 @@ impl Holdings {
             .collect()
     }
 
-    /// Lets the busy streams take their next steps, and at a tick all. Returns those with news.
+    /// Lets the busy streams take their next steps, and at a tick also the others. Returns those
+    /// with news.
     pub(super) fn run(
         &mut self,
         seat: &Seat,
@@ -121,7 +127,16 @@ impl Holdings {
         local: &mut Local,
     ) -> Vec<Holding> {
         let ids: Vec<u64> = if is_tick {
-            self.held.keys().copied().collect()
+            self.ticks += 1;
+            self.held
+                .iter()
+                .filter(|(id, (held, told))| {
+                    *id % LOOK_TICKS == self.ticks % LOOK_TICKS
+                        || self.busy.contains_key(id)
+                        || !held.is_steady(told, local.groups)
+                })
+                .map(|it| *it.0)
+                .collect()
         } else {
             self.busy.keys().copied().collect()
         };

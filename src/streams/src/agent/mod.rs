@@ -26,14 +26,14 @@ use self::holdings::Holdings;
 use self::reception::Reception;
 use self::seat::Seat;
 use self::watch::Watch;
-use crate::services::{Unparsed, Account, Caller, Parcel};
-use crate::tasks::{Groups, Local};
 use crate::api::{ApiError, MILLISECOND, Request, StepDown};
 use crate::cluster::{Cluster, Courier, Inventory, Message, Registrar};
 use crate::group::TICK;
 use crate::interface::{Frame, Member, Nanos, Output, RouteCommand, RouteView};
 use crate::links::Ping;
+use crate::services::{Account, Caller, Parcel, Unparsed};
 use crate::stream::Command;
+use crate::tasks::{Groups, Local};
 
 /// Ticks between two complete reports to the other members.
 const REPORT_TICKS: u64 = 10;

@@ -9,17 +9,31 @@ use super::watch::Watch;
 use crate::api::{ApiError, Request, SECOND, subjects};
 use crate::cluster::{Cluster, Stage};
 use crate::interface::Nanos;
-use crate::services::{Unparsed, Account};
+use crate::services::{Account, Caller, Unparsed};
 use crate::tasks::Groups;
 
-/// Longest wait of a request for its account, or for a stream that is about to serve here.
-const WAIT_MAX: Nanos = 2 * SECOND;
+/// Longest wait for the resolver.
+const ACCOUNT_WAIT: Nanos = 2 * SECOND;
+
+/// Longest wait of a request. It spans an election.
+const WAIT_MAX: Nanos = 5 * SECOND;
 
 /// Bytes of the waiting requests of an account from which further ones are dropped.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// The calls that may wait for a new leader. They change nothing, so a late copy does no harm.
-const READS: [&[u8]; 3] = [b"STREAM.INFO.", b"CONSUMER.INFO.", b"STREAM.MSG.GET."];
+/// Returns whether a request may wait for a new leader, because a second execution does no harm. An
+/// ordered consumer that its client has given up ends by itself.
+fn is_repeatable(caller: &Caller) -> bool {
+    let is_call = |start: &str| caller.call().starts_with(start.as_bytes());
+    let has = |field: &str| memchr::memmem::find(&caller.body, field.as_bytes()).is_some();
+    ["STREAM.INFO.", "CONSUMER.INFO.", "STREAM.MSG.GET."]
+        .into_iter()
+        .any(is_call)
+        || (is_call("CONSUMER.CREATE.")
+            && has(r#""mem_storage":true"#)
+            && has(r#""ack_policy":"none""#)
+            && !has("durable_name"))
+}
 
 /// What the decision depends on, apart from the cluster.
 type Facts<'a> = (&'a Holdings, &'a Watch, &'a Groups);
@@ -66,7 +80,7 @@ impl Reception {
             && account.name() != options.system_account
             && options.cluster.as_ref().is_some_and(|it| it.has_resolver)
             && now
-                < WAIT_MAX
+                < ACCOUNT_WAIT
                     + *self
                         .asked_at
                         .entry(account.name().to_owned())
@@ -83,10 +97,11 @@ impl Reception {
     fn judge(
         &mut self,
         account: &Account,
-        call: &[u8],
+        caller: &Caller,
         (holdings, watch, groups): Facts,
     ) -> Verdict {
         let cluster = self.cluster.clone();
+        let call = caller.call();
         if subjects::is_for_operators(call)
             && account.name() != cluster.services().options().system_account
         {
@@ -97,12 +112,16 @@ impl Reception {
         let existing = entry
             .as_deref()
             .filter(|it| matches!(it.stage, Stage::Growing | Stage::Live));
-        let will_serve = entry.as_ref().is_some_and(|it| {
+        let may_serve_soon = entry.as_ref().is_some_and(|it| {
             it.stage <= Stage::Live
                 && groups
                     .get(it.id)
                     .map_or(it.holders[0] == *cluster.own(), |it| {
-                        it.is_leader() && !it.is_stepping_down()
+                        if it.is_leader() {
+                            !it.is_stepping_down()
+                        } else {
+                            existing.is_some_and(|it| cluster.roster().server(it).is_none())
+                        }
                     })
         });
         let own = match existing {
@@ -116,7 +135,7 @@ impl Reception {
             Some(verdict) => verdict,
             None => match watch.refusal(&cluster, existing) {
                 Some(error) => Verdict::Refuse(error),
-                None if will_serve && READS.iter().any(|it| call.starts_with(it)) => Verdict::Wait,
+                None if may_serve_soon && is_repeatable(caller) => Verdict::Wait,
                 None => Verdict::Ignore,
             },
         }
@@ -139,7 +158,7 @@ impl Reception {
         (mut caller, level): Unparsed,
         facts: Facts,
     ) -> Option<Unparsed> {
-        match self.judge(account, caller.call(), facts) {
+        match self.judge(account, &caller, facts) {
             verdict @ (Verdict::Stream | Verdict::Catalogue) => {
                 caller.is_for_catalogue = matches!(verdict, Verdict::Catalogue);
                 return Some((caller, level));

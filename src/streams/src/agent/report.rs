@@ -158,12 +158,7 @@ impl Agent {
     }
 
     /// Adds the group of a stream to its report.
-    pub(crate) fn describe(
-        &self,
-        account: &str,
-        groups: &Groups,
-        stream: &mut StreamReport,
-    ) {
+    pub(crate) fn describe(&self, account: &str, groups: &Groups, stream: &mut StreamReport) {
         if let Some(entry) = self.cluster.catalogue().find(account, &stream.name) {
             stream.group = group_name(entry.id);
             stream.is_follower = self.holdings.serving_task(entry.id, groups).is_none();

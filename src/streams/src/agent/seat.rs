@@ -15,8 +15,8 @@ use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profi
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
 use crate::links::Address;
-use crate::tasks::{Groups, Local, Driver};
 use crate::services::Account;
+use crate::tasks::{Driver, Groups, Local};
 
 /// Most streams that one pulse offers.
 const OFFERS_MAX: usize = 64;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::answers;
 use crate::api::ApiError;
 use crate::cluster::{Cluster, Entry, Stage};
-use crate::tasks::Local;
 use crate::services::RemoteBytes;
+use crate::tasks::Local;
 
 /// Ticks without a leader after which requests get an error. An election takes fewer.
 const LEADERLESS_TICKS: u32 = 50;

@@ -63,6 +63,8 @@ pub(crate) struct Gate {
     in_flight: Option<(u64, Held)>,
     /// The output that waits for the next commit.
     next: Held,
+    /// What tells clients of a lost leadership, until the next leader can serve them.
+    farewells: Option<Box<Held>>,
     /// Changes of subscriptions that the answers of the API wait for.
     pings: Vec<Ping>,
 }
@@ -98,6 +100,7 @@ impl Gate {
             ready: Vec::new(),
             in_flight: None,
             next: Held::default(),
+            farewells: None,
             pings: Vec::new(),
         }
     }
@@ -119,6 +122,28 @@ impl Gate {
     /// Causes a round in a stream without links, by output that goes nowhere.
     pub(crate) fn demand_round(&mut self) {
         self.next.events.extend_from_slice(b"PONG\r\n");
+    }
+
+    /// Keeps the output so far for [`send_farewells`](Self::send_farewells), although no round will
+    /// follow.
+    pub(crate) fn keep_as_farewells(&mut self) {
+        if !self.next.is_empty() {
+            self.farewells
+                .get_or_insert_default()
+                .append(std::mem::take(&mut self.next));
+        }
+    }
+
+    pub(crate) fn has_farewells(&self) -> bool {
+        self.farewells.is_some()
+    }
+
+    /// Sends all output of a stream that has resigned.
+    pub(crate) fn send_farewells(&mut self) {
+        self.keep_as_farewells();
+        if let Some(held) = self.farewells.take() {
+            self.release(*held);
+        }
     }
 
     /// Returns whether the stream is in a group.

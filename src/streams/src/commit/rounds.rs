@@ -27,11 +27,6 @@ impl Committer {
         self.journal = JournalEnd::default();
     }
 
-    /// Sends the output since [`resign`](Self::resign), which only tells of the lost leadership.
-    pub(crate) fn send_farewells(&mut self) {
-        self.gate.flush(false);
-    }
-
     /// Accepts or refuses further messages. Requests that free space go on in any case.
     pub(crate) fn set_room(&mut self, has_room: bool) {
         if self.health.is_writing() {

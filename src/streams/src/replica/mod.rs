@@ -151,6 +151,9 @@ impl Replica {
             self.forget(State::Failed, stream);
             self.timer = 0;
         }
+        self.timer = self
+            .timer
+            .min(self.threshold.say_farewell(stream, &self.home));
     }
 
     /// Tells the group how far the contents have come.
@@ -300,6 +303,7 @@ impl Replica {
             self.catch_up = None;
             // The stream counts its bytes by itself.
             self.listing.set_used(0);
+            stream.gate().send_farewells();
             stream.lead();
             self.timer = 0;
         }
@@ -450,11 +454,12 @@ fn check_reign(stream: &mut Stream) -> Result<(), Setback> {
 fn drop_input(stream: &mut Stream) -> bool {
     let mut items = stream.mailbox().take();
     stream.mailbox().set_taken(0);
-    if items
-        .drain()
-        .any(|it| matches!(it, Item::Command(it) if matches!(*it, Command::Stop)))
-    {
-        stream.end();
+    for item in items.drain() {
+        match item {
+            Item::Command(it) if matches!(*it, Command::Stop) => stream.end(),
+            Item::Command(it) if matches!(*it, Command::Drain) => stream.gate().send_farewells(),
+            _ => {}
+        }
     }
     !stream.has_ended()
 }

@@ -5,8 +5,10 @@
 //! election.
 
 use super::home::Home;
-use crate::interface::Mutant;
+use crate::api::SECOND;
+use crate::interface::{Mutant, Nanos};
 use crate::links::Ping;
+use crate::runtime::NEVER;
 use crate::stream::Stream;
 
 /// How far a leader has come with these waits in one term.
@@ -18,6 +20,9 @@ pub(super) struct Threshold {
     entry: Option<Ping>,
     /// The PING behind the last message of a reign.
     exit: Option<Ping>,
+    /// The last reign that this replica knew when its own ended, and the latest time for its
+    /// farewells.
+    farewell: Option<(u64, Nanos)>,
 }
 
 impl Threshold {
@@ -46,6 +51,28 @@ impl Threshold {
             links.wake_on_room();
         }
         has_passed || home.runtime().has_mutant(Mutant::LateRequestRepeated)
+    }
+
+    /// Ends the pulls of a past reign as soon as the next one has begun, because clients pull again
+    /// at once. Returns the time of the next call.
+    pub(super) fn say_farewell(&mut self, stream: &mut Stream, home: &Home) -> Nanos {
+        let reign = stream.replicator().ledger().lineage().revision().reign;
+        let has_successor = self.fence.is_some() && !home.group.borrow().is_closed();
+        if stream.gate().has_farewells() && has_successor {
+            let (own, deadline) = self.farewell.get_or_insert((0, home.now() + SECOND));
+            // The contents are loaded again first.
+            if *own == 0 {
+                *own = reign;
+            }
+            if *own == reign && home.now() < *deadline {
+                return *deadline;
+            }
+        }
+        self.farewell = None;
+        if stream.gate().has_farewells() {
+            stream.gate().send_farewells();
+        }
+        NEVER
     }
 
     /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.

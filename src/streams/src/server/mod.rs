@@ -11,12 +11,11 @@ mod start;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::agent::Agent;
 use self::deferred::Deferred;
-use crate::tasks::{Groups, Local, Tasks};
 use self::input::Refusals;
 use self::scanner::Scanner;
 use self::start::Start;
+use crate::agent::Agent;
 use crate::api::{MILLISECOND, SECOND, subjects};
 use crate::files::{self, RESERVE_BYTES};
 use crate::group::Group;
@@ -27,6 +26,7 @@ use crate::links::Address;
 use crate::runtime::{IdMap, Job, NEVER};
 use crate::services::{Account, Accounts, Services};
 use crate::stream::{Command, Item};
+use crate::tasks::{Groups, Local, Tasks};
 
 /// Shortest time between two checks of all consumers for their subscribers.
 const INTEREST_PERIOD: Nanos = 5 * MILLISECOND;

@@ -3,12 +3,12 @@
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
-use crate::tasks::Driver;
 use crate::api::StreamConfig;
 use crate::files::Directory;
 use crate::group::group_of;
 use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, RouteEvent, Rule};
 use crate::stream::Stream;
+use crate::tasks::Driver;
 
 impl Streams {
     pub(super) fn handle_group_input(&mut self, input: GroupInput) {

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::{Streams, Tasks};
 use crate::api::{ConsumerInfo, SequenceInfo, SourceInfo, Storage};
-use crate::tasks::consumer_infos;
 use crate::interface::{
     AccountReport, ConsumerPosition, ConsumerReport, OriginReport, Report, ReportPlace,
     ReportRequest, StreamFaults, StreamReport,
 };
 use crate::services::{Account, Listed};
+use crate::tasks::consumer_infos;
 
 impl Streams {
     /// Returns the state for monitoring. The totals cost a look at each stream, and

@@ -6,8 +6,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Streams;
-use crate::services::{Unparsed, Account, Caller};
-use crate::tasks::{Driver, Worker};
 use crate::api::PublishHeaders;
 use crate::api::{
     self, ApiError, LIST_PAGE, ListRequest, Page, Request, Storage, StreamCall, StreamConfig,
@@ -17,7 +15,9 @@ use crate::interface::{Phase, Usage};
 use crate::links::protocol::{Message, nats_field};
 use crate::restore::Restore;
 use crate::runtime::TaskId;
+use crate::services::{Account, Caller, Unparsed};
 use crate::stream::{Command, Stream};
+use crate::tasks::{Driver, Worker};
 
 /// Length up to which the body of a request or an answer does not count as work.
 const SMALL_BODY_BYTES: usize = 4096;

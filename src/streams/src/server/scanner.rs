@@ -7,7 +7,6 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::tasks::Tasks;
 use crate::api::{MILLISECOND, SECOND};
 use crate::files::Probe;
 use crate::format::Runs;
@@ -15,6 +14,7 @@ use crate::interface::Nanos;
 use crate::runtime::{Job, Runtime, TaskId};
 use crate::store::Store;
 use crate::stream::{Command, Stream};
+use crate::tasks::Tasks;
 
 /// Time from the start of the server to the first pass.
 const FIRST_PAUSE: Nanos = 600 * SECOND;

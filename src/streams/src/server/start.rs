@@ -8,7 +8,6 @@ use gnatsd_core::quote::Printable;
 
 use super::Streams;
 use crate::agent::Agent;
-use crate::tasks::LOADING_MAX;
 use crate::api::{SECOND, StreamConfig};
 use crate::cluster;
 use crate::files::{self, Directory, RESERVE_BYTES, Trust};
@@ -17,6 +16,7 @@ use crate::interface::{Disk, Mutant, Nanos, Phase, Usage};
 use crate::runtime::Job;
 use crate::services::Services;
 use crate::stream::Command;
+use crate::tasks::LOADING_MAX;
 
 /// Time between two log lines about the progress.
 const PROGRESS_PERIOD: Nanos = 5 * SECOND;

@@ -570,11 +570,11 @@ impl Account {
 pub(crate) struct Accounts(Rc<RefCell<BTreeMap<String, Rc<Account>>>>);
 
 impl Accounts {
-pub(crate) fn find(&self, name: &str) -> Option<Rc<Account>> {
+    pub(crate) fn find(&self, name: &str) -> Option<Rc<Account>> {
         self.0.borrow().get(name).cloned()
     }
 
-pub(crate) fn find_or_add(&self, name: &str, services: &Rc<Services>) -> Rc<Account> {
+    pub(crate) fn find_or_add(&self, name: &str, services: &Rc<Services>) -> Rc<Account> {
         self.0
             .borrow_mut()
             .entry(name.to_owned())
@@ -582,8 +582,7 @@ pub(crate) fn find_or_add(&self, name: &str, services: &Rc<Services>) -> Rc<Acco
             .clone()
     }
 
-pub(crate) fn all(&self) -> Vec<Rc<Account>> {
+    pub(crate) fn all(&self) -> Vec<Rc<Account>> {
         self.0.borrow().values().cloned().collect()
     }
 }
-

@@ -723,7 +723,7 @@ impl ConsumerCalls<'_> {
         self.committer.resign();
         let (consumers, _, mut context) = self.parts();
         consumers.resign(&dropped, &mut context);
-        self.committer.send_farewells();
+        self.committer.gate().keep_as_farewells();
     }
 
     /// See [`Consumers::close`].

@@ -808,7 +808,7 @@ impl Stream {
             self.consumers().resign();
         }
         self.end();
-        self.committer.send_farewells();
+        self.committer.gate().send_farewells();
     }
 
     /// Ends the subscriptions of a leader that steps down. No message follows the PONG.

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
-use crate::services::Accounts;
 use super::groups::Groups;
 use super::table::Tasks;
 use super::worker::{Driver, Worker};
@@ -15,6 +14,7 @@ use crate::files::{self, Directory, StreamDefinition, Trust};
 use crate::group::SharedGroup;
 use crate::replica::Replica;
 use crate::runtime::{TaskId, catch_panic};
+use crate::services::Accounts;
 use crate::services::{Account, Services};
 use crate::stream::Stream;
 

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::worker::{Driver, Turn, Worker};
-use crate::services::{Account, Listed};
 use crate::api::ConsumerInfo;
 use crate::consumer::{Board, stored_info};
 use crate::interface::{LinkId, Nanos};
 use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
+use crate::services::{Account, Listed};
 use crate::stream::{Command, Mailbox, Stream};
 
 /// [Backlog](Mailbox::backlog) of a stream, in bytes, from which the link for its messages is
@@ -372,4 +372,3 @@ pub(crate) fn consumer_infos(
         .for_each(|it| it.cluster.clone_from(&cluster));
     Some(infos)
 }
-

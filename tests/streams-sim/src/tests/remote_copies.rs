@@ -19,7 +19,8 @@ impl Server {
     fn start_source(&mut self, to: &str, start: u64) -> Inbox {
         assert_eq!(self.code(request(to, start)), 0);
         let inbox = self.subscribe(to);
-        // A subscription right after another change is seen only by the second check of the interest.
+        // A subscription right after another change is seen only by the second check of the
+        // interest.
         self.advance(MILLISECOND);
         inbox
     }
