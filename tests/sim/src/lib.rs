@@ -60,9 +60,11 @@ mod tests;
 mod users;
 mod world;
 
+pub use cluster::{Damage, Hosts};
 pub use coverage::Coverage;
 pub use run::{Event, Failure, Summary, run, run_each_step, run_many};
 pub use search::Search;
+pub use shared::MemberEvent;
 pub use shares::Shares;
 pub use world::{Moment, Options, Tally};
 

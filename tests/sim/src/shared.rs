@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::engine::held::Suspended;
-use gnatsd_core::engine::{EngineConfig, Move, Mutant, NewConnection};
+use gnatsd_core::engine::{Address, EngineConfig, Move, Mutant, NewConnection};
 use gnatsd_core::leaf::HubDial;
+use gnatsd_core::link::members::{RouteCommand, RouteEvent};
+use gnatsd_core::link::{LinkCommand, LinkEvent};
 use gnatsd_core::meter::take_steps;
 use gnatsd_core::port::PortKind;
 use gnatsd_core::route::{DialId, Task};
@@ -47,6 +49,28 @@ pub(crate) enum Control {
     Stop,
     /// The shard must exit its event loop immediately.
     Exit,
+    /// Work for the streams of a member.
+    Member(MemberControl),
+}
+
+/// Control message that only the shards of a member get.
+#[derive(Debug)]
+pub(crate) enum MemberControl {
+    Links(Vec<LinkCommand>),
+    Routes(Vec<RouteCommand>),
+    FindInboxes(Vec<(u64, Address)>),
+    Inboxes(Vec<(u64, Option<Address>)>),
+}
+
+/// Output of the shards of a member.
+#[derive(Debug)]
+pub enum MemberEvent {
+    /// A hand-over of the links, with the version of the interest.
+    Links(Vec<LinkEvent>, u64),
+    /// An event of the shard for routes.
+    Route(RouteEvent),
+    /// A line of the log.
+    Log(String),
 }
 
 /// Point at which a simulated shard is suspended.
@@ -141,6 +165,7 @@ pub(crate) struct Shared {
     pub(crate) sockets: Sockets,
     pub(crate) memory: Accounts,
     pub(crate) routes: RouteState,
+    pub(crate) member_events: Vec<MemberEvent>,
     pub(crate) moves: Moves,
     pub(crate) control: Vec<VecDeque<Control>>,
     pub(crate) sleep: Vec<Sleep>,
@@ -189,6 +214,7 @@ impl Shared {
             sockets: Sockets::new(shards, rng),
             memory: Accounts::new(shards, capacity[1]),
             routes: RouteState::default(),
+            member_events: Vec::new(),
             moves: Moves::none(shards),
             control: (0..shards).map(|_| VecDeque::new()).collect(),
             sleep: (0..shards).map(|_| Sleep::default()).collect(),

@@ -23,7 +23,7 @@ pub(crate) fn name_for(kind: ConnKind, is_temporary: bool) -> Option<&'static st
 }
 
 /// Start of the name of a user without permissions. The name of its account follows.
-const IN_ACCOUNT: &str = "in-";
+pub(crate) const IN_ACCOUNT: &str = "in-";
 
 /// Returns the name of the user of an account.
 pub(crate) fn name_in(account: &str) -> String {

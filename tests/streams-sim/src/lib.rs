@@ -6,7 +6,8 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   tests > history, sample > cluster, model > client > server > broker > router > message
+//!   tests > history, sample > cluster, members, model > client > server > broker >
+//!   router > message
 //! ```
 #![forbid(unsafe_code)]
 
@@ -14,6 +15,7 @@ mod broker;
 mod client;
 mod cluster;
 mod history;
+mod members;
 mod message;
 mod model;
 mod router;
@@ -23,7 +25,9 @@ mod server;
 mod tests;
 
 pub use client::time_text;
-pub use history::{GROUP_MUTANTS, MUTANTS, Shape, Summary, Tally, run, run_many, unreached_rules};
+pub use history::{
+    CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, Tally, run, run_many, unreached_rules,
+};
 pub use message::{Delivery, Message, text_of};
 pub use router::Inbox;
 pub use server::{MILLISECOND, SECOND, Server, Settings};

@@ -5,15 +5,16 @@ use std::time::Instant;
 
 use gnatsd_streams::interface::Mutant;
 use gnatsd_streams_sim::{
-    GROUP_MUTANTS, MUTANTS, Shape, Summary, run_many, sample, unreached_rules,
+    CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, run_many, sample, unreached_rules,
 };
 
 const USAGE: &str = "\
-usage: gnatsd-streams-sim [--group] [--seeds N] [--from N] [--failures N] [--mutant NAME]
-       gnatsd-streams-sim [--group] --seed N [--mutant NAME] [--trace]
+usage: gnatsd-streams-sim [--group|--cluster] [--seeds N] [--from N] [--failures N] [--mutant NAME]
+       gnatsd-streams-sim [--group|--cluster] --seed N [--mutant NAME] [--trace]
        gnatsd-streams-sim --write-store DIRECTORY
 
   --group        simulate the replicas of a stream, and not a single server
+  --cluster      simulate whole members with their engines and routes
   --seeds N      number of histories (1000)
   --from N       the first seed (1)
   --failures N   stop after this many failed histories (1)
@@ -69,11 +70,12 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--failures" => args.failures_max = number(value()?)?,
             "--seed" => (args.from, args.seeds) = (number(value()?)?, 1),
             "--group" => args.shape = Shape::Group,
+            "--cluster" => args.shape = Shape::Cluster,
             "--trace" => args.is_traced = true,
             "--write-store" => args.store = Some(value()?),
             "--mutant" => {
                 let name = value()?;
-                let all = [&MUTANTS[..], &GROUP_MUTANTS].concat();
+                let all = [&MUTANTS[..], &GROUP_MUTANTS, &CLUSTER_MUTANTS].concat();
                 let mutant = all.iter().copied().find(|it| format!("{it:?}") == name);
                 args.mutant = Some(mutant.ok_or(format!("{name} is none of {all:?}"))?);
             }

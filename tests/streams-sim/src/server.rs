@@ -79,24 +79,79 @@ impl Default for Settings {
 }
 
 /// What a kill destroys.
-struct Process {
-    streams: Streams,
-    input: Vec<Input>,
-    commands: VecDeque<LinkCommand>,
-    jobs: Vec<DiskJob>,
+pub(crate) struct Process {
+    pub(crate) streams: Streams,
+    pub(crate) input: Vec<Input>,
+    pub(crate) commands: VecDeque<LinkCommand>,
+    pub(crate) jobs: Vec<DiskJob>,
     /// Jobs that a test holds back.
     held_jobs: Vec<DiskJob>,
-    results: Vec<DiskResult>,
+    pub(crate) results: Vec<DiskResult>,
     /// Whether the last step has started the last of the `jobs`.
     is_last_job_new: bool,
     /// Result whose output has been sent. It is the whole input of the next step.
     answered: Option<DiskResult>,
-    wake_at: Option<Nanos>,
+    pub(crate) wake_at: Option<Nanos>,
 }
 
 impl Process {
+    pub(crate) fn new(
+        disk: &Arc<SimulatedDisk>,
+        settings: &Settings,
+        random: &mut Random,
+        now: Nanos,
+    ) -> Self {
+        let setup = Setup {
+            disk: disk.clone(),
+            seed: [(); 4].map(|()| random.number()),
+            server_name: settings.name.clone(),
+            size_divisor: settings.size_divisor,
+            mutant: settings.mutant,
+        };
+        Self {
+            streams: Streams::new(setup, settings.options.clone()),
+            input: Vec::new(),
+            commands: VecDeque::new(),
+            jobs: Vec::new(),
+            held_jobs: Vec::new(),
+            results: Vec::new(),
+            is_last_job_new: false,
+            answered: None,
+            wake_at: Some(now),
+        }
+    }
+
+    pub(crate) fn has_input(&self) -> bool {
+        self.answered.is_some() || !self.input.is_empty()
+    }
+
+    /// Runs a step of the streams, and returns its commands for the routes.
+    pub(crate) fn step(&mut self, now: Nanos) -> Vec<RouteCommand> {
+        let mut output = Output::default();
+        let input = match self.answered.take() {
+            Some(result) => &mut vec![Input::Disk(result)],
+            None => &mut self.input,
+        };
+        self.streams.step(now, input, &mut output);
+        self.commands.extend(output.links);
+        self.is_last_job_new = !output.jobs.is_empty();
+        self.jobs.extend(output.jobs);
+        self.wake_at = output.wake_at;
+        output.routes
+    }
+
+    /// Lets each waiting job do a random number of its operations.
+    pub(crate) fn kill(self, disk: &SimulatedDisk, random: &mut Random) {
+        for job in self.jobs {
+            disk.revive();
+            disk.plan(Fault::Kill, random.below(6));
+            job.run(disk);
+        }
+        disk.revive();
+    }
+
     /// Runs the job at `index`, and sends its output if the rules allow that.
-    fn run_job(&mut self, index: usize, disk: &dyn Disk) {
+    pub(crate) fn run_job(&mut self, index: usize, disk: &dyn Disk) {
         let is_new = std::mem::take(&mut self.is_last_job_new) && index + 1 == self.jobs.len();
         let mut result = self.jobs.swap_remove(index).run(disk);
         match is_new.then(|| result.take_output()).flatten() {
@@ -266,24 +321,12 @@ impl Server {
         assert!(!self.is_alive(), "the server runs already");
         self.note(format_args!("start"));
         self.now -= std::mem::take(&mut self.clock_lead);
-        let setup = Setup {
-            disk: self.disk.clone(),
-            seed: [(); 4].map(|()| self.random.number()),
-            server_name: self.settings.name.clone(),
-            size_divisor: self.settings.size_divisor,
-            mutant: self.settings.mutant,
-        };
-        self.process = Some(Process {
-            streams: Streams::new(setup, self.settings.options.clone()),
-            input: Vec::new(),
-            commands: VecDeque::new(),
-            jobs: Vec::new(),
-            held_jobs: Vec::new(),
-            results: Vec::new(),
-            is_last_job_new: false,
-            answered: None,
-            wake_at: Some(self.now),
-        });
+        self.process = Some(Process::new(
+            &self.disk,
+            &self.settings,
+            &mut self.random,
+            self.now,
+        ));
         self.await_phase(Phase::Running);
     }
 
@@ -309,12 +352,7 @@ impl Server {
             return;
         };
         self.note(format_args!("the process ends"));
-        for job in process.jobs {
-            self.disk.revive();
-            self.disk.plan(Fault::Kill, self.random.below(6));
-            job.run(&*self.disk);
-        }
-        self.disk.revive();
+        process.kill(&self.disk, &mut self.random);
         self.broker.drop_links();
     }
 
@@ -419,10 +457,7 @@ impl Server {
         let is_due = process.wake_at.is_some_and(|time| time <= self.now);
         let has_links = process.streams.phase() < Phase::Stopping;
         let turns = [
-            (
-                Turn::Step,
-                is_due || process.answered.is_some() || !process.input.is_empty(),
-            ),
+            (Turn::Step, is_due || process.has_input()),
             (Turn::Commands, has_links && !process.commands.is_empty()),
             (Turn::ServeLink, self.broker.ready_links().next().is_some()),
             (Turn::HandOver, has_links && self.broker.is_hand_over_due()),
@@ -457,24 +492,15 @@ impl Server {
         match turn {
             Turn::Step => {
                 self.now += STEP_TIME;
-                let mut output = Output::default();
-                let input = match process.answered.take() {
-                    Some(result) => &mut vec![Input::Disk(result)],
-                    None => &mut process.input,
-                };
-                process.streams.step(self.now, input, &mut output);
+                let routes = process.step(self.now);
                 if self.settings.checks_invariants {
                     process.streams.check_invariants();
                 }
-                process.commands.extend(output.links);
-                process.is_last_job_new = !output.jobs.is_empty();
-                process.jobs.extend(output.jobs);
                 self.frames
-                    .extend(output.routes.into_iter().filter_map(|it| match it {
+                    .extend(routes.into_iter().filter_map(|it| match it {
                         RouteCommand::Send(frame) => Some(frame),
                         _ => None,
                     }));
-                process.wake_at = output.wake_at;
             }
             Turn::Commands => process
                 .commands

@@ -1,5 +1,7 @@
 //! Applies the planned events to a simulated cluster.
 
+use gnatsd_core::engine::EngineConfig;
+
 use super::Cluster;
 use super::plan::{Damage, Event, HostId, RouteEntry, Severity};
 use super::process::Process;
@@ -27,7 +29,7 @@ impl Cluster<'_> {
             self.routes_fail_from = self.routes_fail_from.min(self.history.now());
         }
         match event {
-            Event::Start { host, moves } => self.start(host, moves),
+            Event::Start { host, moves } => self.start(host, moves, |_| {}),
             Event::Crash { host, is_silent } => self.crash(host, is_silent),
             Event::UpdateNames(host) => {
                 let address = self.running[host].map(|_| self.names.addresses[host]);
@@ -54,7 +56,12 @@ impl Cluster<'_> {
         }
     }
 
-    fn start(&mut self, host: HostId, moves: bool) {
+    pub(super) fn start(
+        &mut self,
+        host: HostId,
+        moves: bool,
+        configure: impl FnOnce(&mut EngineConfig),
+    ) {
         if moves {
             self.names.move_host(host, &mut self.rng);
             for link in &mut self.network.links {
@@ -66,6 +73,7 @@ impl Cluster<'_> {
         self.network.is_off[host] = false;
         let address = self.names.addresses[host];
         let mut server = Process::new(&self.plan, host, address, &self.options, &mut self.rng);
+        configure(&mut server.base_config);
         server.start(&self.plan, &mut self.rng, self.stacks);
         let (process, id) = (self.processes.len(), &server.server_id);
         self.trace(format_args!(
@@ -75,7 +83,7 @@ impl Cluster<'_> {
         self.processes.push(server);
     }
 
-    fn crash(&mut self, host: HostId, is_silent: bool) {
+    pub(super) fn crash(&mut self, host: HostId, is_silent: bool) {
         let Some(process) = self.running[host].take() else {
             return;
         };
@@ -94,7 +102,7 @@ impl Cluster<'_> {
         self.findings.extend(ended.err());
     }
 
-    fn break_link(&mut self, host: HostId, damage: Damage) {
+    pub(super) fn break_link(&mut self, host: HostId, damage: Damage) {
         let links = self.network.links.iter_mut().filter(|link| {
             let [a, b] = &link.ends;
             (a.host == host) != (b.host == host) && link.is_intact()

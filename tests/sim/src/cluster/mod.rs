@@ -11,6 +11,7 @@
 //!            interest:     checks what the servers of a tree know of each other
 //!            liveness:     checks that routes stay open and come back
 //!            stage:        lends the servers to a simulation with other clients
+//!            hosts:        lends them to the simulator of streams
 //!            slow_line:    sends bursts over a slow line, on a stage
 //! ```
 //!
@@ -21,6 +22,7 @@
 mod clients;
 mod dials;
 mod events;
+mod hosts;
 mod interest;
 mod liveness;
 mod names;
@@ -51,8 +53,10 @@ use crate::schedule::{Actor, Schedule};
 use crate::shared::{Pause, START, print_trace};
 use crate::world::{Options, Tally};
 use dials::Attempt;
+pub use hosts::Hosts;
 use names::Names;
 use network::Network;
+pub use plan::Damage;
 use plan::{Event, HOSTS_MAX, Plan, SHARDS_MAX};
 use process::{Process, ProcessId};
 use rests::Rest;

@@ -26,6 +26,8 @@ pub(super) struct End {
     is_mute: bool,
     /// Time at which the waiting data of this end arrives. `None` if there is none.
     arrives_at: Option<Time>,
+    /// Time before which no data of this end arrives.
+    pub(super) held_until: Time,
 }
 
 impl End {
@@ -42,7 +44,18 @@ impl End {
             shared: Rc::clone(shared),
             is_mute: false,
             arrives_at: None,
+            held_until: Time::ZERO,
         }
+    }
+
+    /// Returns whether the server has registered this connection as a route.
+    pub(super) fn is_route(&self) -> bool {
+        self.shared
+            .borrow()
+            .routes
+            .registered
+            .iter()
+            .any(|it| it.0 == self.socket)
     }
 
     fn socket(&self) -> Ref<'_, Socket> {
@@ -179,6 +192,11 @@ impl Network {
         *blocked_until = until.max(*blocked_until);
     }
 
+    /// Ends all partitions.
+    pub(super) fn unblock(&mut self) {
+        self.blocked_until = [[Time::ZERO; HOSTS_MAX]; HOSTS_MAX];
+    }
+
     pub(super) fn add_link(&mut self, ends: [End; 2]) {
         self.links.retain(|link| !link.is_over());
         self.links_total += 1;
@@ -254,7 +272,10 @@ impl Network {
                 let link = &self.links[at];
                 let arrives_at = self.next_transfer(link, from, now).map(|_| {
                     let latency = self.latency(link.ends[0].host, link.ends[1].host);
-                    link.ends[from].arrives_at.unwrap_or(now + latency)
+                    link.ends[from]
+                        .arrives_at
+                        .unwrap_or(now + latency)
+                        .max(link.ends[from].held_until)
                 });
                 self.links[at].ends[from].arrives_at = arrives_at;
                 if arrives_at.is_some_and(|time| time <= now) {

@@ -62,7 +62,7 @@ pub(super) enum Severity {
 
 /// Fault of one connection between two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Damage {
+pub enum Damage {
     /// Both servers see a reset.
     Reset,
     /// One server sees a reset. The other one gets a reset when it writes.

@@ -12,7 +12,7 @@ use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{ClusterConfig, EngineConfig, PortRules, Setup, Timeouts};
 use gnatsd_core::leaf::LeafConfig;
 use gnatsd_core::port::PortKind;
-use gnatsd_core::proto::route::RouteInfo;
+use gnatsd_core::proto::route::{ChannelOffer, RouteInfo};
 use gnatsd_core::route::{Address, MeshConfig, RouteUrl};
 use gnatsd_core::time::Time;
 
@@ -136,6 +136,11 @@ impl Process {
             route_pool_size: 3,
             cluster_dynamic: !options.has_cluster_name,
             bilingual: true,
+            channels: self
+                .base_config
+                .info
+                .jetstream
+                .then(|| ChannelOffer::new("")),
             via: true,
             imports: true,
             ..RouteInfo::default()

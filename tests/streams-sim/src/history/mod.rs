@@ -3,6 +3,7 @@
 mod answers;
 mod audit;
 mod batches;
+mod cluster;
 mod dead_letters;
 mod faults;
 mod group;
@@ -18,6 +19,7 @@ use std::thread;
 
 use gnatsd_streams::interface::Mutant;
 
+pub use self::cluster::CLUSTER_MUTANTS;
 pub use self::group::{GROUP_MUTANTS, unreached_rules};
 pub use self::world::Tally;
 use self::world::World;
@@ -56,6 +58,8 @@ pub enum Shape {
     Single,
     /// Several servers with the replicas of one stream.
     Group,
+    /// Whole members with engines, routes and a catalogue.
+    Cluster,
 }
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
@@ -67,7 +71,9 @@ pub fn run(
     tally: &mut Tally,
 ) -> Result<(), String> {
     let history = AssertUnwindSafe(|| {
-        if shape == Shape::Group {
+        if shape == Shape::Cluster {
+            return cluster::run(seed, mutant, is_traced, tally);
+        } else if shape == Shape::Group {
             return group::run(seed, mutant, is_traced, tally);
         }
         batches::run(seed, mutant, is_traced, tally);

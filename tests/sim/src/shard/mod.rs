@@ -3,6 +3,8 @@
 //! The shard is suspended before every step that affects other shards or depends on them. Other
 //! steps can then run in between.
 
+mod member;
+
 use std::cell::{Ref, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -27,6 +29,7 @@ use gnatsd_core::proto::leaf::HubInfo;
 use gnatsd_core::route::{Dial, Lookup, Task};
 use gnatsd_core::time::Time;
 
+use self::member::Member;
 use crate::history::Fault;
 use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
 use crate::{body, users};
@@ -174,6 +177,7 @@ fn run_loop(
     let temporary_user = setup.config.auth.anonymous.clone();
     let is_slow = is_slow(&setup);
     let has_leaves = setup.config.leaves.is_some();
+    let member = Member::new(&setup.config);
     let mut engine = start_engine(setup, mutant, now);
     let mut edge = ShardEdge {
         shard,
@@ -185,6 +189,8 @@ fn run_loop(
         socket_steps: SOCKET_STEPS,
         is_slow,
         reported_interest: has_leaves.then_some([0; 2]),
+        member,
+        has_more_input: false,
     };
     let (mut ready, mut deferred) = (Vec::new(), VecDeque::new());
     loop {
@@ -199,8 +205,15 @@ fn run_loop(
         edge.shared_mut().sockets.take_ready(shard, &mut ready);
         edge.shared_mut().turn_steps[shard] = 0;
         take_steps();
-        let next = engine.turn(&mut edge, &ready, now);
-        edge.end_turn(&mut engine);
+        if let Some(member) = &mut edge.member {
+            member.links.begin_turn(&engine, &mut ready);
+        }
+        let mut next = engine.turn(&mut edge, &ready, now);
+        if edge.member.is_none() {
+            edge.end_turn(&mut engine);
+        } else if edge.hand_over(&mut engine, now) {
+            next = Next::Again;
+        }
         ready.clear();
         match next {
             Next::Again => edge.step(Step::Loop),
@@ -230,6 +243,9 @@ struct ShardEdge<'a> {
     is_slow: bool,
     /// Versions of the interest and of the routes at the last report. `None` outside of a tree.
     reported_interest: Option<[u64; 2]>,
+    member: Option<Member>,
+    /// Whether the last read was from a link whose end follows.
+    has_more_input: bool,
 }
 
 impl ShardEdge<'_> {
@@ -256,6 +272,7 @@ impl ShardEdge<'_> {
     fn apply(&mut self, engine: &mut Engine, control: Control, now: Time) {
         let shard = self.shard;
         match control {
+            Control::Member(control) => self.serve_streams(engine, control, now),
             Control::Move(plan) => engine.begin_moves(&plan),
             Control::Open(socket, opening) => {
                 if self.shared().mutant != Some(Mutant::OldGreeting) {
@@ -385,7 +402,7 @@ impl Lanes for ShardEdge<'_> {
                 "shard {shard}: pushes to {to} in {lane:?}: {what}"
             ));
         }
-        if lane == Lane::Data {
+        if lane == Lane::Data && self.member.is_none() {
             for mark in body::batch_marks(batch) {
                 let visits = &mut shared.visits.entry(mark).or_default()[to];
                 *visits = visits.saturating_add(1);
@@ -448,8 +465,17 @@ impl Edge for ShardEdge<'_> {
         self.is_slow && self.shared().steps.is_multiple_of(5)
     }
 
+    fn has_more_input(&self) -> bool {
+        self.has_more_input
+    }
+
     fn receive(&mut self, key: ConnKey, into: &mut [u8]) -> Received {
         self.step(Step::Receive(key.0));
+        let from_link = self.links_with(key).map(|it| it.receive(key, into));
+        self.has_more_input = matches!(from_link, Some((_, true)));
+        if let Some((received, _)) = from_link {
+            return received;
+        }
         let mut shared = self.shared_mut();
         shared.turn_steps[self.shard] += self.socket_steps;
         let received = shared.sockets.receive(self.shard, key, into);
@@ -466,6 +492,9 @@ impl Edge for ShardEdge<'_> {
 
     fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
         self.step(Step::Send(key.0));
+        if let Some(links) = self.links_with(key) {
+            return links.send(key, slices);
+        }
         let mut shared = self.shared_mut();
         shared.turn_steps[self.shard] += self.socket_steps;
         let sent = shared.sockets.send(self.shard, key, slices);
@@ -526,6 +555,9 @@ impl Edge for ShardEdge<'_> {
     }
 
     fn ended(&mut self, key: ConnKey, reason: CloseReason) {
+        if let Some(links) = self.links_with(key) {
+            links.end(key);
+        }
         let mut shared = self.shared_mut();
         let id = shared.sockets.id(self.shard, key);
         let shard = self.shard;
@@ -585,6 +617,9 @@ impl Edge for ShardEdge<'_> {
     }
 
     fn release(&mut self, key: ConnKey) {
+        if let Some(links) = self.links_with(key) {
+            links.release(key);
+        }
         self.shared_mut().sockets.release(self.shard, key);
     }
 }

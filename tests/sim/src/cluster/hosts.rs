@@ -1,0 +1,255 @@
+//! Servers for a simulation that brings its own streams, clients and faults.
+
+use std::cell::RefMut;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use corosensei::stack::DefaultStack;
+use gnatsd_core::accounts::{Accounts, AccountsSpec};
+use gnatsd_core::engine::{Limits, NewConnection};
+use gnatsd_core::link::LinkCommand;
+use gnatsd_core::link::members::RouteCommand;
+use gnatsd_core::time::Time;
+
+use super::plan::{Damage, Plan, Severity, Topology};
+use super::{Cluster, LONE_STEPS};
+use crate::rng::Rng;
+use crate::schedule::Actor;
+use crate::shared::{Control, MemberControl, MemberEvent, START, Shared};
+use crate::sockets::Socket;
+use crate::users::IN_ACCOUNT;
+use crate::world::Options;
+
+/// The shards of the members `n0`, `n1` and so on, and the network between them. Each lists all
+/// in its `routes`. A fault of a shard is a panic.
+pub struct Hosts<'a> {
+    cluster: Cluster<'a>,
+    accounts: AccountsSpec,
+    /// Time before which nothing can run.
+    idle_until: Time,
+    actors: Vec<Actor>,
+    due: Vec<(usize, usize)>,
+}
+
+impl<'a> Hosts<'a> {
+    /// Creates two to five hosts without servers. `stacks` keeps the call stacks of ended shards.
+    pub fn new(
+        seed: u64,
+        count: usize,
+        accounts: AccountsSpec,
+        stacks: &'a mut Vec<DefaultStack>,
+    ) -> Self {
+        let mut rng = Rng::new(seed);
+        let mut plan = Plan::with_hosts(&mut rng, count);
+        plan.severity = Severity::Severe;
+        plan.ping_interval = Duration::from_secs(5);
+        for host in &mut plan.hosts {
+            host.client_shards = host.client_shards.min(2);
+            host.routes = Topology::FullLists.routes(count);
+            host.has_cluster_name = true;
+        }
+        let mut cluster = Cluster::with_plan(rng, plan, &Options::default(), stacks);
+        cluster.socket_sizes = &[2_000, 70_000];
+        cluster.names.published = cluster.names.addresses.iter().copied().map(Some).collect();
+        Hosts {
+            cluster,
+            accounts,
+            idle_until: START,
+            actors: Vec::new(),
+            due: Vec::new(),
+        }
+    }
+
+    /// Returns the time since the start.
+    pub fn now(&self) -> Duration {
+        self.cluster.now.since(START)
+    }
+
+    /// Returns the cluster for a change that may give it work.
+    fn wake(&mut self) -> &mut Cluster<'a> {
+        self.idle_until = START;
+        &mut self.cluster
+    }
+
+    fn shared(&self, host: usize) -> RefMut<'_, Shared> {
+        let process = self.cluster.running[host].expect("a running server");
+        self.cluster.processes[process].shared.borrow_mut()
+    }
+
+    /// Starts a server.
+    pub fn start(&mut self, host: usize) {
+        let accounts = Accounts::compile(self.accounts.clone(), &Accounts::default());
+        self.wake().start(host, false, |config| {
+            config.accounts = Arc::new(accounts.expect("valid accounts"));
+            config.auth.is_required = true;
+            config.auth.timeout = config.limits.ping_interval;
+            config.info.jetstream = true;
+            config.info.server_name = format!("n{host}");
+            config.limits = Limits {
+                ping_interval: config.limits.ping_interval,
+                ..Limits::default()
+            };
+            config.info.max_payload = config.limits.payload_bytes_max;
+        });
+    }
+
+    /// Ends a server and checks its engines. With `is_silent`, the other hosts are not told.
+    pub fn kill(&mut self, host: usize, is_silent: bool) {
+        self.wake().crash(host, is_silent);
+        self.check();
+    }
+
+    fn check(&self) {
+        assert!(
+            self.cluster.findings.is_empty(),
+            "{:?}",
+            self.cluster.findings
+        );
+    }
+
+    /// Lets no shard of a server run for some time. This replaces an earlier pause.
+    pub fn pause(&mut self, host: usize, time: Duration) {
+        let cluster = self.wake();
+        if let Some(process) = cluster.running[host] {
+            cluster.processes[process]
+                .paused_until
+                .fill(cluster.now + time);
+        }
+    }
+
+    /// Holds back all data from one host to another for some time.
+    pub fn block(&mut self, from: usize, to: usize, time: Duration) {
+        let cluster = self.wake();
+        cluster.network.block(from, to, cluster.now + time);
+    }
+
+    /// Works like [`block`](Self::block) for the present route, but not for its channels.
+    pub fn delay_route(&mut self, from: usize, to: usize, time: Duration) {
+        let cluster = self.wake();
+        for link in &mut cluster.network.links {
+            if link.ends.iter().any(|it| it.host == to) {
+                for end in link
+                    .ends
+                    .iter_mut()
+                    .filter(|it| it.host == from && from != to && it.is_route())
+                {
+                    end.held_until = cluster.now + time;
+                }
+            }
+        }
+    }
+
+    /// Damages a random route or channel of a host.
+    pub fn break_connection(&mut self, host: usize, damage: Damage) {
+        self.wake().break_link(host, damage);
+    }
+
+    /// Ends all blocks.
+    pub fn unblock(&mut self) {
+        self.wake().network.unblock();
+    }
+
+    /// Returns whether each two hosts have a route and two channels that pass data.
+    pub fn is_whole(&self) -> bool {
+        let Cluster {
+            network, plan, now, ..
+        } = &self.cluster;
+        let working = network
+            .links
+            .iter()
+            .filter(|it| it.is_intact() && it.ends.iter().all(|end| end.held_until <= *now));
+        2 * working.count() == 3 * plan.hosts.len() * (plan.hosts.len() - 1)
+    }
+
+    /// Connects a client of an account to a random shard, and returns its socket.
+    pub fn connect(&mut self, host: usize, account: &str) -> usize {
+        let shard = self
+            .cluster
+            .rng
+            .below(self.cluster.plan.client_shards(host));
+        let opening = NewConnection::new(0, Ipv4Addr::LOCALHOST.into(), 1000);
+        let socket = self
+            .shared(host)
+            .open(shard, Socket::new(usize::MAX, usize::MAX), opening);
+        let options = r#""verbose":false,"pedantic":false,"headers":true,"no_responders":true"#;
+        let line = format!("CONNECT {{{options},\"user\":\"{IN_ACCOUNT}{account}\"}}\r\n");
+        self.write(host, socket, line.as_bytes());
+        socket
+    }
+
+    /// Sends bytes of a client.
+    pub fn write(&mut self, host: usize, socket: usize, bytes: &[u8]) {
+        self.wake();
+        self.shared(host).sockets.all[socket].arrived.extend(bytes);
+    }
+
+    /// Appends what a client has received to `into`.
+    pub fn read(&mut self, host: usize, socket: usize, into: &mut Vec<u8>) {
+        let socket = &mut self.shared(host).sockets.all[socket];
+        if !socket.to_client.is_empty() {
+            socket.read(usize::MAX, into);
+        }
+    }
+
+    /// Passes the output of the streams to their shards.
+    pub fn command(&mut self, host: usize, links: Vec<LinkCommand>, routes: Vec<RouteCommand>) {
+        if !links.is_empty() {
+            self.wake();
+            self.shared(host)
+                .send(0, Control::Member(MemberControl::Links(links)));
+        }
+        if !routes.is_empty() {
+            let shard = self.wake().plan.client_shards(host);
+            self.shared(host)
+                .send(shard, Control::Member(MemberControl::Routes(routes)));
+        }
+    }
+
+    /// Removes and returns what the shards of a server have for its streams.
+    pub fn take_events(&mut self, host: usize) -> Vec<MemberEvent> {
+        std::mem::take(&mut self.shared(host).member_events)
+    }
+
+    /// Lets some shards and connections take some steps. Returns `false` if all are idle.
+    pub fn work(&mut self) -> bool {
+        let Hosts {
+            cluster,
+            actors,
+            due,
+            ..
+        } = self;
+        cluster.count_step();
+        if cluster.now < self.idle_until {
+            return false;
+        }
+        cluster.continue_attempts();
+        due.clear();
+        cluster.network.find_due(cluster.now, due);
+        for &(link, from) in &*due {
+            cluster
+                .network
+                .transfer(link, from, cluster.now, &mut cluster.rng);
+        }
+        cluster.find_runnable(actors);
+        if actors.is_empty() && due.is_empty() {
+            self.idle_until = cluster.next_timer().unwrap_or(Time(u64::MAX));
+            return false;
+        }
+        for &actor in &*actors {
+            let steps = if cluster.rng.once_in(4) {
+                cluster.rng.below(cluster.shard_steps_max)
+            } else {
+                LONE_STEPS
+            };
+            cluster.step(actor, steps, &[]);
+        }
+        self.check();
+        true
+    }
+
+    /// Moves the clock to the time `end` since the start, or to earlier work.
+    pub fn sleep(&mut self, end: Duration) {
+        self.cluster.now = self.idle_until.min(START + end).max(self.cluster.now);
+    }
+}

@@ -1,0 +1,236 @@
+//! The faults of a cluster. Each lasts for its own time, or until [`World::mend`].
+
+use gnatsd_sim::Damage;
+use gnatsd_streams::simulated::Fault;
+use serde_json::{Value, json};
+
+use super::record::{Intent, KEPT, PURGED, Verdict};
+use super::world::{Theme, World};
+use crate::members::{Loss, duration};
+use crate::message::Message;
+use crate::server::{MILLISECOND, SECOND};
+
+/// What happens to one member.
+type Action = fn(&mut World, usize);
+/// Whether a history allows an episode.
+type Condition = fn(&World) -> bool;
+
+/// Faults that may hit any member at any step.
+const STRIKES: &[(&str, Action)] = &[
+    ("kills", |it, victim| it.members.kill(victim, false)),
+    ("power failures", |it, victim| it.members.kill(victim, true)),
+    ("quick restarts", |it, victim| {
+        it.members.kill(victim, it.random.chance(50));
+        it.members.start(victim);
+    }),
+    ("power failures of all", |it, _| {
+        it.members
+            .all()
+            .for_each(|member| it.members.kill(member, true));
+        it.mend();
+    }),
+    ("kills at a file operation", |it, victim| {
+        it.members.machines[victim]
+            .disk()
+            .plan(Fault::Kill, it.random.below(30));
+    }),
+    ("pauses", |it, victim| {
+        let time = it.millis(&[300, 1500, 6000]);
+        it.members.pause(victim, time);
+    }),
+    ("pauses of the stream thread", |it, victim| {
+        it.members.machines[victim].paused_until = it.members.now() + it.millis(&[30, 1500, 6000]);
+    }),
+    ("hanging disks", |it, victim| {
+        it.members.machines[victim].disk_busy_until = it.members.now() + it.millis(&[300, 6000]);
+    }),
+    ("partitions", |it, victim| {
+        let time = it.millis(&[700, 5000, 12_000]);
+        it.members.isolate(victim, time);
+    }),
+    ("one-way partitions", |it, victim| {
+        let other = it.any_but(victim);
+        let (from, to) = it.random.pick(&[(victim, other), (other, victim)]);
+        it.members.hosts.block(from, to, duration(12 * SECOND));
+    }),
+    ("broken connections", |it, victim| {
+        let damage = it.random.pick(&[
+            Damage::Reset,
+            Damage::ResetOneEnd,
+            Damage::HalfOpen,
+            Damage::DeadOneWay,
+        ]);
+        it.members.hosts.break_connection(victim, damage);
+    }),
+    ("slow routes", |it, victim| {
+        let other = it.any_but(victim);
+        let time = duration(it.millis(&[200, 900, 4000]));
+        it.members.hosts.delay_route(other, victim, time);
+    }),
+    ("lagging catalogues", |it, victim| {
+        it.members.machines[victim].loss = Loss::Catalogue
+    }),
+    ("leaving members", |it, victim| {
+        it.members.machines[victim].leave()
+    }),
+    ("stepdowns", |it, victim| {
+        let successor = it.any_but(victim);
+        it.ask(victim, step_down(it, successor));
+    }),
+    ("stepdowns of the catalogue", |it, victim| {
+        it.ask(
+            victim,
+            Intent::Other(Message::api("META.LEADER.STEPDOWN", &Value::Null)),
+        );
+    }),
+];
+
+/// Procedures with aimed faults. Each starts in a healthy cluster, and gets the leader of the first
+/// stream.
+const PLOTS: &[(&str, Condition, Action)] = &[
+    (
+        "late requests",
+        |it| it.theme == Theme::Log && it.replicas[0] > 1,
+        late_request,
+    ),
+    (
+        "leaders with old catalogues",
+        |it| it.theme == Theme::Log && it.replicas[0] > 2,
+        old_catalogue,
+    ),
+    (
+        "timed failovers",
+        |it| it.theme == Theme::Log && it.replicas[0] > 2,
+        failover,
+    ),
+    (
+        "emptied disks",
+        |it| it.replicas.iter().all(|it| *it > 2),
+        emptied_disk,
+    ),
+    (
+        "deletions without a holder",
+        |it| it.theme == Theme::Names,
+        absent_holder,
+    ),
+    (
+        "dead letters in doubt",
+        |it| it.theme == Theme::Letters,
+        letters_in_doubt,
+    ),
+];
+
+impl World<'_> {
+    pub(super) fn strike(&mut self, victim: usize) {
+        let (name, action) = self.random.pick(STRIKES);
+        self.count(name);
+        self.members.note(format_args!("the victim is n{victim}"));
+        action(self, victim);
+    }
+
+    pub(super) fn episode(&mut self) {
+        let plots = Vec::from_iter(PLOTS.iter().filter(|it| it.1(self)));
+        if !plots.is_empty() && self.random.chance(25) {
+            let (name, _, action) = self.random.pick(&plots);
+            self.recover();
+            self.count(name);
+            let leader = self.leader(self.first_stream().0);
+            return action(self, leader);
+        }
+        self.burst();
+        let victim = match (self.random.below(3), self.registrar()) {
+            (0, _) => self.leader(self.first_stream().0),
+            (1, Some(registrar)) => registrar,
+            _ => self.any(),
+        };
+        self.strike(victim);
+        self.burst();
+    }
+}
+
+fn step_down(world: &World, successor: usize) -> Intent {
+    let call = format!("STREAM.LEADER.STEPDOWN.{}", world.first_stream().0);
+    Intent::Other(Message::api(
+        &call,
+        &json!({"placement": {"preferred": format!("n{successor}")}}),
+    ))
+}
+
+/// A copy of a purge reaches the next leader after its election.
+fn late_request(world: &mut World, leader: usize) {
+    let successor = world.any_but(leader);
+    let sender = world.any_but(successor);
+    let time = world.millis(&[500, 1500, 2500]);
+    world
+        .members
+        .hosts
+        .delay_route(sender, successor, duration(time));
+    world.request(sender, Intent::Purge);
+    world.request(leader, Intent::Publish(PURGED));
+    world.request(leader, step_down(world, successor));
+    world.members.advance(time);
+}
+
+/// The next leader has an update in its stream, but not in its catalogue.
+fn old_catalogue(world: &mut World, leader: usize) {
+    let successor = world.any_but(leader);
+    world.members.machines[successor].loss = Loss::Catalogue;
+    world.request(leader, Intent::Update("S", "s.*"));
+    world.request(leader, step_down(world, successor));
+    world.members.advance(500 * MILLISECOND);
+    world.request(leader, Intent::Info("S"));
+}
+
+/// A stream must serve again soon after the loss of its leader.
+fn failover(world: &mut World, leader: usize) {
+    match world.random.below(3) {
+        0 => world.members.isolate(leader, 12 * SECOND),
+        kind => world.members.kill(leader, kind == 1),
+    }
+    let is_back = (0..16).any(|_| {
+        let member = world.any_but(leader);
+        let publish = world.ask(member, Intent::Publish(KEPT));
+        world.members.advance(500 * MILLISECOND);
+        world.record(publish).verdict == Verdict::Done
+    });
+    assert!(
+        is_back,
+        "a stream does not serve 8 s after the loss of its leader"
+    );
+}
+
+fn emptied_disk(world: &mut World, leader: usize) {
+    let victim = if world.random.chance(50) {
+        leader
+    } else {
+        world.any()
+    };
+    world.empty_disk(victim);
+    world.traffic(2 * SECOND);
+}
+
+/// Another stream asks for the name or subject of one whose holder misses its deletion.
+fn absent_holder(world: &mut World, holder: usize) {
+    let other = world.any_but(holder);
+    world.members.isolate(holder, 12 * SECOND);
+    let time = world.millis(&[0, 3000, 5000]);
+    world.members.advance(time);
+    world.request(other, Intent::Delete("X"));
+    let name = world.random.pick(&["X", "Y"]);
+    world.request(other, Intent::Create(name, "a"));
+    world.ask(other, Intent::Publish("a"));
+    world.ask(holder, Intent::Publish("a"));
+}
+
+/// The subject of dead letters moves while their sender does not know whether they are stored.
+fn letters_in_doubt(world: &mut World, sender: usize) {
+    world.request(sender, Intent::Publish(KEPT));
+    world.request(sender, Intent::Pull);
+    world.members.machines[sender].loss = Loss::From(world.leader("X"));
+    world.acknowledge();
+    world.members.advance(400 * MILLISECOND);
+    world.members.machines[sender].loss = Loss::None;
+    world.request(sender, Intent::Update("X", "x"));
+    world.members.advance(100 * MILLISECOND);
+    world.request(sender, Intent::Update("Y", "a"));
+}

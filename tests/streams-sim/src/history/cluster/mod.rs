@@ -1,0 +1,81 @@
+//! Random histories of a whole cluster.
+
+mod episodes;
+mod founding;
+mod judge;
+mod record;
+mod traffic;
+mod world;
+
+use gnatsd_core::accounts::{AccountSpec, AccountsSpec};
+use gnatsd_sim::Hosts;
+use gnatsd_streams::interface::Mutant;
+use gnatsd_streams::simulated::Random;
+
+use self::world::{Theme, World};
+use super::world::Tally;
+use crate::members::Members;
+use crate::router::SYSTEM_ACCOUNT;
+use crate::server::{MILLISECOND, Settings};
+
+/// All faults that can be planted between members.
+pub const CLUSTER_MUTANTS: [Mutant; 6] = [
+    Mutant::LateRequestRepeated,
+    Mutant::FoundingByMajority,
+    Mutant::SecondFirstVoter,
+    Mutant::OlderRevisionApplied,
+    Mutant::NameFreedEarly,
+    Mutant::SecondTarget,
+];
+
+pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, tally: &mut Tally) {
+    let mut random = Random::new(seed.rotate_left(40));
+    let mut settings = Settings {
+        seed,
+        mutant,
+        is_traced,
+        size_divisor: 1024,
+        ..Settings::default()
+    };
+    settings.options.accounts.remove("B");
+    let accounts = AccountsSpec {
+        system: Some(SYSTEM_ACCOUNT.into()),
+        cluster: Some("bus".to_owned()),
+        stores_streams: true,
+        ..AccountsSpec::of([AccountSpec {
+            uses_jetstream: true,
+            ..AccountSpec::named("A")
+        }])
+    };
+    let count = if random.chance(80) {
+        3
+    } else {
+        random.pick(&[2, 2, 4, 5])
+    };
+    let theme = random.pick(&[
+        Theme::Log,
+        Theme::Log,
+        Theme::Names,
+        Theme::Names,
+        Theme::Letters,
+    ]);
+    let mut stacks = Vec::new();
+    let hosts = Hosts::new(seed, count, accounts, &mut stacks);
+    let mut world = World::new(
+        Members::new(hosts, count, settings.clone()),
+        theme,
+        random,
+        tally,
+    );
+    world.found(settings);
+    world.begin();
+    for _ in 0..=world.random.below(3) {
+        world.episode();
+        let time = world.random.pick(&[10, 10, 500, 4000]) * MILLISECOND;
+        world.traffic(time);
+        if world.random.chance(50) {
+            world.mend();
+        }
+    }
+    world.finish();
+}

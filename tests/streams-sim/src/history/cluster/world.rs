@@ -1,0 +1,221 @@
+//! The state of a history, and the steps that its parts share.
+
+use gnatsd_streams::interface::Nanos;
+use gnatsd_streams::simulated::Random;
+
+use super::record::{Intent, Record, Verdict};
+use crate::history::world::Tally;
+use crate::members::{Loss, Members};
+use crate::message::Message;
+use crate::server::{MILLISECOND, SECOND};
+
+/// What the clients of a history do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Theme {
+    /// They use the stream `S` with the consumer `C`, and perhaps the mirror `M`.
+    Log,
+    /// They create, update and delete `X` and `Y`, which compete for the subjects `a` and `b`.
+    Names,
+    /// `C` sends each message of `S` as a dead letter to `a`, which moves between `X` and `Y`.
+    Letters,
+}
+
+pub(super) struct World<'a> {
+    pub(super) members: Members<'a>,
+    pub(super) theme: Theme,
+    pub(super) random: Random,
+    pub(super) tally: &'a mut Tally,
+    /// What each call means, and whether it was made without faults.
+    pub(super) intents: Vec<(Intent, bool)>,
+    pub(super) is_calm: bool,
+    /// The number of replicas of `S`, `X`, `Y` and `M`.
+    pub(super) replicas: [usize; 4],
+    pub(super) has_mirror: bool,
+    /// The pulls that may get further messages, each with the number of its handled answers.
+    pub(super) pulls: Vec<(usize, usize)>,
+    /// Id of the catalogue that has served.
+    catalogue: Option<u64>,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn new(
+        members: Members<'a>,
+        theme: Theme,
+        mut random: Random,
+        tally: &'a mut Tally,
+    ) -> Self {
+        let count = members.all().len();
+        let choices: &[usize] = if random.chance(35) {
+            &[3, 3, 4, 5]
+        } else {
+            &[1, 1, 2, 3, 5]
+        };
+        let replicas = [(); 4].map(|()| random.pick(choices).min(count));
+        members.note(format_args!(
+            "{theme:?}, {count} members, replicas {replicas:?}"
+        ));
+        Self {
+            has_mirror: theme == Theme::Log && random.chance(25),
+            members,
+            theme,
+            random,
+            tally,
+            replicas,
+            intents: Vec::new(),
+            is_calm: false,
+            pulls: Vec::new(),
+            catalogue: None,
+        }
+    }
+
+    pub(super) fn count(&mut self, event: &'static str) {
+        self.members.note(format_args!("EVENT: {event}"));
+        *self.tally.entry(event).or_default() += 1;
+    }
+
+    pub(super) fn any(&mut self) -> usize {
+        self.random.index(self.members.all().len())
+    }
+
+    pub(super) fn any_but(&mut self, member: usize) -> usize {
+        let count = self.members.all().len();
+        (member + 1 + self.random.index(count - 1)) % count
+    }
+
+    pub(super) fn millis(&mut self, choices: &[Nanos]) -> Nanos {
+        self.random.pick(choices) * MILLISECOND
+    }
+
+    /// Returns a member that believes that it leads a stream, or else any.
+    pub(super) fn leader(&mut self, stream: &str) -> usize {
+        let leads = |member: &usize| {
+            let report = self
+                .members
+                .report(*member, Some(stream))
+                .unwrap_or_default();
+            report
+                .accounts
+                .iter()
+                .flat_map(|it| &it.streams)
+                .any(|it| !it.is_follower)
+        };
+        self.members.all().find(leads).unwrap_or_else(|| self.any())
+    }
+
+    /// Returns a member that leads the catalogue. Panics if another catalogue has served before.
+    pub(super) fn registrar(&mut self) -> Option<usize> {
+        let mut found = None;
+        for member in self.members.all() {
+            if self
+                .members
+                .report(member, None)
+                .and_then(|it| it.cluster)
+                .is_some_and(|it| it.is_leader)
+            {
+                let id = self.members.machines[member].cluster;
+                assert_eq!(
+                    *self.catalogue.get_or_insert(id),
+                    id,
+                    "a second catalogue serves"
+                );
+                found = Some(member);
+            }
+        }
+        found
+    }
+
+    pub(super) fn message(&self, intent: &Intent) -> Message {
+        intent.message(self.intents.len(), self.replicas)
+    }
+
+    /// Sends a request through a member, and returns its number.
+    pub(super) fn ask(&mut self, member: usize, intent: Intent) -> usize {
+        let number = self.members.ask(member, self.message(&intent));
+        self.pulls
+            .extend((intent == Intent::Pull).then_some((number, 0)));
+        self.intents.push((intent, self.is_calm));
+        number
+    }
+
+    pub(super) fn record(&self, number: usize) -> Record<'_> {
+        Record::new(number, &self.intents[number], &self.members.calls[number])
+    }
+
+    /// Waits for the first answer to a request. Returns whether that is a success.
+    pub(super) fn await_answer(&mut self, number: usize) -> bool {
+        let time = if self.is_calm { 12 * SECOND } else { SECOND };
+        self.members
+            .run_until(time, |it| !it.calls[number].answers.is_empty());
+        self.record(number).verdict == Verdict::Done
+    }
+
+    pub(super) fn request(&mut self, member: usize, intent: Intent) -> bool {
+        let number = self.ask(member, intent);
+        self.await_answer(number)
+    }
+
+    /// Sends a request through any member. Panics unless it succeeds.
+    pub(super) fn demand(&mut self, intent: Intent) {
+        let member = self.any();
+        assert!(
+            self.request(member, intent),
+            "a request fails without a fault: {}",
+            self.record(self.intents.len() - 1)
+        );
+    }
+
+    /// Ends the faults.
+    pub(super) fn mend(&mut self) {
+        self.members.note(format_args!("the faults end"));
+        self.registrar();
+        self.members.hosts.unblock();
+        for member in self.members.all() {
+            let machine = &mut self.members.machines[member];
+            machine.loss = Loss::None;
+            machine.disk_busy_until = 0;
+            machine.disk().revive();
+            if machine.is_leaving {
+                self.members.kill(member, false);
+            }
+            self.members.pause(member, 0);
+            self.members.start(member);
+        }
+    }
+
+    fn is_healthy(&self, member: usize) -> bool {
+        let report = self.members.report(member, None).unwrap_or_default();
+        report.failed_streams + report.lost_messages == 0
+            && report.is_subscribed
+            && report.cluster.is_some_and(|it| {
+                it.founding.or(it.catalogue).is_none()
+                    && it.handovers == 0
+                    && it.conflicts.len() + it.strays.len() == 0
+                    && it.leaderless.count + it.behind.count + it.degraded.count == 0
+            })
+    }
+
+    /// Ends the faults, and waits until all members have reported no fault twice.
+    pub(super) fn recover(&mut self) {
+        self.mend();
+        let mut was_well = false;
+        for _ in 0..200 {
+            self.members.advance(300 * MILLISECOND);
+            let is_well = self.members.hosts.is_whole()
+                && self.members.all().all(|it| self.is_healthy(it))
+                && self.registrar().is_some();
+            if std::mem::replace(&mut was_well, is_well) && is_well {
+                return self.members.note(format_args!("all are healthy"));
+            }
+        }
+        let ill = self.members.all().filter(|it| !self.is_healthy(*it));
+        let reports = ill.map(|it| {
+            (
+                it,
+                self.members
+                    .report(it, None)
+                    .map(|it| (it.failures, it.cluster)),
+            )
+        });
+        panic!("the members do not recover: {:?}", Vec::from_iter(reports));
+    }
+}

@@ -1,0 +1,82 @@
+//! Requests of clients, and their connections. An inbox stays open, so that no answer is missed.
+
+use gnatsd_sim::Hosts;
+use gnatsd_streams::interface::Nanos;
+
+use crate::message::{Message, text_of};
+
+/// The time of a request, and all its answers.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) sent_at: Nanos,
+    pub(crate) answers: Vec<Message>,
+}
+
+pub(super) struct Connection {
+    pub(super) member: usize,
+    pub(super) account: &'static str,
+    socket: usize,
+    input: Vec<u8>,
+}
+
+impl Connection {
+    pub(super) fn open(hosts: &mut Hosts, member: usize, account: &'static str) -> Self {
+        Self {
+            member,
+            account,
+            socket: hosts.connect(member, account),
+            input: Vec::new(),
+        }
+    }
+
+    pub(super) fn send(&self, hosts: &mut Hosts, number: usize, request: &Message) {
+        let Message {
+            subject,
+            headers,
+            payload,
+            ..
+        } = request;
+        let inbox = format!("_INBOX.{number}");
+        let line = match headers.len() {
+            0 => format!("PUB {subject} {inbox} {}", payload.len()),
+            len => format!("HPUB {subject} {inbox} {len} {}", len + payload.len()),
+        };
+        let start = format!("SUB {inbox} {number}\r\n{line}\r\n{headers}");
+        hosts.write(
+            self.member,
+            self.socket,
+            &[start.as_bytes(), payload, b"\r\n"].concat(),
+        );
+    }
+
+    /// Returns the next answer with the number of its request.
+    pub(super) fn receive(&mut self, hosts: &mut Hosts) -> Option<(usize, Message)> {
+        hosts.read(self.member, self.socket, &mut self.input);
+        loop {
+            let start = self.input.iter().position(|it| *it == b'\n')? + 1;
+            let line = text_of(&self.input[..start]);
+            let words = Vec::from_iter(line.split_whitespace());
+            let (subject, sid, reply, header_len, total) = match words[..] {
+                ["MSG", subject, sid, ref reply @ .., total] => (subject, sid, reply, "0", total),
+                ["HMSG", subject, sid, ref reply @ .., len, total] => {
+                    (subject, sid, reply, len, total)
+                }
+                ["INFO" | "PING", ..] => {
+                    self.input.drain(..start);
+                    continue;
+                }
+                _ => panic!("a client gets {line}"),
+            };
+            let [sid, header_len, total] =
+                [sid, header_len, total].map(|it| it.parse::<usize>().expect("a number"));
+            let body = self.input.get(start..start + total + 2)?;
+            let message = Message {
+                reply: reply.concat(),
+                headers: text_of(&body[..header_len]),
+                ..Message::new(subject, &body[header_len..total])
+            };
+            self.input.drain(..start + total + 2);
+            return Some((sid, message));
+        }
+    }
+}
