@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gnatsd_sim::{Hosts, MemberEvent};
 use gnatsd_streams::Streams;
-use gnatsd_streams::interface::{Frame, Input, Nanos, RouteCommand, RouteEvent};
+use gnatsd_streams::interface::{Frame, Input, Nanos, Phase, RouteCommand, RouteEvent};
 use gnatsd_streams::simulated::{Random, SimulatedDisk};
 
 use crate::server::{MILLISECOND, Process, Settings};
@@ -155,7 +155,11 @@ impl Machine {
         let mut routes = Vec::new();
         if process.has_input() || process.wake_at.is_some_and(|it| it <= settings.start + now) {
             let had_jobs = !process.jobs.is_empty();
+            let was_loading = process.streams.phase() == Phase::Loading;
             routes = process.step(settings.start + now);
+            if was_loading && process.streams.phase() != Phase::Loading {
+                hosts.start_routes(self.number);
+            }
             if !had_jobs {
                 self.disk_busy_until = self.disk_busy_until.max(now + self.disk_latency);
             }

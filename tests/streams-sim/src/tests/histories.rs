@@ -55,6 +55,12 @@ fn histories_of_groups_keep_all_promises() {
 }
 
 #[test]
+fn histories_of_clusters_keep_all_promises() {
+    let summary = run_many(Shape::Cluster, 1..=by_tier(40, 1000), None, false, 3);
+    assert_eq!(summary.failures, []);
+}
+
+#[test]
 fn catch_up_follows_a_leadership_that_moves_all_the_time() {
     for seed in [12_625, 19_276] {
         run(Shape::Group, seed, None, false, &mut Tally::new()).unwrap();
@@ -66,7 +72,7 @@ fn seed_repeats_its_history() {
     for seed in 1..=by_tier(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
-            for shape in [Shape::Single, Shape::Group] {
+            for shape in [Shape::Single, Shape::Group, Shape::Cluster] {
                 run(shape, seed, None, false, tally).unwrap();
             }
         }

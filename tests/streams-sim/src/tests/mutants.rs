@@ -2,7 +2,7 @@
 
 use gnatsd_streams::interface::Mutant;
 
-use crate::{GROUP_MUTANTS, MUTANTS, Shape, Tally, run};
+use crate::{CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Tally, run};
 
 /// Highest seed by which a mutant must be found.
 const SEED_MAX: u64 = 2000;
@@ -15,6 +15,8 @@ const SEED_MAX: u64 = 2000;
 fn assert_found(mutant: Mutant, known: u64) {
     let shape = if MUTANTS.contains(&mutant) {
         Shape::Single
+    } else if CLUSTER_MUTANTS.contains(&mutant) {
+        Shape::Cluster
     } else {
         Shape::Group
     };
@@ -30,7 +32,11 @@ fn assert_found(mutant: Mutant, known: u64) {
 #[test]
 fn each_mutant_has_a_test() {
     let tests = include_str!("mutants.rs");
-    for mutant in MUTANTS.into_iter().chain(GROUP_MUTANTS) {
+    for mutant in MUTANTS
+        .into_iter()
+        .chain(GROUP_MUTANTS)
+        .chain(CLUSTER_MUTANTS)
+    {
         let call = format!("assert_found(Mutant::{mutant:?},");
         assert!(tests.contains(&call), "{mutant:?}");
     }
@@ -249,4 +255,34 @@ fn catch_up_misses_erasure_is_found() {
 #[test]
 fn catch_up_keeps_differing_records_is_found() {
     assert_found(Mutant::CatchUpKeepsDifferingRecords, 17);
+}
+
+#[test]
+fn late_request_repeated_is_found() {
+    assert_found(Mutant::LateRequestRepeated, 1);
+}
+
+#[test]
+fn founding_by_majority_is_found() {
+    assert_found(Mutant::FoundingByMajority, 1);
+}
+
+#[test]
+fn second_first_voter_is_found() {
+    assert_found(Mutant::SecondFirstVoter, 1);
+}
+
+#[test]
+fn older_revision_applied_is_found() {
+    assert_found(Mutant::OlderRevisionApplied, 1);
+}
+
+#[test]
+fn name_freed_early_is_found() {
+    assert_found(Mutant::NameFreedEarly, 1);
+}
+
+#[test]
+fn second_target_is_found() {
+    assert_found(Mutant::SecondTarget, 1);
 }

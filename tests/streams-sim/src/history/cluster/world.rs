@@ -1,6 +1,6 @@
 //! The state of a history, and the steps that its parts share.
 
-use gnatsd_streams::interface::Nanos;
+use gnatsd_streams::interface::{ClusterReport, Nanos};
 use gnatsd_streams::simulated::Random;
 
 use super::record::{Intent, Record, Verdict};
@@ -211,9 +211,15 @@ impl<'a> World<'a> {
         let reports = ill.map(|it| {
             (
                 it,
-                self.members
-                    .report(it, None)
-                    .map(|it| (it.failures, it.cluster)),
+                self.members.report(it, None).and_then(|it| {
+                    Some((
+                        it.failures,
+                        ClusterReport {
+                            meta: Default::default(),
+                            ..it.cluster?
+                        },
+                    ))
+                }),
             )
         });
         panic!("the members do not recover: {:?}", Vec::from_iter(reports));
