@@ -118,6 +118,11 @@ const PLOTS: &[(&str, Condition, Action)] = &[
         |it| it.theme == Theme::Letters,
         letters_in_doubt,
     ),
+    (
+        "late deletions",
+        |it| it.theme == Theme::Names,
+        late_deletion,
+    ),
 ];
 
 impl World<'_> {
@@ -158,9 +163,9 @@ fn step_down(world: &World, successor: usize) -> Intent {
 
 /// A copy of a purge reaches the next leader after its election.
 fn late_request(world: &mut World, leader: usize) {
-    let successor = world.any_but(leader);
+    let successor = world.follower("S");
     let sender = world.any_but(successor);
-    let time = world.millis(&[500, 1500, 2500]);
+    let time = world.millis(&[500, 900, 1500, 2500]);
     world
         .members
         .hosts
@@ -171,9 +176,33 @@ fn late_request(world: &mut World, leader: usize) {
     world.members.advance(time);
 }
 
+/// Copies of requests reach a member after the name has got another stream, and the catalogue
+/// perhaps another leader.
+fn late_deletion(world: &mut World, sender: usize) {
+    let receiver = world.any_but(sender);
+    let time = world.millis(&[900, 2500]);
+    world
+        .members
+        .hosts
+        .delay_route(sender, receiver, duration(time));
+    world.request(
+        sender,
+        Intent::Other(Message::api("STREAM.PURGE.X", &json!({"filter": "none"}))),
+    );
+    world.request(sender, Intent::Delete("X"));
+    world.ask(sender, Intent::Create("Y", "b"));
+    world.ask(sender, Intent::Create("X", "a"));
+    world.members.advance(300 * MILLISECOND);
+    world.ask(
+        sender,
+        Intent::Other(Message::api("META.LEADER.STEPDOWN", &Value::Null)),
+    );
+    world.members.advance(time);
+}
+
 /// The next leader has an update in its stream, but not in its catalogue.
 fn old_catalogue(world: &mut World, leader: usize) {
-    let successor = world.any_but(leader);
+    let successor = world.follower("S");
     world.members.machines[successor].loss = Loss::Catalogue;
     world.request(leader, Intent::Update("S", "s.*"));
     world.request(leader, step_down(world, successor));
@@ -210,7 +239,9 @@ fn emptied_disk(world: &mut World, leader: usize) {
 }
 
 /// Another stream asks for the name or subject of one whose holder misses its deletion.
-fn absent_holder(world: &mut World, holder: usize) {
+fn absent_holder(world: &mut World, member: usize) {
+    world.request(member, Intent::Create("X", "a"));
+    let holder = world.leader("X");
     let other = world.any_but(holder);
     world.members.isolate(holder, 12 * SECOND);
     let time = world.millis(&[0, 3000, 5000]);

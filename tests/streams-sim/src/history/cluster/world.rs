@@ -88,7 +88,16 @@ impl<'a> World<'a> {
 
     /// Returns a member that believes that it leads a stream, or else any.
     pub(super) fn leader(&mut self, stream: &str) -> usize {
-        let leads = |member: &usize| {
+        self.holder(stream, false)
+    }
+
+    /// Returns a member that follows a stream, or else any.
+    pub(super) fn follower(&mut self, stream: &str) -> usize {
+        self.holder(stream, true)
+    }
+
+    fn holder(&mut self, stream: &str, is_follower: bool) -> usize {
+        let has_role = |member: &usize| {
             let report = self
                 .members
                 .report(*member, Some(stream))
@@ -97,9 +106,12 @@ impl<'a> World<'a> {
                 .accounts
                 .iter()
                 .flat_map(|it| &it.streams)
-                .any(|it| !it.is_follower)
+                .any(|it| it.is_follower == is_follower)
         };
-        self.members.all().find(leads).unwrap_or_else(|| self.any())
+        self.members
+            .all()
+            .find(has_role)
+            .unwrap_or_else(|| self.any())
     }
 
     /// Returns a member that leads the catalogue. Panics if another catalogue has served before.
