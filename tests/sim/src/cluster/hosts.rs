@@ -13,7 +13,6 @@ use gnatsd_core::link::members::RouteCommand;
 use gnatsd_core::time::Time;
 
 use super::plan::{Damage, Plan, Severity, Topology};
-use super::process::Process;
 use super::{Cluster, LONE_STEPS};
 use crate::rng::Rng;
 use crate::schedule::Actor;
@@ -78,12 +77,7 @@ impl<'a> Hosts<'a> {
         self.cluster.processes[process].shared.borrow_mut()
     }
 
-    fn process(&mut self, host: usize) -> &mut Process {
-        let cluster = self.wake();
-        &mut cluster.processes[cluster.running[host].expect("a running server")]
-    }
-
-    /// Starts a server without its routes.
+    /// Starts a server.
     pub fn start(&mut self, host: usize) {
         let accounts = Accounts::compile(self.accounts.clone(), &Accounts::default());
         self.wake().start(host, false, |config| {
@@ -98,12 +92,6 @@ impl<'a> Hosts<'a> {
             };
             config.info.max_payload = config.limits.payload_bytes_max;
         });
-        self.process(host).are_routes_held = true;
-    }
-
-    /// Lets the shard for routes run. A server does that when its streams have loaded.
-    pub fn start_routes(&mut self, host: usize) {
-        self.process(host).are_routes_held = false;
     }
 
     /// Ends a server and checks its engines. With `is_silent`, the other hosts are not told.

@@ -45,8 +45,6 @@ pub(super) struct Process {
     pub(super) shards: Vec<Shard>,
     /// For each shard, the time until which it does not run.
     pub(super) paused_until: [Time; SHARDS_MAX],
-    /// Whether the shard for the routes does not run yet.
-    pub(super) are_routes_held: bool,
     /// Number of times that the options were reloaded.
     reloads: usize,
     /// Options without those of the routes.
@@ -85,7 +83,6 @@ impl Process {
             shared: Rc::new(RefCell::new(shared)),
             shards: Vec::new(),
             paused_until: [Time::ZERO; SHARDS_MAX],
-            are_routes_held: false,
             reloads: 0,
             base_config,
         }
@@ -235,7 +232,6 @@ impl Process {
     /// Returns whether a shard can run at the time `now`. Unlike a real shard, it has no heartbeat.
     pub(super) fn can_run(&self, shared: &Shared, shard: usize, now: Time) -> bool {
         self.paused_until[shard] <= now
-            && !(self.are_routes_held && shard == self.route_shard())
             && match self.shards[shard].pause {
                 None => false,
                 Some(Pause::Step(_)) => true,

@@ -23,6 +23,8 @@ pub(crate) struct Machine {
     number: usize,
     disk: Arc<SimulatedDisk>,
     process: Option<Process>,
+    /// The last view of the routes. A real server has none until its streams have loaded.
+    view: Option<Input>,
     /// Id of the catalogue, or 0.
     pub(crate) cluster: u64,
     pub(crate) loss: Loss,
@@ -40,6 +42,7 @@ impl Machine {
             number,
             disk: Arc::new(SimulatedDisk::new(random.number())),
             process: None,
+            view: None,
             cluster: 0,
             loss: Loss::None,
             is_leaving: false,
@@ -76,6 +79,7 @@ impl Machine {
         if let Some(process) = self.process.take() {
             process.kill(&self.disk, random);
         }
+        self.view = None;
         self.cluster = 0;
         self.is_leaving = false;
         self.paused_until = 0;
@@ -113,13 +117,26 @@ impl Machine {
         }
     }
 
-    fn input(&self, event: MemberEvent) -> Option<Input> {
+    fn is_loading(&self) -> bool {
+        self.streams()
+            .is_some_and(|it| it.phase() == Phase::Loading)
+    }
+
+    fn input(&mut self, event: MemberEvent) -> Option<Input> {
         match event {
             MemberEvent::Links(events, interest_version) => Some(Input::Links {
                 events,
                 interest_version,
             }),
-            MemberEvent::Route(RouteEvent::Frame(frame)) if self.loses(&frame) => None,
+            MemberEvent::Route(RouteEvent::Frame(frame))
+                if self.is_loading() || self.loses(&frame) =>
+            {
+                None
+            }
+            MemberEvent::Route(view @ RouteEvent::View(_)) if self.is_loading() => {
+                self.view = Some(Input::Route(view.into()));
+                None
+            }
             MemberEvent::Route(event) => Some(Input::Route(event.into())),
             MemberEvent::Log(text) => {
                 log::info!("n{}: {text}", self.number);
@@ -155,10 +172,9 @@ impl Machine {
         let mut routes = Vec::new();
         if process.has_input() || process.wake_at.is_some_and(|it| it <= settings.start + now) {
             let had_jobs = !process.jobs.is_empty();
-            let was_loading = process.streams.phase() == Phase::Loading;
             routes = process.step(settings.start + now);
-            if was_loading && process.streams.phase() != Phase::Loading {
-                hosts.start_routes(self.number);
+            if process.streams.phase() != Phase::Loading {
+                process.input.extend(self.view.take());
             }
             if !had_jobs {
                 self.disk_busy_until = self.disk_busy_until.max(now + self.disk_latency);
