@@ -150,7 +150,7 @@ impl<'a> Hosts<'a> {
         self.wake().network.unblock();
     }
 
-    /// Returns whether each two hosts have a route and two channels that pass data.
+    /// Returns whether each two hosts have a route and two channels that pass data, and no others.
     pub fn is_whole(&self) -> bool {
         let Cluster {
             network, plan, now, ..
@@ -160,6 +160,7 @@ impl<'a> Hosts<'a> {
             .iter()
             .filter(|it| it.is_intact() && it.ends.iter().all(|end| end.held_until <= *now));
         2 * working.count() == 3 * plan.hosts.len() * (plan.hosts.len() - 1)
+            && !network.links.iter().any(|it| it.is_half_open())
     }
 
     /// Connects a client of an account to a random shard, and returns its socket.

@@ -97,6 +97,11 @@ impl Link {
         self.ends.iter().all(is_open)
     }
 
+    /// Returns whether the link has failed, but a server still waits for its data.
+    pub(super) fn is_half_open(&self) -> bool {
+        !self.is_intact() && self.ends.iter().any(|end| !end.socket().is_done())
+    }
+
     /// Returns whether both servers have read everything that the other one has written.
     pub(super) fn is_drained(&self) -> bool {
         self.ends.iter().all(|end| {
