@@ -429,6 +429,12 @@ impl Held {
         let Some(revision) = revision.flatten().filter(|_| self.account.is_enabled()) else {
             return;
         };
+        let is_due = revision < entry.revision
+            || (revision > entry.revision
+                && self
+                    .account
+                    .runtime()
+                    .has_mutant(Mutant::OlderRevisionApplied));
         let is_serving = self.serving_task(local.groups).is_some();
         if entry.has_group && local.groups.get(entry.id).is_none() {
             if (is_serving || self.is_filled())
@@ -447,7 +453,7 @@ impl Held {
                     ),
                 );
             }
-        } else if is_serving && revision < entry.revision && self.revising.strong_count() == 0 {
+        } else if is_serving && is_due && self.revising.strong_count() == 0 {
             let revision = Rc::new((entry.revision, entry.config.clone()));
             self.revising = Rc::downgrade(&revision);
             local.tasks.send(task, Command::Revise(revision));
