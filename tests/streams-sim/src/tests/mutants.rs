@@ -259,30 +259,30 @@ fn catch_up_keeps_differing_records_is_found() {
 
 #[test]
 fn late_request_repeated_is_found() {
-    assert_found(Mutant::LateRequestRepeated, 1);
+    assert_found(Mutant::LateRequestRepeated, 77);
 }
 
 #[test]
 fn founding_by_majority_is_found() {
-    assert_found(Mutant::FoundingByMajority, 1);
+    assert_found(Mutant::FoundingByMajority, 2);
 }
 
 #[test]
 fn second_first_voter_is_found() {
-    assert_found(Mutant::SecondFirstVoter, 1);
+    assert_found(Mutant::SecondFirstVoter, 17);
 }
 
 #[test]
 fn older_revision_applied_is_found() {
-    assert_found(Mutant::OlderRevisionApplied, 1);
+    assert_found(Mutant::OlderRevisionApplied, 65);
 }
 
 #[test]
 fn name_freed_early_is_found() {
-    assert_found(Mutant::NameFreedEarly, 1);
+    assert_found(Mutant::NameFreedEarly, 142);
 }
 
 #[test]
 fn second_target_is_found() {
-    assert_found(Mutant::SecondTarget, 1);
+    assert_found(Mutant::SecondTarget, 71);
 }
