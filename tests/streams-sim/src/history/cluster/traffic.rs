@@ -194,9 +194,24 @@ impl World<'_> {
         (0..self.intents.len()).map(|it| self.record(it)).collect()
     }
 
+    /// Waits for the end of an unconfirmed creation, which no report shows.
+    fn await_creation(&mut self, name: Name) {
+        for _ in 0..15 {
+            self.request(0, Intent::Info(name));
+            if self.record(self.intents.len() - 1).verdict != Verdict::Open {
+                return;
+            }
+            self.members.advance(SECOND);
+        }
+    }
+
     /// Ends the faults, reads all streams, and judges the history.
     pub(super) fn finish(&mut self) {
         self.recover();
+        if self.theme == Theme::Names {
+            self.await_creation("X");
+            self.await_creation("Y");
+        }
         self.is_calm = true;
         if self.theme == Theme::Names {
             self.read("X");
