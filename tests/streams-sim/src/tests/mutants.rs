@@ -259,7 +259,7 @@ fn catch_up_keeps_differing_records_is_found() {
 
 #[test]
 fn late_request_repeated_is_found() {
-    assert_found(Mutant::LateRequestRepeated, 77);
+    assert_found(Mutant::LateRequestRepeated, 126);
 }
 
 #[test]
