@@ -46,21 +46,12 @@ fn main() -> ExitCode {
             directory,
             old,
             new,
-        } => {
-            match gnatsd::jetstream::rename_account(&directory, &old, &new) {
-                Ok(count) => {
-                    // An error means that the reader has closed the pipe.
-                    let _ = writeln!(
-                        io::stdout(),
-                        "Moved {count} stream(s) from account {old:?} to {new:?}"
-                    );
-                    ExitCode::SUCCESS
-                }
-                Err(text) => {
-                    eprintln!("{text}");
-                    ExitCode::FAILURE
-                }
-            }
+        } => conclude(
+            gnatsd::jetstream::rename_account(&directory, &old, &new)
+                .map(|count| format!("Moved {count} stream(s) from account {old:?} to {new:?}")),
+        ),
+        Outcome::Rescue { directory, lost } => {
+            conclude(gnatsd::jetstream::request_rescue(&directory, &lost))
         }
         Outcome::DescribeBuild => {
             // An error means that the reader has closed the pipe.
@@ -75,6 +66,21 @@ fn main() -> ExitCode {
         }
         Outcome::Fail { stderr } => {
             let _ = io::stderr().write_all(stderr.as_bytes());
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Prints the result of a command that changes the store.
+fn conclude(result: Result<String, String>) -> ExitCode {
+    match result {
+        Ok(text) => {
+            // An error means that the reader has closed the pipe.
+            let _ = writeln!(io::stdout(), "{text}");
+            ExitCode::SUCCESS
+        }
+        Err(text) => {
+            eprintln!("{text}");
             ExitCode::FAILURE
         }
     }

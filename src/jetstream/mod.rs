@@ -39,7 +39,7 @@ pub use disk::{SYNC_LIMITS, SyncStats};
 pub use gauges::SLOW_JOB;
 pub use handle::StreamsHandle;
 pub use place::Place;
-pub use store::{Store, check, rename_account};
+pub use store::{Store, check, rename_account, request_rescue};
 
 /// Longest wait of a stopping member for others to lead its groups.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(2500);

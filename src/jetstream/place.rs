@@ -6,8 +6,11 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
 
 use super::disk::{DIRECTORY_MODE, OWN_DIRECTORY, RealDisk};
 
@@ -65,6 +68,24 @@ impl Place {
     /// Returns the error of the system.
     pub fn create(&self) -> io::Result<()> {
         create_durably(&self.own())
+    }
+
+    /// Opens our directory without its lock. A thread of root becomes its owner for good, so that a
+    /// running server can read the new files.
+    pub(super) fn open_as_owner(&self) -> io::Result<RealDisk> {
+        let directory = File::open(self.own())?;
+        let owner = directory.metadata()?;
+        if geteuid().is_root() && owner.uid() != 0 {
+            let gid = Gid::from_raw(owner.gid());
+            let uid = Uid::from_raw(owner.uid());
+            set_thread_res_gid(gid, gid, gid)?;
+            set_thread_res_uid(uid, uid, uid)?;
+        }
+        Ok(RealDisk::new(
+            self.root.clone(),
+            self.parent.clone(),
+            directory,
+        ))
     }
 
     /// Locks our directory until the result is dropped or the process ends. If another process has

@@ -198,6 +198,30 @@ pub fn rename_account(root: &Path, old: &str, new: &str) -> Result<usize, String
         .map_err(|error| format!("Can't move the streams in {root:?}: {}", error_text(&error)))
 }
 
+/// Leaves the request for a rescue below `root`, where a server may run. Returns a text for the
+/// operator. If root calls this, the thread keeps only the rights of the store's owner.
+///
+/// # Errors
+/// Returns a message if the store is not that of a member, or cannot be written.
+pub fn request_rescue(root: &Path, lost: &[String]) -> Result<String, String> {
+    let failure = |error| format!("Can't request a rescue in {root:?}: {}", error_text(&error));
+    let place = Place::find(root).map_err(failure)?;
+    let disk = place.open_as_owner().map_err(failure)?;
+    gnatsd_streams::request_rescue(&disk, lost).map_err(failure)?;
+    let members = match lost {
+        [] => "with all members".to_owned(),
+        _ => format!("without {}", lost.join(", ")),
+    };
+    Ok(format!(
+        "Requested a rescue {members}. Reload or start this member to carry it out, and read its log.\n\
+         Acknowledged messages and changes that only the lost disks had will be lost. Deleted streams \
+         can return, and consumers can get messages again.\n\
+         Lost members must stay stopped, and all others must run.\n\
+         To withdraw the request, delete '{}' before the reload or start.",
+        place.own().join("rescue-request").display()
+    ))
+}
+
 /// Returns the size of the files below a directory in bytes, as far as they can be listed.
 fn bytes_below(directory: &Path) -> u64 {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();

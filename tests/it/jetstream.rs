@@ -6,6 +6,7 @@ mod lifecycle;
 mod links;
 mod monitoring;
 mod replicas;
+pub(crate) mod rescue;
 mod rights;
 mod takeover;
 

@@ -66,6 +66,8 @@ pub(super) struct Request {
     pub(super) check_store: bool,
     /// The accounts between which stored streams are moved, as `old=new`.
     pub(super) rename_account: Option<String>,
+    /// The lost members in a request for a rescue, separated by commas.
+    pub(super) rescue: Option<String>,
     /// Whether a setting that has no effect is an error.
     pub(super) is_strict: bool,
     /// Previous configuration file to compare against for `--test_reload`.

@@ -45,6 +45,13 @@ pub enum Outcome {
         /// The account that gets the streams.
         new: String,
     },
+    /// Request the rescue of a cluster and exit.
+    Rescue {
+        /// The store directory of a surviving member.
+        directory: PathBuf,
+        /// The names of the lost members.
+        lost: Vec<String>,
+    },
     /// Print what the program was built from, and exit.
     DescribeBuild,
     /// Print a message and exit with code 0.
@@ -106,6 +113,9 @@ fn outcome(
     // `-t` must change nothing.
     if let Some(accounts) = request.rename_account.as_deref().filter(|_| !request.check) {
         return rename_account(program, accounts, &resolved);
+    }
+    if let Some(names) = request.rescue.as_deref().filter(|_| !request.check) {
+        return rescue(program, names, &resolved);
     }
     let (stdout_notes, ignored) = (resolved.stdout_notes.clone(), resolved.ignored);
     let prepared = prepare(resolved).map_err(|errors| file_error(&errors))?;
@@ -176,6 +186,20 @@ fn store_directory(program: &str, resolved: &Resolved) -> Result<PathBuf, Outcom
             "this configuration stores no streams; -t shows why",
         )),
     }
+}
+
+/// Reads the value of `--rescue`.
+fn rescue(program: &str, names: &str, resolved: &Resolved) -> Result<Outcome, Outcome> {
+    // In `--rescue -t`, the second flag would be a name.
+    if names.starts_with('-') {
+        let text = "--rescue needs the names of the lost members. Without any, write --rescue=";
+        return Err(usage_error(program, text));
+    }
+    let lost = names.split(',').map(str::trim).filter(|it| !it.is_empty());
+    Ok(Outcome::Rescue {
+        directory: store_directory(program, resolved)?,
+        lost: lost.map(str::to_owned).collect(),
+    })
 }
 
 /// Parses the command-line arguments, excluding the program name.

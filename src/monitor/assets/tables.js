@@ -419,6 +419,56 @@ const streams = ({ searchFor }) => ({
   },
 });
 
+/** Adds the members of a group to its row, and the figures of the replica that is most behind. */
+function groupRow(group) {
+  const known = (key) => group.replicas.map(field(key)).filter((it) => it != null);
+  const late = group.replicas.filter(field("fault"));
+  return {
+    ...group,
+    members: known("member").sort().join(", "),
+    faults: late.map((it) => `${it.member}: ${it.fault}`).join(" · "),
+    trouble: group.leader ? late.length > 0 && "degraded" : "no leader",
+    lag: late.some((it) => it.lag == null) ? null : known("lag").sort((a, b) => b - a)[0],
+    progress: known("progress").sort((a, b) => a - b)[0],
+  };
+}
+
+const replicas = () => ({
+  title: "Replicas in the cluster",
+  limit: 6,
+  key: field("id"),
+  order: (a, b) => !b.name - !a.name || !a.trouble - !b.trouble,
+  isMarked: field("trouble"),
+  columns: [
+    name("Stream", (row) => row.name || "The catalogue", {
+      badge: field("trouble"),
+      remark: (row) => [row.account, row.faults].filter(Boolean).join(" · "),
+    }),
+    text("Leader", field("leader"), { minWidth: 5 }),
+    text("Members", field("members"), { minWidth: 8, from: "medium" }),
+    number("Lag", field("lag"), count, {
+      from: "large",
+      hint: "Messages that the slowest replica is behind the leader",
+    }),
+    share("Catch-up", field("progress"), {
+      width: 11,
+      from: "large",
+      hint: "Share of the leader's bytes that the slowest replica has",
+    }),
+  ],
+  select: ({ jetstream: all }, search) => {
+    const rows = (all?.groups ?? []).map(groupRow);
+    return {
+      rows: rows.filter((row) => matches(search, row.id, row.account, row.members)),
+      note: all?.needed_for
+        ? `This member cannot stop without an outage: ${all.needed_for}`
+        : "This member can stop now without an outage",
+      empty: "",
+      isHidden: rows.length === 0,
+    };
+  },
+});
+
 const consumers = () => ({
   title: "Consumers",
   limit: 6,
@@ -498,6 +548,7 @@ export function createTables(actions) {
     shards,
     routes,
     leaves,
+    replicas,
     streams,
     consumers,
     connections,

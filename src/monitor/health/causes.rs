@@ -131,6 +131,48 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         ..Kind::NEW
     },
     Kind {
+        name: "member_superseded",
+        gravity: Gravity::CatalogueDown,
+        title: "the cluster was rescued without this member",
+        remedy: "Stop this member, move all directories named *.replica out of its store, and \
+                 start it. They may have messages that the cluster has lost.",
+        section: "routes",
+        log_after: Duration::ZERO,
+        alert: Some(("GnatsdMemberSuperseded", "0m")),
+        find: |facts, found| {
+            let text = "The cluster was rescued without this member, so it serves no stream.";
+            found.add_if(facts.cluster.is_superseded, text);
+        },
+    },
+    Kind {
+        name: "member_removed",
+        gravity: Gravity::CatalogueDown,
+        title: "this member was removed from its cluster",
+        remedy: "Stop it once its replicas have moved, or restart it to let it join again.",
+        section: "routes",
+        log_after: Duration::ZERO,
+        alert: Some(("GnatsdMemberRemoved", "5m")),
+        find: |facts, found| {
+            let text = "This member was removed from its cluster, so it gives up its streams.";
+            found.add_if(facts.cluster.is_removed, text);
+        },
+    },
+    Kind {
+        name: "rescue_pending",
+        gravity: Gravity::CatalogueDown,
+        title: "a rescue of the cluster is not complete",
+        remedy: "Start all members that are not lost. If a further one is lost, name all lost \
+                 ones in \"gnatsd -c FILE --rescue NAME,NAME\", and reload.",
+        section: "routes",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdRescuePending", "1m")),
+        find: |facts, found| {
+            if let Some(reason) = &facts.cluster.rescue {
+                found.add("", sentence("The rescue is not complete", reason));
+            }
+        },
+    },
+    Kind {
         name: "cluster_conflict",
         gravity: Gravity::CatalogueDown,
         title: "the settings or stores of members conflict",
@@ -159,7 +201,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         alert: Some(("GnatsdClusterFounding", "5m")),
         find: |facts, found| {
             if let Some(reason) = &facts.cluster.founding {
-                found.add("", sentence("The cluster is not founded yet", reason));
+                let reason = format!("it waits for {reason}");
+                found.add("", sentence("The cluster is not founded yet", &reason));
             }
         },
     },
@@ -168,7 +211,9 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         gravity: Gravity::CatalogueDown,
         title: "the catalogue of streams has no leader or is not current",
         remedy: "Start a majority of the members with their stores, and check their routes and \
-                 disks.",
+                 disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a \
+                 majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without \
+                 the named members, and can lose messages.",
         section: "routes",
         log_after: A_WHILE,
         alert: Some(("GnatsdCatalogueUnavailable", "1m")),
@@ -197,7 +242,9 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         gravity: Gravity::StreamDown,
         title: "a stream has no leader",
         remedy: "Start a majority of the members that hold it, and check their routes and \
-                 disks.",
+                 disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a \
+                 majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without \
+                 the named members, and can lose messages.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdStreamLeaderless", "1m")),
@@ -352,7 +399,9 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "replica_missing",
         gravity: Gravity::Warning,
         title: "a stream lacks a replica on another member",
-        remedy: "Start or repair that member before you stop another one.",
+        remedy: "Start or repair that member before you stop another one. If it is gone for good, \
+                 run \"nats server cluster peer-remove NAME\", or without a system user or a majority \
+                 \"gnatsd -c FILE --rescue NAME\". Add a member if too few are left.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdReplicaMissing", "5m")),

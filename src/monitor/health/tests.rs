@@ -61,6 +61,9 @@ fn each_state_of_a_member_fails_only_its_probes() {
     expect("catalogue_unavailable", 2, |it| {
         it.catalogue = Some("why".into())
     });
+    expect("rescue_pending", 2, |it| it.rescue = Some("why".into()));
+    expect("member_removed", 2, |it| it.is_removed = true);
+    expect("member_superseded", 2, |it| it.is_superseded = true);
     expect("cluster_founding", 2, |it| it.founding = Some("why".into()));
     expect("cluster_conflict", 2, |it| it.conflicts.push("why".into()));
     expect("jetstream_in_cluster", 4, |it| it.has_company = false);

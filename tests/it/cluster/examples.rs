@@ -291,3 +291,24 @@ fn containers_form_a_cluster() {
     script += &deliver_all([1, 2, 3].map(|host| format!("10.1.1.{host}/4222")));
     run_servers(&tempfile::tempdir().unwrap(), &script);
 }
+
+#[test]
+fn containers_with_streams_found_a_cluster() {
+    let services = example("replicas/compose.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(
+        directory.path().join("conf"),
+        example("replicas/container.conf"),
+    )
+    .unwrap();
+    let mut script = [FUNCTIONS, HOSTS].concat();
+    for host in 1..=3 {
+        let flags = format!("--name server-{host}");
+        assert!(services.contains(&format!("\n  server-{host}:\n")) && services.contains(&flags));
+        script +=
+            &format!("on_host {host} \"$GNATSD\" -c conf {flags} -sd {host} 2>{host}.log &\n");
+    }
+    script += "wait_for 'with server-1, server-2, server-3' 1.log\n";
+    script += "wait_for 'joins the cluster' 3.log\n";
+    run_servers(&directory, &script);
+}

@@ -2,6 +2,7 @@
 //! the alert rules, the log and the notifications for the service manager.
 
 mod members;
+mod rescue;
 mod watched;
 
 use std::collections::BTreeSet;
@@ -48,7 +49,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 41] = [
+const CASES: [(&str, Case); 44] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -60,6 +61,9 @@ const CASES: [(&str, Case); 41] = [
     ("store_unreadable", store_unreadable),
     ("streams_loading", streams_loading),
     ("streams_failed", streams_failed),
+    ("member_superseded", rescue::superseded),
+    ("member_removed", rescue::removed),
+    ("rescue_pending", rescue::pending),
     ("cluster_conflict", members::conflict),
     ("cluster_founding", members::founding),
     ("catalogue_unavailable", members::lost_majority),

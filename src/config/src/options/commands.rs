@@ -109,6 +109,24 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         flag: Some(Flag::new(
+            &["rescue"],
+            ValueKind::Text,
+            Section::Server,
+            "    --rescue <lost,...>",
+            "Ask a cluster to go on without these members and exit",
+        )),
+        about: "Leaves a request in the store of a member, and exits. At its next reload or start, the \
+                cluster goes on without the named members, and loses what only they had. Use `--rescue=` \
+                if all members run, but some with empty disks.",
+        effect: Effect::Set(|draft, value| {
+            draft.request.rescue = Some(text(value)?.to_owned());
+            draft.jetstream.is_enabled = true;
+            Ok(())
+        }),
+        ..Opt::NEW
+    },
+    Opt {
+        flag: Some(Flag::new(
             &["sl", "signal"],
             ValueKind::Text,
             Section::Server,

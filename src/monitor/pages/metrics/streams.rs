@@ -8,7 +8,8 @@ use std::fmt::Display;
 use gnatsd_config::MonitoringOptions;
 use gnatsd_core::accounts::Accounts;
 use gnatsd_streams::interface::{
-    AccountReport, ConsumerReport, Nanos, Report, ReportRequest, StreamReport,
+    AccountReport, ClusterReport, ConsumerReport, Nanos, ReplicaReport, Report, ReportRequest,
+    StreamReport,
 };
 
 use super::exporter::FIELD_HELP;
@@ -70,6 +71,24 @@ const CONSUMER_AGES: [Series<ConsumerReport, Nanos>; 2] = [
     ("consumer_last_ack_seconds", |it| it.ack_floor.active_at),
 ];
 
+/// Series of each replica on this member, with their help texts.
+const REPLICA_SERIES: [(Series<ReplicaReport, Option<f64>>, &str); 3] = [
+    (
+        ("jetstream_replica_current", |it| {
+            Some(it.fault.is_none().into())
+        }),
+        "Whether the replica on this member is current.",
+    ),
+    (
+        ("jetstream_replica_lag_msgs", |it| Some(it.lag? as f64)),
+        "Sequences that the replica is behind its leader, or 0 if it is current.",
+    ),
+    (
+        ("jetstream_replica_catch_up_ratio", |it| it.progress),
+        "Share of the leader's bytes that the replica has during a catch-up.",
+    ),
+];
+
 /// Names and values of the labels of a series.
 type Labels<'a> = Vec<(&'a str, &'a str)>;
 
@@ -88,6 +107,9 @@ pub(super) fn write(out: &mut Exposition, varz: &Varz<'_>) {
     }
     if let Some(report) = &report {
         write_faults(out, varz, report);
+        if let Some(cluster) = report.cluster.as_ref().filter(|it| !it.is_guest) {
+            write_cluster(out, varz, cluster);
+        }
     }
     // The exporter has another default for this page, but a configured prefix replaces both.
     if varz.options.monitoring.metrics_prefix == MonitoringOptions::default().metrics_prefix {
@@ -194,6 +216,38 @@ fn write_faults(out: &mut Exposition, varz: &Varz<'_>, report: &Report) {
         help,
         report.waiting_dead_letters,
     );
+}
+
+fn write_cluster(out: &mut Exposition, varz: &Varz<'_>, cluster: &ClusterReport) {
+    let help = "Whether this member can stop now without an outage.";
+    out.metric("jetstream_can_stop", Type::Gauge, help)
+        .series(&[], u8::from(cluster.needed_for.is_none()));
+    let Some((catalogue, streams)) = cluster.overview.split_first() else {
+        return;
+    };
+    let help = "Whether a member is a current voter of the catalogue.";
+    out.metric("jetstream_member_current", Type::Gauge, help);
+    for it in &catalogue.replicas {
+        out.series(&[("member", &it.member)], u8::from(it.fault.is_none()));
+    }
+    for ((name, read), help) in REPLICA_SERIES {
+        out.metric(name, Type::Gauge, help);
+        for group in streams {
+            let own = group
+                .replicas
+                .iter()
+                .find(|it| *it.member == *varz.info.server_name);
+            if let Some(value) = own.and_then(read) {
+                out.series(
+                    &[
+                        ("account_id", &group.account),
+                        ("stream_name", &group.stream),
+                    ],
+                    value,
+                );
+            }
+        }
+    }
 }
 
 fn write_totals(

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use gnatsd_core::time::Time;
-use gnatsd_streams::interface::{ConsumerReport, Nanos, OriginReport, StreamReport};
+use gnatsd_streams::interface::{
+    ConsumerReport, GroupReport, Nanos, OriginReport, ReplicaReport, StreamReport,
+};
 use serde::Serialize;
 
 use super::search::Search;
@@ -27,6 +29,8 @@ pub(super) struct StreamReading {
     streams: Vec<StreamRow>,
     /// All consumers, with those first that are listed.
     consumers: Vec<ConsumerRow>,
+    /// On a member: the catalogue, and the streams of the whole cluster.
+    groups: Vec<GroupRow>,
 }
 
 #[derive(Debug, Serialize)]
@@ -38,6 +42,19 @@ struct Totals {
     memory: u64,
     /// Free space of the disk, if it is known.
     free: Option<u64>,
+    /// Why this member cannot stop without an outage.
+    needed_for: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct GroupRow {
+    id: String,
+    /// `None` unless accounts are configured.
+    account: Option<String>,
+    /// It is empty for the catalogue.
+    name: String,
+    leader: Option<String>,
+    replicas: Vec<ReplicaReport>,
 }
 
 #[derive(Debug, Serialize)]
@@ -124,6 +141,7 @@ pub(super) struct StreamLists<'a> {
     totals: &'a Totals,
     streams: Vec<&'a StreamRow>,
     consumers: Vec<&'a ConsumerRow>,
+    groups: &'a [GroupRow],
 }
 
 impl StreamReading {
@@ -172,6 +190,7 @@ impl StreamReading {
                 });
         let mut consumers: Vec<_> = consumers.collect();
         consumers.sort_by_key(|row| Reverse(row.is_stuck));
+        let groups = report.cluster.iter().flat_map(|it| &it.overview);
         StreamReading {
             at: varz.now,
             totals: Some(Totals {
@@ -181,9 +200,13 @@ impl StreamReading {
                 max_storage: handle.options().max_storage,
                 memory: report.usage.memory,
                 free: handle.free_bytes(),
+                needed_for: report.cluster.as_ref().and_then(|it| it.needed_for.clone()),
             }),
             streams,
             consumers,
+            groups: groups
+                .map(|it| GroupRow::new(shown(&it.account), it))
+                .collect(),
         }
     }
 
@@ -210,6 +233,7 @@ impl StreamReading {
             totals: self.totals.as_ref()?,
             streams: streams.take(WATCHED_MAX).collect(),
             consumers: consumers.take(WATCHED_MAX).collect(),
+            groups: &self.groups,
         })
     }
 }
@@ -218,6 +242,18 @@ impl StreamReading {
 /// consumer has a slash.
 fn id(account: Option<&str>, names: &[&str]) -> String {
     [account.as_slice(), names].concat().join("/")
+}
+
+impl GroupRow {
+    fn new(account: Option<(&str, String)>, group: &GroupReport) -> Self {
+        GroupRow {
+            id: id(account.as_ref().map(|it| it.0), &[&group.stream]),
+            account: account.map(|it| it.1),
+            name: group.stream.clone(),
+            leader: group.leader.clone(),
+            replicas: group.replicas.clone(),
+        }
+    }
 }
 
 impl StreamRow {

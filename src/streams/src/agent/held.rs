@@ -140,11 +140,14 @@ impl Held {
                 .as_deref()
                 .filter(|it| entry.is_moving && it.last() > 0)
                 .map(moved),
+            lag: group.as_deref().and_then(Group::lag).map(str::to_owned),
+            staged: group.as_deref().and_then(Group::staged_bytes),
             ..Holding::default()
         };
         let revision = self.listed(|listed| {
             let summary = listed.summary.borrow();
             holding.bytes = summary.state.bytes;
+            holding.last = summary.state.last_seq;
             holding.consumers = summary.state.consumer_count;
             holding.failure.clone_from(&summary.failure);
             holding.config = (summary.revision > entry.revision).then(|| listed.config.clone());

@@ -4,13 +4,128 @@ use serde_json::json;
 
 use super::Agent;
 use crate::api::short_hash;
-use crate::cluster::{Entry, Founding, Progress, Stage};
+use crate::cluster::{Entry, Founding, Progress, Roster, Stage};
 use crate::group::group_name;
-use crate::interface::{ClusterReport, StreamReport};
+use crate::interface::{ClusterReport, GroupReport, Member, ReplicaReport, StreamReport};
 use crate::tasks::Groups;
 
+/// Most streams in the overview.
+const OVERVIEW_MAX: usize = 1000;
+
+/// Returns why a member has no current copy of a stream. `None` stands for the catalogue.
+fn fault<'a>(roster: &'a Roster, member: &str, entry: Option<&Entry>) -> Option<&'a str> {
+    let Some(pulse) = roster.pulse(member) else {
+        return Some("it is absent");
+    };
+    let Some(entry) = entry else {
+        return (!pulse.is_current).then_some("it is no current voter");
+    };
+    let Some(holding) = roster.holding(member, entry.id) else {
+        return Some("it has no copy yet");
+    };
+    let is_running = matches!(
+        holding.progress,
+        Progress::Serving(_) | Progress::Following(_)
+    );
+    let reason = holding.failure.as_deref().or(holding.lag.as_deref());
+    reason.or((!is_running).then_some("it is not ready"))
+}
+
+fn stream_overview(roster: &Roster, entry: &Entry) -> GroupReport {
+    let server = roster.server(entry);
+    let replica = |member: &Member| {
+        let fault = fault(roster, member, Some(entry));
+        let pair = roster.holding(member, entry.id).zip(server.map(|it| it.1));
+        ReplicaReport {
+            member: member.to_string(),
+            fault: fault.map(str::to_owned),
+            // Members report at different times, so the sequences of current copies differ, too.
+            lag: pair
+                .map(|(own, leader)| fault.map_or(0, |_| leader.last.saturating_sub(own.last))),
+            progress: fault.and(pair).and_then(|(own, leader)| {
+                let bytes = own.bytes.saturating_add(own.staged?).min(leader.bytes);
+                Some(bytes as f64 / leader.bytes.max(1) as f64)
+            }),
+        }
+    };
+    GroupReport {
+        account: entry.account.clone(),
+        stream: entry.config.name.clone(),
+        leader: server.map(|it| it.0.to_string()),
+        replicas: entry.holders.iter().map(replica).collect(),
+    }
+}
+
 impl Agent {
-    pub(crate) fn report(&self, groups: &Groups) -> ClusterReport {
+    pub(crate) fn report(&self, groups: &Groups, with_overview: bool) -> ClusterReport {
+        let mut report = self.report_of_seat(groups);
+        if report.is_superseded || (report.is_removed && report.groups <= 1) {
+            // Its catalogue is out of date, and the remedies for a lost majority would do harm.
+            report.catalogue = None;
+            return report;
+        }
+        let catalogue = self.cluster.catalogue();
+        let mut live = Vec::from_iter(catalogue.entries().filter(|it| it.stage == Stage::Live));
+        for entry in &live {
+            self.add_faults(entry, groups, &mut report);
+        }
+        let is_own = |entry: &Entry| entry.holders.contains(self.cluster.own());
+        report.needed_for = self.need(None, groups).or_else(|| {
+            live.iter()
+                .filter(|it| is_own(it))
+                .find_map(|it| self.need(Some(it), groups))
+        });
+        if with_overview && self.seat.id() != 0 {
+            let roster = self.cluster.roster();
+            live.sort_by_cached_key(|entry| {
+                let is_well = |it: &Member| fault(&roster, it, Some(entry)).is_none();
+                (entry.holders.iter().all(is_well), !is_own(entry))
+            });
+            let members = catalogue.remaining().map(|it| ReplicaReport {
+                member: it.name.to_string(),
+                fault: fault(&roster, &it.name, None).map(str::to_owned),
+                ..ReplicaReport::default()
+            });
+            report.overview.push(GroupReport {
+                leader: report.meta["leader"].as_str().map(str::to_owned),
+                replicas: members.collect(),
+                ..GroupReport::default()
+            });
+            report.overview.extend(
+                live.iter()
+                    .take(OVERVIEW_MAX)
+                    .map(|it| stream_overview(&roster, it)),
+            );
+        }
+        report
+    }
+
+    /// Returns why a stream needs this member. `None` stands for the catalogue.
+    fn need(&self, entry: Option<&Entry>, groups: &Groups) -> Option<String> {
+        let own = self.cluster.own();
+        let roster = self.cluster.roster();
+        let voters = groups
+            .get(entry.map_or(self.seat.id(), |it| it.id))
+            .map(|it| it.voters())
+            .filter(|it| !it.is_empty())
+            .or_else(|| Some(entry?.holders.clone()))?;
+        let current = voters
+            .iter()
+            .filter(|it| *it != own && fault(&roster, it, entry).is_none())
+            .count();
+        if !voters.contains(own) || 2 * current > voters.len() {
+            return None;
+        }
+        let name = entry.map_or("the catalogue".to_owned(), |it| {
+            format!("the stream {}", it.config.name)
+        });
+        Some(match voters.len() {
+            1 => format!("{name} has no other replica"),
+            all => format!("{name} would keep {current} of {all} voters"),
+        })
+    }
+
+    fn report_of_seat(&self, groups: &Groups) -> ClusterReport {
         let cluster = &self.cluster;
         let view = cluster.roster().view().cloned().unwrap_or_default();
         let group = self.seat.describe(groups);
@@ -37,7 +152,7 @@ impl Agent {
                 None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),
                 lag => it.failure().or(lag).map(str::to_owned),
             });
-        let mut report = ClusterReport {
+        ClusterReport {
             meta,
             is_leader: cluster.is_leader(),
             has_company: self.seat.id() != 0 || !view.members.is_empty(),
@@ -62,15 +177,7 @@ impl Agent {
                 .map(|it| it.path().to_owned())
                 .collect(),
             ..ClusterReport::default()
-        };
-        for entry in cluster
-            .catalogue()
-            .entries()
-            .filter(|it| it.stage == Stage::Live)
-        {
-            self.add_faults(entry, groups, &mut report);
         }
-        report
     }
 
     /// Returns what the founding waits for, unless it is over.
@@ -94,10 +201,7 @@ impl Agent {
     }
 
     /// Says that a group with these members has no leader.
-    fn without_leader<'a>(
-        &self,
-        members: impl Iterator<Item = &'a crate::interface::Member>,
-    ) -> String {
+    fn without_leader<'a>(&self, members: impl Iterator<Item = &'a Member>) -> String {
         match Vec::from_iter(
             members
                 .filter(|it| !self.cluster.roster().is_present(it))

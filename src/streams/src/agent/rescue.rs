@@ -224,6 +224,11 @@ impl Rescue {
             .index
             .eq(&0)
             .then(|| "this member has no catalogue. Ask one that has its files".to_owned()));
+        // A further id could supersede the members that serve.
+        let objection = objection.or(roster
+            .view()
+            .filter(|it| it.is_superseded)
+            .map(|_| "the cluster was rescued without this member".to_owned()));
         if let Some(reason) = objection {
             log::error!(
                 "JetStream drops the request for a rescue, because {}",

@@ -377,6 +377,7 @@ impl Seat {
             has_vote: groups
                 .get(self.id)
                 .is_some_and(|it| it.voters().contains(cluster.own())),
+            is_current: groups.get(self.id).is_some_and(|it| it.lag().is_none()),
             rescue: self.rescue.consent().cloned(),
         }
     }

@@ -61,6 +61,8 @@ pub(crate) struct Pulse {
     pub(crate) is_fresh: bool,
     /// Whether it votes in the catalogue.
     pub(crate) has_vote: bool,
+    /// Whether it is a current voter there.
+    pub(crate) is_current: bool,
     /// Some streams that the catalogue lacks, from its time as a single server or in a rescue.
     pub(crate) offers: Vec<Entry>,
     pub(crate) rescue: Option<Consent>,
@@ -113,6 +115,14 @@ pub(crate) struct Holding {
     /// The stream's configuration, if its revision is higher than that in the catalogue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) config: Option<Rc<StreamConfig>>,
+    /// Why the replica is no current voter. This and the next two fields serve only monitoring.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag: Option<String>,
+    /// Bytes that a running catch-up has fetched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) staged: Option<u64>,
+    /// Sequence of the last message.
+    pub(crate) last: u64,
     pub(crate) bytes: u64,
     pub(crate) consumers: u64,
 }

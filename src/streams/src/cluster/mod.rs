@@ -33,3 +33,4 @@ pub(crate) use self::messages::{
 };
 pub(crate) use self::registrar::Registrar;
 pub(crate) use self::shared::Cluster;
+pub(crate) use roster::Roster;

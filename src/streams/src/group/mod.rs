@@ -90,6 +90,8 @@ pub(crate) struct Condition {
     pub(crate) writing_since: Option<Nanos>,
     /// Bytes that the disk lacks before it takes further messages.
     pub(crate) missing_bytes: u64,
+    /// Bytes that the owner's running catch-up has fetched.
+    pub(crate) staged_bytes: Option<u64>,
     /// Whether the server is about to stop.
     pub(crate) is_draining: bool,
     /// Whether the first reign must wait, because the group is still growing.

@@ -41,6 +41,10 @@ impl Group {
         })
     }
 
+    pub(crate) fn staged_bytes(&self) -> Option<u64> {
+        self.condition.staged_bytes
+    }
+
     pub(crate) fn is_stranded(&self) -> bool {
         self.leaderless_ticks >= STRANDED_TICKS
     }

@@ -114,6 +114,37 @@ pub struct ClusterReport {
     pub degraded: StreamFaults,
     /// Directories in the store that the catalogue does not assign to this member.
     pub strays: Vec<String>,
+    /// Why a stop of this member would cause or prolong an outage. It names only the first group.
+    pub needed_for: Option<String>,
+    /// If streams are listed: the catalogue, and then up to 1000 streams of the whole cluster.
+    /// Those with a fault are first, and then those on this member.
+    pub overview: Vec<GroupReport>,
+}
+
+/// The catalogue or a stream, as its holders have reported it within the last seconds.
+#[derive(Clone, Debug, Default)]
+pub struct GroupReport {
+    /// Name of the account. It is empty for the catalogue.
+    pub account: String,
+    /// Name of the stream. It is empty for the catalogue.
+    pub stream: String,
+    /// The member that serves it.
+    pub leader: Option<String>,
+    /// All copies, including that of the leader.
+    pub replicas: Vec<ReplicaReport>,
+}
+
+/// The copy of a stream or of the catalogue on one member.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub struct ReplicaReport {
+    /// Name of the member.
+    pub member: String,
+    /// Why the copy is not current.
+    pub fault: Option<String>,
+    /// Sequences that it is behind the leader, if that is known. A current copy has 0.
+    pub lag: Option<u64>,
+    /// In a catch-up: its present and staged bytes, as a share of the leader's bytes.
+    pub progress: Option<f64>,
 }
 
 impl Report {

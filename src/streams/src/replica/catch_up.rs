@@ -59,6 +59,10 @@ impl CatchUp {
             .max(self.base + 1)
     }
 
+    pub(super) fn staged_bytes(&self) -> u64 {
+        self.staged.iter().map(|it| it.bytes).sum()
+    }
+
     /// Asks the leader if that is due, and returns the time of the next call.
     pub(super) fn advance(&mut self, home: &Home) -> Nanos {
         let is_full = home.group.borrow_mut().condition().missing_bytes > 0;
@@ -93,7 +97,7 @@ impl CatchUp {
             return Ok(());
         }
         self.fetcher.go_on(home);
-        let staged_bytes: u64 = self.staged.iter().map(|it| it.bytes).sum();
+        let staged_bytes = self.staged_bytes();
         let slack = if self.is_waiting_for_room {
             0
         } else {

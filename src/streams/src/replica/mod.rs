@@ -341,6 +341,8 @@ impl Replica {
         if let Some(catch_up) = &mut self.catch_up {
             self.timer = self.timer.min(catch_up.advance(home));
         }
+        home.group.borrow_mut().condition().staged_bytes =
+            self.catch_up.as_ref().map(CatchUp::staged_bytes);
         Ok(())
     }
 

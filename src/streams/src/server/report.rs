@@ -19,14 +19,14 @@ impl Streams {
     /// [`items_max`](ReportRequest::items_max) bounds the cost of the list.
     pub fn report(&self, request: &ReportRequest) -> Report {
         let mut report = match request.from {
-            None => self.totals(),
+            None => self.totals(request),
             Some(_) => Report::default(),
         };
         report.rest = self.list_accounts(request, &mut report.accounts).err();
         report
     }
 
-    fn totals(&self) -> Report {
+    fn totals(&self, request: &ReportRequest) -> Report {
         let mut report = Report {
             now: self.services.runtime().now(),
             account_count: self.services.options().accounts.len(),
@@ -36,7 +36,10 @@ impl Streams {
             failed_streams: self.start.has_failed().into(),
             lost_messages: self.services.lost_messages(),
             refused_messages: self.refusals.count(),
-            cluster: self.agent.as_ref().map(|it| it.report(&self.groups)),
+            cluster: self
+                .agent
+                .as_ref()
+                .map(|it| it.report(&self.groups, request.with_streams)),
             ..Report::default()
         };
         for account in self.accounts.all() {
