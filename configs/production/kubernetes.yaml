@@ -3,6 +3,8 @@
 #
 # Clients connect to tls://gnatsd:4222. The certificate for clients must be valid for the name `gnatsd`, and that for
 # routes for `gnatsd-members`.
+#
+# These members store no streams. That needs volumes, and each member in the routes: see ../replicas/helm-values.yaml.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,12 +1,12 @@
 //! What an operator sees and does when members are lost.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use gnatsd_support::{Driver, Members, Server, TIMEOUT, wait_until};
-use rustix::process::{Signal, geteuid};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{login, request};
@@ -189,8 +189,12 @@ fn request_needs_a_member_and_belongs_to_the_owner_of_its_store() {
     let error = command(&members, 0, &["--rescue=n1"]).stderr;
     assert!(String::from_utf8_lossy(&error).contains("belongs to no cluster"));
     drop(members.start());
-    if geteuid().is_root() && chown(&own, Some(65534), None).is_ok() {
-        fs::set_permissions(members.store(0), fs::Permissions::from_mode(0o755)).unwrap();
+    for directory in own
+        .ancestors()
+        .take_while(|it| it.starts_with(members.store(0)))
+    {
+        // Only root can do this.
+        let _ = chown(directory, Some(65534), None);
     }
     rescue(&members, 0, "n1");
     let owner = |path: &Path| path.metadata().unwrap().uid();
