@@ -61,6 +61,30 @@ groups:
           summary: "{{ $labels.server_id }}: JetStream cannot read its store{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The log has the reason. Repair the store directory, and restart the server."
 
+      - alert: GnatsdMemberSuperseded
+        expr: gnatsd_health_cause{cause="member_superseded"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The cluster was rescued without this member{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Stop this member, move all directories named *.replica out of its store, and start it. They may have messages that the cluster has lost."
+
+      - alert: GnatsdMemberRemoved
+        expr: gnatsd_health_cause{cause="member_removed"} == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: This member was removed from its cluster{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Stop it once its replicas have moved, or restart it to let it join again."
+
+      - alert: GnatsdRescuePending
+        expr: gnatsd_health_cause{cause="rescue_pending"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A rescue of the cluster is not complete{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start all members that are not lost. If a further one is lost, name all lost ones in \"gnatsd -c FILE --rescue NAME,NAME\", and reload."
+
       - alert: GnatsdClusterConflict
         expr: gnatsd_health_cause{cause="cluster_conflict"} == 1
         for: 1m
@@ -83,7 +107,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: The catalogue of streams has no leader or is not current{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Start a majority of the members with their stores, and check their routes and disks."
+          description: "Start a majority of the members with their stores, and check their routes and disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without the named members, and can lose messages."
 
       - alert: GnatsdStreamFailed
         expr: gnatsd_health_cause{cause="streams_failed"} == 1
@@ -99,7 +123,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A stream has no leader{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Start a majority of the members that hold it, and check their routes and disks."
+          description: "Start a majority of the members that hold it, and check their routes and disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without the named members, and can lose messages."
 
       - alert: GnatsdReplicaBehind
         expr: gnatsd_health_cause{cause="replica_behind"} == 1
@@ -195,7 +219,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A stream lacks a replica on another member{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Start or repair that member before you stop another one."
+          description: "Start or repair that member before you stop another one. If it is gone for good, run \"nats server cluster peer-remove NAME\", or without a system user or a majority \"gnatsd -c FILE --rescue NAME\". Add a member if too few are left."
 
       - alert: GnatsdStrayDirectory
         expr: gnatsd_health_cause{cause="stray_directory"} == 1

@@ -31,6 +31,7 @@ complete -c gnatsd -l connect_retries -d 'Number of further attempts to connect 
 complete -c gnatsd -s c -l config -d 'Reads a configuration file. Flags take precedence over it.' -r -F
 complete -c gnatsd -l test_reload -d 'With -t, prints what a reload changes in a server that was started with this configuration file and the same flags. The exit code is 1 if the server needs a restart.' -r -F
 complete -c gnatsd -l rename-account -l rename_account -d 'Moves all streams of the account `old` to the account `new`, in the store directory of a stopped server, and exits. A server without accounts has its streams in `$G`.' -r -f
+complete -c gnatsd -l rescue -d 'Leaves a request in the store of a member, and exits. At its next reload or start, the cluster goes on without the named members, and loses what only they had. Use `--rescue=` if all members run, but some with empty disks.' -r -f
 complete -c gnatsd -l sl -l signal -d 'Sends a signal to a running server and exits: stop, quit, term, reopen, reload or ldm. stop kills the server, quit and term shut it down, and ldm starts lame duck mode. A process id or the path of a pid file can follow after `=`.' -r -f -a "stop\t''
 quit\t''
 term\t''
