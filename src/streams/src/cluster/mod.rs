@@ -32,5 +32,5 @@ pub(crate) use self::messages::{
     Consent, Findings, Holding, Message, Plan, Progress, Pulse, Survey,
 };
 pub(crate) use self::registrar::Registrar;
+pub(crate) use self::roster::Roster;
 pub(crate) use self::shared::Cluster;
-pub(crate) use roster::Roster;

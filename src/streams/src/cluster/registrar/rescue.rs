@@ -135,7 +135,17 @@ fn carry_out(cluster: &Cluster, plan: &Plan, account: impl Fn(&str) -> Rc<Accoun
             ..offer.clone()
         }));
     }
-    let mut is_complete = offers().next().is_none();
+    if rescue_groups(cluster) && offers().next().is_none() {
+        cluster.proposals().put(Item::Rescued(plan.cluster));
+    }
+}
+
+/// Appoints a first voter in each group without a majority. Returns `false` while a holder has yet
+/// to report.
+fn rescue_groups(cluster: &Cluster) -> bool {
+    let roster = cluster.roster();
+    let catalogue = cluster.catalogue();
+    let mut is_complete = true;
     for entry in catalogue
         .entries()
         .filter(|it| it.stage == Stage::Live && it.has_group && !it.is_converting)
@@ -176,7 +186,5 @@ fn carry_out(cluster: &Cluster, plan: &Plan, account: impl Fn(&str) -> Rc<Accoun
             );
         }
     }
-    if is_complete {
-        cluster.proposals().put(Item::Rescued(plan.cluster));
-    }
+    is_complete
 }
