@@ -1,13 +1,13 @@
 //! What a member says about the groups that it leads, outside of their tasks.
 
 use super::holdings::Holdings;
-use crate::api::{Advisory, ApiError, ClusterInfo, StepDown, StreamConfig, StreamInfo};
+use crate::api::{ApiError, StepDown, StreamConfig, StreamInfo};
 use crate::cluster::{Cluster, Findings, Survey, placement};
 use crate::interface::Usage;
 use crate::links::Ping;
 use crate::services::Account;
 use crate::stream::refuse_if;
-use crate::tasks::{Local, Tasks, consumer_infos};
+use crate::tasks::{Local, consumer_infos};
 
 /// Returns the answer to a survey, and the PINGs that it must wait for.
 pub(super) fn survey(
@@ -134,45 +134,4 @@ pub(super) fn step_down(
         .groups
         .change(id, |it| it.step_down(Some(&successor.name)));
     Ok(())
-}
-
-pub(super) fn advise_of_catalogue(cluster: &Cluster, group: &ClusterInfo) {
-    cluster.services().advise(
-        cluster.services().api_link(),
-        Advisory::Leadership {
-            account: "",
-            stream: "",
-            consumer: "",
-            group,
-        },
-    );
-}
-
-/// Tells an account and the system account that a stream and its consumers have a new leader, or
-/// none.
-pub(super) fn advise_of_stream(account: &Account, stream: &str, tasks: &Tasks) {
-    let services = account.services();
-    let Some(group) = &account.cluster_info(stream) else {
-        return;
-    };
-    let consumers = consumer_infos(tasks, account, &account.streams()[stream], "", usize::MAX)
-        .unwrap_or_default();
-    for consumer in [""].into_iter().chain(consumers.iter().map(|it| &*it.name)) {
-        for (link, account) in [
-            (account.control(), ""),
-            (services.api_link(), account.name()),
-        ] {
-            if !services.links().is_congested() {
-                services.advise(
-                    link,
-                    Advisory::Leadership {
-                        account,
-                        stream,
-                        consumer,
-                        group,
-                    },
-                );
-            }
-        }
-    }
 }

@@ -15,6 +15,7 @@ use crate::files::{Builder, Directory};
 use crate::format::Version;
 use crate::group::{Dismissal, Group};
 use crate::interface::{Disk, Mutant, Nanos};
+use crate::links::Barrier;
 use crate::replica::Conversion;
 use crate::restore::{Order, Restore};
 use crate::runtime::{Job, TaskId};
@@ -44,6 +45,9 @@ pub(super) struct Held {
     entry: Rc<Entry>,
     files: Option<Directory>,
     state: State,
+    /// Holds back the start of a stream without a group, so that it gets no request to an earlier
+    /// one with its name. Also holds back the end of a stream that [is parting](Self::is_parting).
+    barrier: Option<Barrier>,
     retry_at: Nanos,
     /// The revision that waits in the mailbox.
     revising: Weak<(u64, Rc<StreamConfig>)>,
@@ -59,7 +63,11 @@ impl Held {
         account: Rc<Account>,
         files: Option<Directory>,
     ) -> Self {
+        let is_new = entry.stage == Stage::Planned && !entry.has_group;
         Self {
+            barrier: is_new
+                .then(|| Barrier::start(cluster.services().links()))
+                .flatten(),
             cluster,
             account,
             entry,
@@ -116,6 +124,12 @@ impl Held {
                 })
     }
 
+    /// Returns whether this member has served a deleted stream, and can still get a request that
+    /// the catalogue's leader has left to it.
+    pub(super) fn is_parting(&self) -> bool {
+        self.barrier.is_some() && self.entry.stage > Stage::Live
+    }
+
     fn is_filled(&self) -> bool {
         self.restore
             .as_ref()
@@ -159,6 +173,7 @@ impl Held {
         };
         holding.progress = match (&self.state, group) {
             _ if self.serving_task(groups).is_some() => Progress::Serving(revision.unwrap_or(0)),
+            _ if self.barrier.is_some() => Progress::Waiting,
             (State::Gone, _) => Progress::Gone(entry.revision),
             (State::Failed(reason), _) => {
                 holding.failure = Some(reason.clone());
@@ -187,6 +202,7 @@ impl Held {
         local: &mut Local,
     ) -> bool {
         let was_live = self.entry.stage == Stage::Live;
+        let was_serving = self.serving_task(local.groups).is_some();
         let new = self
             .cluster
             .catalogue()
@@ -196,6 +212,9 @@ impl Held {
         let is_deleted = self.entry.stage > Stage::Live;
         let is_holder = !is_deleted && self.entry.holders.contains(self.cluster.own());
         let may_run = is_holder && (is_listed || !seat.is_fresh()) && seat.may_hold(&self.entry);
+        if was_serving && is_deleted {
+            self.barrier = Barrier::start(local.services.links());
+        }
         self.poll(local);
         match self.state {
             State::Idle | State::Gone if may_run => self.start(seat, loading, local),
@@ -243,8 +262,10 @@ impl Held {
         self.retry_at = self.cluster.now() + RETRY_DELAY;
     }
 
-    /// Notes the end of a job or of the task.
+    /// Notes the end of the barrier, of a job or of the task.
     fn poll(&mut self, local: &mut Local) {
+        self.barrier
+            .take_if(|it| it.has_passed(local.services.links(), local.services.api_link()));
         match &self.state {
             State::Working(job) => match job.take() {
                 None => {}
@@ -451,6 +472,7 @@ impl Held {
                         Conversion {
                             directory: entry.replica_directory(),
                             is_done: self.is_converted.clone(),
+                            was_serving: is_serving,
                         }
                         .into(),
                     ),

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::answers;
+use super::advisories;
 use super::held::Held;
 use super::seat::Seat;
 use crate::api::SECOND;
@@ -47,20 +47,12 @@ impl Holdings {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.strays.is_empty()
-    }
-
     pub(super) fn is_busy(&self) -> bool {
         !self.busy.is_empty()
     }
 
-    pub(super) fn is_stray(&self, id: u64) -> bool {
-        self.strays.contains_key(&id)
-    }
-
-    pub(super) fn strays(&self) -> impl Iterator<Item = &Directory> {
-        self.strays.values()
+    pub(super) fn strays(&self) -> &BTreeMap<u64, Directory> {
+        &self.strays
     }
 
     /// Notes a new or changed entry that names this member.
@@ -90,6 +82,11 @@ impl Holdings {
     /// Returns the task of a stream if this member answers for it.
     pub(super) fn serving_task(&self, id: u64, groups: &Groups) -> Option<TaskId> {
         self.held.get(&id)?.0.serving_task(groups)
+    }
+
+    /// See [`Held::is_parting`].
+    pub(super) fn is_parting(&self, id: u64) -> bool {
+        self.held.get(&id).is_some_and(|it| it.0.is_parting())
     }
 
     pub(super) fn observe(&self, id: u64, groups: &Groups) -> Option<Holding> {
@@ -165,7 +162,7 @@ impl Holdings {
         let entry = held.entry();
         let serves = |it: &Holding| matches!(it.progress, Progress::Serving(1..));
         if entry.config.replicas() > 1 && serves(&new) && !serves(&old) {
-            answers::advise_of_stream(held.account(), &entry.config.name, local.tasks);
+            advisories::advise_of_stream(held.account(), &entry.config.name, local.tasks);
         }
         if !entry.is_moving
             && (new.progress == Progress::Serving(entry.revision)

@@ -7,9 +7,10 @@
 //! | `holdings.rs`, `held.rs` | the streams of this member, from their creation to their deletion |
 //! | `reception.rs` | which member answers a request |
 //! | `watch.rs` | streams without leaders, and the bytes on other members |
-//! | `answers.rs` | surveys, stepdowns and advisories |
+//! | `answers.rs`, `advisories.rs` | surveys, stepdowns, and the news of leaders |
 //! | `report.rs` | the state for monitoring |
 
+mod advisories;
 mod answers;
 mod held;
 mod holdings;
@@ -194,10 +195,11 @@ impl Agent {
         }
         let changes = self.holdings.run(&self.seat, (is_tick, is_hurried), local);
         if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_tick {
-            output.routes.extend(
-                self.seat
-                    .advance(self.report_in == 0, &self.holdings, local),
-            );
+            output.routes.extend(self.seat.advance(
+                self.report_in == 0,
+                self.holdings.strays(),
+                local,
+            ));
             self.registrar.run(&cluster, |name| local.account(name));
             self.seat.start_round(local);
         }

@@ -133,8 +133,13 @@ impl Reception {
         match own {
             Some(_) if self.want(account) => Verdict::Wait,
             Some(verdict) => verdict,
+            None if entry.as_ref().is_some_and(|it| holdings.is_parting(it.id)) => {
+                Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE)
+            }
             None => match watch.refusal(&cluster, existing) {
-                Some(error) => Verdict::Refuse(error),
+                Some(error) if is_repeatable(caller) => Verdict::Refuse(error),
+                // A holder that is cut off may still get its copy, so the outcome is open.
+                Some(_) => Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE),
                 None if may_serve_soon && is_repeatable(caller) => Verdict::Wait,
                 None => Verdict::Ignore,
             },

@@ -173,6 +173,7 @@ impl Agent {
             strays: self
                 .holdings
                 .strays()
+                .values()
                 .filter(|_| self.seat.is_fresh())
                 .map(|it| it.path().to_owned())
                 .collect(),

@@ -7,8 +7,7 @@ use std::rc::Rc;
 use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
 
-use super::answers;
-use super::holdings::Holdings;
+use super::advisories;
 use super::rescue::{Rescue, era_of};
 use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
 use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
@@ -196,8 +195,8 @@ impl Seat {
             .cluster
             .roster()
             .pulses()
+            .filter(|it| it.has_files)
             .map(|it| it.cluster)
-            .filter(|it| *it != 0)
             .max();
         if self.id != 0 {
             for name in self.cluster.catalogue().members().keys() {
@@ -261,7 +260,7 @@ impl Seat {
                 !(catalogue.is_removed(it)
                     || is_ample && self.absences.get(it) >= Some(&ABSENT_TICKS))
             });
-            // A removed member that runs stays until it has given up its replicas.
+            // A removed member that runs stays until it has given up its streams.
             for pulse in self.cluster.roster().fellows() {
                 if wanted.len() < MEMBERS_MAX && !pulse.profile.is_removed {
                     wanted.insert(pulse.profile.name.clone());
@@ -276,10 +275,11 @@ impl Seat {
     }
 
     /// Follows the catalogue and the routes. Sends the pulse if it has changed or `is_due`.
+    /// `strays` are the directories that belong to no stream of this member.
     pub(super) fn advance(
         &mut self,
         is_due: bool,
-        holdings: &Holdings,
+        strays: &BTreeMap<u64, Directory>,
         local: &mut Local,
     ) -> Option<RouteCommand> {
         let cluster = self.cluster.clone();
@@ -287,7 +287,7 @@ impl Seat {
         let profile = catalogue.members().get(cluster.own());
         self.is_fresh |= profile.is_some_and(|it| it.run == self.run);
         self.is_superseded |= cluster.roster().view().is_some_and(|it| it.is_superseded);
-        self.offers.retain(|it| holdings.is_stray(it.1.id));
+        self.offers.retain(|it| strays.contains_key(&it.1.id));
         let is_rescue = self.is_fresh && self.rescue.consent().is_some();
         let offers = self.offers.iter().filter(|(is_new, it)| {
             (is_rescue || (*is_new && profile.is_none()))
@@ -300,7 +300,7 @@ impl Seat {
         let standing = Standing {
             cluster: if hides_id { 0 } else { self.id },
             has_streams: self.id != 0
-                && (!holdings.is_empty() || catalogue.entries().next().is_some()),
+                && (!strays.is_empty() || catalogue.entries().next().is_some()),
         };
         let command = (std::mem::replace(&mut self.standing, standing) != standing)
             .then_some(RouteCommand::Stand(standing));
@@ -311,7 +311,7 @@ impl Seat {
         let last = cluster.roster().pulse(cluster.own()).cloned();
         if cluster.is_leader() && last.as_ref().is_none_or(|it| it.leader != pulse.leader) {
             log::info!("JetStream leads the catalogue of its cluster");
-            answers::advise_of_catalogue(&cluster, &self.describe(local.groups));
+            advisories::advise_of_catalogue(&cluster, &self.describe(local.groups));
         }
         if is_due || last.as_ref() != Some(&pulse) {
             cluster.broadcast(&Message::Pulse(pulse.into()));
@@ -360,7 +360,11 @@ impl Seat {
                 tags: own.tags,
                 limits: [options.max_storage, options.max_memory],
                 max_groups: own.max_ha_assets,
-                is_removed: self.is_removed() && groups.iter().nth(1).is_none(),
+                is_removed: self.is_removed()
+                    && !cluster
+                        .catalogue()
+                        .entries()
+                        .any(|it| it.concerns(cluster.own())),
             },
             cluster: self.id,
             founders: Founding::proposal(cluster)
@@ -374,6 +378,7 @@ impl Seat {
                 || cluster.services().is_disk_full(),
             offers,
             is_fresh: self.is_fresh,
+            has_files: groups.get(self.id).is_some_and(|it| !it.is_closed()),
             has_vote: groups
                 .get(self.id)
                 .is_some_and(|it| it.voters().contains(cluster.own())),

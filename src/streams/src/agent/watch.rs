@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::answers;
+use super::advisories;
 use crate::api::ApiError;
 use crate::cluster::{Cluster, Entry, Stage};
 use crate::services::RemoteBytes;
@@ -50,7 +50,7 @@ impl Watch {
                 && entry.has_group
                 && entry.holders.iter().find(|it| roster.is_present(it)) == Some(cluster.own())
             {
-                answers::advise_of_stream(
+                advisories::advise_of_stream(
                     &local.account(&entry.account),
                     &entry.config.name,
                     local.tasks,

@@ -109,6 +109,12 @@ impl Entry {
             && self.holders.len() >= self.config.replicas()
     }
 
+    /// Returns the revision for another configuration. It is beyond all that moves can reach, so a
+    /// rescued catalogue that has lost an update cannot undo it in the stream.
+    pub(super) fn revision_of_update(&self) -> u64 {
+        (self.revision | u64::from(u32::MAX)) + 1
+    }
+
     /// Returns the members that should have the stream in the end.
     pub(crate) fn wanted(&self) -> Vec<Member> {
         self.holders
@@ -145,6 +151,7 @@ impl Entry {
     pub(super) fn deleted(&self) -> Self {
         Self {
             stage: Stage::Deleting,
+            restore: None,
             is_moving: self.is_moving || self.holders.len() < 2,
             ..self.clone()
         }
@@ -220,7 +227,7 @@ pub(crate) struct Profile {
 pub(super) enum Item {
     Stream(Entry),
     Member(Profile),
-    /// The id that the cluster has got from its last complete rescue.
+    /// The id that the cluster has got from its last rescue. It is lower by one while that runs.
     Rescued(u64),
 }
 

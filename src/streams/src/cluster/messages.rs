@@ -59,6 +59,8 @@ pub(crate) struct Pulse {
     pub(crate) refuses_streams: bool,
     /// Whether its catalogue has all that was committed before its start.
     pub(crate) is_fresh: bool,
+    /// Whether its replica of the catalogue is on its disk. Only then do others join.
+    pub(crate) has_files: bool,
     /// Whether it votes in the catalogue.
     pub(crate) has_vote: bool,
     /// Whether it is a current voter there.

@@ -197,6 +197,21 @@ impl<'a> Placer<'a> {
         Ok(())
     }
 
+    /// Returns the start of the tag in which the holders must differ, unless the placement names
+    /// it.
+    fn unique_prefix(&self, config: &StreamConfig) -> Option<String> {
+        let prefix = self
+            .cluster
+            .services()
+            .options()
+            .cluster
+            .as_ref()?
+            .unique_tag
+            .to_lowercase();
+        let is_named = |tag: &String| tag.to_lowercase().starts_with(&prefix);
+        (!prefix.is_empty() && !config.placement.tags.iter().any(is_named)).then_some(prefix)
+    }
+
     /// Adds the best allowed members to `holders`, until they are `count`.
     fn fill(
         &self,
@@ -228,21 +243,7 @@ impl<'a> Placer<'a> {
             )
         });
 
-        let prefix = self
-            .cluster
-            .services()
-            .options()
-            .cluster
-            .as_ref()
-            .map(|it| it.unique_tag.to_lowercase());
-        let prefix = prefix.filter(|it| {
-            !it.is_empty()
-                && !config
-                    .placement
-                    .tags
-                    .iter()
-                    .any(|tag| tag.to_lowercase().starts_with(it))
-        });
+        let prefix = self.unique_prefix(config);
         let zone = |it: &Profile| {
             it.tags
                 .iter()
@@ -252,17 +253,14 @@ impl<'a> Placer<'a> {
         let mut zones = BTreeSet::from_iter(kept.into_iter().filter_map(zone));
         let mut causes = BTreeSet::new();
         for it in others.into_iter().filter(|it| is_allowed(&it.name)) {
+            let is_reached = |max| max > 0 && load(it).groups >= max;
             causes.insert(match check_match(self.cluster, it, &config.placement) {
                 Err(cause) => cause,
                 _ if has_tag(it, EXCLUDED) => "exclude tag set".to_owned(),
                 _ if bytes.max(config.max_bytes.max(1) as u64) > free(it) => {
                     "insufficient storage".to_owned()
                 }
-                _ if count > 1
-                    && it
-                        .max_groups
-                        .is_some_and(|max| max > 0 && load(it).groups >= max) =>
-                {
+                _ if count > 1 && it.max_groups.is_some_and(is_reached) => {
                     "max_ha_assets reached".to_owned()
                 }
                 _ if prefix.is_some() && !zone(it).is_some_and(|it| zones.insert(it)) => {
@@ -275,11 +273,9 @@ impl<'a> Placer<'a> {
             });
         }
         holders.truncate(count);
-        causes.extend(
-            causes
-                .is_empty()
-                .then(|| "too few running members".to_owned()),
-        );
+        if causes.is_empty() {
+            causes.insert("too few running members".to_owned());
+        }
         refuse_if(
             holders.len() < count,
             ApiError::no_peers(Vec::from_iter(causes).join(", ")),

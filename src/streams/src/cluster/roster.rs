@@ -161,12 +161,12 @@ impl Roster {
         })
     }
 
-    /// Returns the streams with a stranded replica.
-    pub(super) fn stranded(&self) -> BTreeSet<u64> {
+    /// Returns the streams with a replica that is stranded, or ahead of its catalogue.
+    pub(super) fn astray(&self) -> BTreeSet<u64> {
         self.words
             .values()
             .flat_map(|it| it.holdings.values())
-            .filter(|it| matches!(it.progress, Progress::Stranded(_)))
+            .filter(|it| it.config.is_some() || matches!(it.progress, Progress::Stranded(_)))
             .map(|it| it.id)
             .collect()
     }

@@ -266,6 +266,25 @@ impl Gate {
         self.next.answers.push((caller, answer));
     }
 
+    /// Tells the callers that wait for a round that their outcome is unknown.
+    pub(crate) fn give_up_answers(&mut self) {
+        for held in self
+            .in_flight
+            .iter_mut()
+            .map(|it| &mut it.1)
+            .chain([&mut self.next])
+        {
+            held.answer_bytes = 0;
+            for (caller, _) in held.answers.drain(..) {
+                caller.answer(
+                    &self.account,
+                    Err(ApiError::TEMPORARILY_UNAVAILABLE),
+                    Vec::new(),
+                );
+            }
+        }
+    }
+
     /// Passes a parcel on when all changes so far are committed.
     pub(crate) fn post(&mut self, parcel: Parcel) {
         self.next.parcels.push(parcel);

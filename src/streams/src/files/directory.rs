@@ -153,7 +153,7 @@ impl Directory {
     }
 
     /// Returns the directory under the name that it has while it is written or deleted.
-    pub(super) fn temporary(&self) -> Self {
+    pub(crate) fn temporary(&self) -> Self {
         Self {
             path: format!("{}{TEMPORARY}", self.path).into(),
             ..*self

@@ -1,5 +1,6 @@
 //! Output to the links, with its limits, and questions about interest.
 
+mod barrier;
 mod fences;
 pub(crate) mod protocol;
 
@@ -7,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+pub(crate) use self::barrier::Barrier;
 use self::fences::Fences;
 use crate::interface::{
     LinkCommand, LinkId, Pacing, Question, Receivers, RouteCommand, TAKEN_BYTES_UNREPORTED_MAX,

@@ -64,8 +64,16 @@ pub(super) async fn found(contents: &Contents, home: &Home) -> io::Result<()> {
         if files::replica::has_journal(disk, directory) {
             return Ok(());
         }
-        files::log::write(disk, directory, &steps)?;
-        files::replica::write_journal(disk, directory, &journal)
+        let write = |to: &Directory| {
+            files::log::write(disk, to, &steps)?;
+            files::replica::write_journal(disk, to, &journal)
+        };
+        if !directory.is_catalogue() {
+            return write(directory);
+        }
+        // After a crash, a catalogue without a journal would wait for a leader forever.
+        write(&directory.temporary())?;
+        files::replica::rename(disk, &directory.temporary(), directory)
     })
     .await
 }
@@ -103,6 +111,8 @@ pub(crate) struct Conversion {
     pub(crate) directory: Directory,
     /// Whether that directory has the stream.
     pub(crate) is_done: Rc<Cell<bool>>,
+    /// A restored stream does not serve yet.
+    pub(crate) was_serving: bool,
 }
 
 impl Conversion {
@@ -123,17 +133,23 @@ impl Conversion {
         }
         stream.come_to_rest().await;
         if stream.health().failure().is_some() {
-            return stream.attach();
+            return self.give_up(stream);
         }
         let contents = stream.contents();
         if let Err(fault) = self.write(contents, services.runtime()).await {
             log::error!("{} cannot start its group: {fault}", contents.name());
         }
         if !self.is_done.get() && contents.directory().is_none() {
-            return stream.attach();
+            return self.give_up(stream);
         }
         stream.abandon_files();
         stream.dismiss(Dismissal::Unassigned).await;
+    }
+
+    fn give_up(&self, stream: &mut Stream) {
+        if self.was_serving {
+            stream.attach();
+        }
     }
 
     async fn write(&self, contents: &mut Contents, runtime: &Runtime) -> Result<(), Fault> {

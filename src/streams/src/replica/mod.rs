@@ -175,6 +175,7 @@ impl Replica {
     async fn work(&mut self, stream: &mut Stream) -> Result<(), Setback> {
         let dismissal = self.home.group.borrow_mut().condition().dismissal;
         if let Some(dismissal) = dismissal {
+            stream.gate().give_up_answers();
             stream.dismiss(dismissal).await;
             self.home.close_log().await;
             until(|| (!self.home.runtime().has_running_jobs()).then_some(())).await;

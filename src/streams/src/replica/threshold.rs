@@ -7,7 +7,7 @@
 use super::home::Home;
 use crate::api::SECOND;
 use crate::interface::{Mutant, Nanos};
-use crate::links::Ping;
+use crate::links::{Barrier, Ping};
 use crate::runtime::NEVER;
 use crate::stream::Stream;
 
@@ -15,9 +15,8 @@ use crate::stream::Stream;
 #[derive(Default)]
 pub(super) struct Threshold {
     term: u64,
-    fence: Option<u64>,
-    /// The PING behind the last late request.
-    entry: Option<Ping>,
+    /// `None` on a server without routes.
+    entry: Option<Barrier>,
     /// The PING behind the last message of a reign.
     exit: Option<Ping>,
     /// The last reign that this replica knew when its own ended, and the latest time for its
@@ -34,19 +33,15 @@ impl Threshold {
         if self.term != term {
             *self = Self {
                 term,
-                fence: links.plan_fence(),
+                entry: Barrier::start(links),
                 ..Self::default()
             };
         }
         self.exit = None;
-        let has_passed = self.fence.is_none_or(|fence| {
-            links.is_fenced(fence)
-                && links.is_confirmed(
-                    *self
-                        .entry
-                        .get_or_insert_with(|| links.ping(services.api_link())),
-                )
-        });
+        let has_passed = self
+            .entry
+            .as_mut()
+            .is_none_or(|it| it.has_passed(links, services.api_link()));
         if !has_passed {
             links.wake_on_room();
         }
@@ -57,7 +52,7 @@ impl Threshold {
     /// at once. Returns the time of the next call.
     pub(super) fn say_farewell(&mut self, stream: &mut Stream, home: &Home) -> Nanos {
         let reign = stream.replicator().ledger().lineage().revision().reign;
-        let has_successor = self.fence.is_some() && !home.group.borrow().is_closed();
+        let has_successor = self.entry.is_some() && !home.group.borrow().is_closed();
         if stream.gate().has_farewells() && has_successor {
             let (own, deadline) = self.farewell.get_or_insert((0, home.now() + SECOND));
             // The contents are loaded again first.
@@ -78,7 +73,7 @@ impl Threshold {
     /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.
     pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
         let links = home.account.services().links();
-        if self.fence.is_some() && self.exit.is_none() {
+        if self.entry.is_some() && self.exit.is_none() {
             self.exit = stream.stop_listening();
         }
         links.wake_on_room();

@@ -16,7 +16,7 @@ use self::input::Refusals;
 use self::scanner::Scanner;
 use self::start::Start;
 use crate::agent::Agent;
-use crate::api::{MILLISECOND, SECOND, subjects};
+use crate::api::{ApiError, MILLISECOND, SECOND, subjects};
 use crate::files::{self, RESERVE_BYTES};
 use crate::group::Group;
 use crate::interface::{
@@ -298,12 +298,20 @@ impl Streams {
         for (worker, mailbox) in self.tasks.run(self.services.runtime()) {
             let stream = worker.stream();
             self.services.links().forget_subscriber(stream.task());
-            // A request behind the deletion of a stream may create it again.
+            // A request behind the deletion of a stream may create it again. In a cluster, only
+            // the catalogue knows whether the stream still exists.
             for item in mailbox.take().drain() {
                 if let Item::Command(command) = item
                     && let Command::Api(caller, request) = *command
                 {
-                    self.dispatch(stream.account(), caller, request);
+                    match self.agent {
+                        Some(_) => caller.answer(
+                            stream.account(),
+                            Err(ApiError::TEMPORARILY_UNAVAILABLE),
+                            Vec::new(),
+                        ),
+                        None => self.dispatch(stream.account(), caller, request),
+                    }
                 }
             }
         }

@@ -219,7 +219,10 @@ impl Streams {
                 .streams()
                 .get(name)
                 .map(|listed| Handler::Stream(listed.task))
-                .ok_or(ApiError::STREAM_NOT_FOUND)
+                .ok_or(match self.agent {
+                    Some(_) => ApiError::TEMPORARILY_UNAVAILABLE,
+                    None => ApiError::STREAM_NOT_FOUND,
+                })
         };
         match request {
             _ if self.phase >= Phase::Stopping || self.start.has_failed() => {

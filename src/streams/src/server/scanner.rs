@@ -118,7 +118,7 @@ impl Scanner {
 
     /// Starts a job, and returns the time that the rate allows for it.
     fn start(&mut self, probe: Probe, runtime: &Runtime) -> Nanos {
-        let pause = probe.bytes as Nanos * SECOND / BYTES_PER_SECOND;
+        let pause = (probe.bytes as u64).cast_signed() * SECOND / BYTES_PER_SECOND;
         // The job belongs to no stream, so none waits for it, and none would contain its panic.
         runtime.enter(0);
         self.job = Some(runtime.spawn(move |disk| {

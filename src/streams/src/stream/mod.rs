@@ -31,7 +31,6 @@ mod reading;
 mod sources;
 mod stage;
 mod subscriptions;
-mod suspects;
 mod writing;
 
 use std::io;
@@ -67,7 +66,7 @@ use crate::links::{Address, Ping, Purpose};
 use crate::replicator::Replicator;
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
 use crate::services::{Account, Caller};
-use crate::store::Fault;
+use crate::store::{Fault, Store};
 
 /// Bytes of answers from which a stream handles no request until they have left.
 const HELD_BYTES_MAX: usize = 16 << 20;
@@ -146,6 +145,10 @@ impl Stream {
         &mut self.contents
     }
 
+    pub(crate) fn store(&self) -> &Store {
+        self.contents.store()
+    }
+
     pub(crate) fn gate(&mut self) -> &mut Gate {
         self.committer.gate()
     }
@@ -190,13 +193,8 @@ impl Stream {
 
     /// Panics unless the invariants of the contents and of the committer hold.
     pub(crate) fn check_invariants(&self) {
-        self.contents.check_invariants();
-        if let Some(replicator) = self.writer.replicator().filter(|_| !self.is_ahead()) {
-            replicator.check_invariants(&self.contents);
-        }
-        let last = self.contents.store().last();
-        self.committer
-            .check_invariants(last, &self.contents.unwritten());
+        self.writer
+            .check_invariants(&self.contents, &self.committer);
     }
 
     #[inline]
@@ -470,7 +468,11 @@ impl Stream {
     async fn obey(&mut self, command: Command) -> Result<(), Fault> {
         match command {
             Command::Api(caller, request) => return self.call(caller, request).await,
-            Command::ReadSuspects => return self.read_suspects().await,
+            Command::ReadSuspects => {
+                while let Err(fault) = self.contents.search().read_suspects().await {
+                    self.lose(fault).await?;
+                }
+            }
             Command::CheckInterest => self.consumers().check_interest(),
             Command::DeadLetters(parcel) => {
                 let is_ready = self.stage != Stage::Detached;
@@ -815,12 +817,8 @@ impl Stream {
     pub(crate) fn stop_listening(&mut self) -> Option<Ping> {
         self.subscriptions
             .update(None, &self.account, self.committer.gate());
-        Some(
-            self.account
-                .services()
-                .links()
-                .ping(self.account.links()?.files),
-        )
+        let link = self.account.links()?.files;
+        Some(self.account.services().links().ping(link))
     }
 
     /// Makes a new stream a follower, which has no turns until it [leads](Self::lead).
@@ -997,7 +995,6 @@ impl Stream {
         self.writer.abandon();
         self.go_offline(panic.to_string());
         self.committer.give_up(&error);
-
         error
     }
 }

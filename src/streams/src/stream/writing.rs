@@ -58,6 +58,17 @@ impl Writer {
         self.job.is_some() || self.replicator().is_some_and(Replicator::is_busy)
     }
 
+    pub(super) fn check_invariants(&self, contents: &Contents, committer: &Committer) {
+        contents.check_invariants();
+        if let Some(replicator) = self
+            .replicator()
+            .filter(|_| !self.is_ahead(contents, committer))
+        {
+            replicator.check_invariants(contents);
+        }
+        committer.check_invariants(contents.store().last(), &contents.unwritten());
+    }
+
     /// Returns whether the contents of a replica have any change that is not committed.
     pub(super) fn is_ahead(&self, contents: &Contents, committer: &Committer) -> bool {
         self.replicator().is_some_and(|it| {

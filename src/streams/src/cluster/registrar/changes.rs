@@ -230,7 +230,7 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
         let mut entry = Entry {
             config: config.into(),
             old_subjects,
-            revision: old.revision + 1,
+            revision: old.revision_of_update(),
             ..(*old).clone()
         };
         Placer::new(desk.cluster()).update(&mut entry, &old.config)?;
@@ -249,7 +249,11 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
 }
 
 pub(super) async fn delete(desk: &Desk, name: &str) -> Result<Value, ApiError> {
-    let old = await_live(desk, name).await?;
+    desk.await_quiet().await?;
+    let old = match desk.find(name).filter(|it| it.restore.is_some()) {
+        Some(restoring) => restoring,
+        None => await_live(desk, name).await?,
+    };
     desk.commit(old.deleted()).await;
     advise(desk, name, StreamEvent::Deleted);
     await_end(desk, name).await?;

@@ -130,7 +130,7 @@ impl Registrar {
     /// Lets all requests and streams go on as far as they can. `account` finds one by its name.
     pub(crate) fn run(&mut self, cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
         self.follow_reign(cluster);
-        if self.reign == 0 {
+        if self.reign == 0 || rescue::begin(cluster) {
             return;
         }
         stages::enrol(cluster, &account);

@@ -10,6 +10,7 @@ use gnatsd_core::quote::Printable;
 use super::removals::propose_removal;
 use crate::cluster::entry::{Entry, Item, Stage};
 use crate::cluster::messages::{Plan, Progress};
+use crate::cluster::roster::Roster;
 use crate::cluster::shared::Cluster;
 use crate::group::Position;
 use crate::interface::Member;
@@ -57,23 +58,70 @@ fn appoint(
     }
 }
 
+fn open_plan<'a>(roster: &'a Roster, cluster: &Cluster) -> Option<&'a Plan> {
+    roster.fellows().find_map(|it| {
+        Some(&it.rescue.as_ref()?.plan).filter(|plan| {
+            plan.cluster == it.cluster && plan.cluster != cluster.catalogue().rescued()
+        })
+    })
+}
+
+/// Takes the first step of a rescue, and returns `true` while no other change may be made.
+///
+/// A stream whose creation is open here may have served in the lost catalogue, so it is kept.
+pub(super) fn begin(cluster: &Cluster) -> bool {
+    let catalogue = cluster.catalogue();
+    let Some(mark) = open_plan(&cluster.roster(), cluster)
+        .map(|it| it.cluster - 1)
+        .filter(|it| catalogue.rescued() < *it)
+    else {
+        return false;
+    };
+    let mut proposals = cluster.proposals();
+    if proposals.is_quiet() {
+        for entry in catalogue.entries().filter(|it| it.stage < Stage::Live) {
+            proposals.put(Item::Stream(Entry {
+                stage: Stage::Live,
+                restore: None,
+                is_moving: entry.has_group,
+                ..Entry::clone(entry)
+            }));
+        }
+    }
+    if proposals.is_quiet() {
+        proposals.put(Item::Rescued(mark));
+    }
+    true
+}
+
+/// Proposes the update that a rescue has lost in the catalogue but not in the stream, if any.
+fn regain_update(cluster: &Cluster, entry: &Entry) {
+    if let Some((_, server)) = cluster.roster().server(entry)
+        && let (Progress::Serving(revision), Some(config)) = (&server.progress, &server.config)
+        && *revision > entry.revision
+    {
+        cluster.proposals().put(Item::Stream(Entry {
+            revision: *revision,
+            config: config.clone(),
+            ..entry.clone()
+        }));
+    }
+}
+
 /// Takes the next step. The catalogue must be quiet.
 pub(super) fn advance(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
     let roster = cluster.roster();
     let catalogue = cluster.catalogue();
-    let plan = roster.fellows().find_map(|it| {
-        Some(&it.rescue.as_ref()?.plan)
-            .filter(|plan| plan.cluster == it.cluster && plan.cluster != catalogue.rescued())
-    });
-    if let Some(plan) = plan {
+    if let Some(plan) = open_plan(&roster, cluster) {
         return carry_out(cluster, plan, account);
     }
     for entry in roster
-        .stranded()
+        .astray()
         .into_iter()
         .filter_map(|id| catalogue.get(id))
         .filter(|it| it.stage == Stage::Live)
     {
+        regain_update(cluster, &entry);
         let all = positions(cluster, &entry);
         let is_lost =
             |(member, replica): &(Member, u64)| match all.iter().find(|it| it.1 == *member) {
@@ -121,6 +169,13 @@ fn carry_out(cluster: &Cluster, plan: &Plan, account: impl Fn(&str) -> Rc<Accoun
     if !plan.survivors.iter().all(is_ready) {
         return;
     }
+    catalogue
+        .entries()
+        .filter(|it| it.stage == Stage::Live)
+        .for_each(|it| regain_update(cluster, it));
+    if !cluster.proposals().is_quiet() {
+        return;
+    }
     let offers = || roster.fellows().flat_map(|it| &it.offers);
     if let Some(offer) = offers().find(|it| catalogue.can_adopt(it, &account(&it.account))) {
         log::warn!(
@@ -129,7 +184,7 @@ fn carry_out(cluster: &Cluster, plan: &Plan, account: impl Fn(&str) -> Rc<Accoun
         );
         let copies = offers()
             .filter(|it| it.id == offer.id && it.has_group == offer.has_group)
-            .take(offer.config.replicas());
+            .take(if offer.has_group { usize::MAX } else { 1 });
         return cluster.proposals().put(Item::Stream(Entry {
             holders: copies.flat_map(|it| it.holders.clone()).collect(),
             ..offer.clone()
@@ -170,13 +225,20 @@ fn rescue_groups(cluster: &Cluster) -> bool {
             .holdings(entry)
             .filter(|it| matches!(it.1.progress, Progress::Serving(_) | Progress::Following(_)))
             .count();
-        if roster.server(entry).is_some() && 2 * working > entry.holders.len() {
+        let has_committed = |it: &Progress| {
+            matches!(it, Progress::Serving(revision) if *revision == entry.revision)
+                && !entry.wanted().iter().any(|it| catalogue.is_removed(it))
+        };
+        if roster
+            .server(entry)
+            .is_some_and(|it| 2 * working > entry.holders.len() || has_committed(&it.1.progress))
+        {
             continue;
         } else if !entry.holders.iter().all(is_known) {
             is_complete = false;
         } else if let Some(best) = all
             .last()
-            .filter(|it| it.0.index > 0 && !all.iter().any(|it| has_majority(&it.0)))
+            .filter(|it| it.0.index > 0 && !has_majority(&it.0))
         {
             appoint(
                 cluster,

@@ -13,8 +13,8 @@ use crate::cluster::shared::Cluster;
 use crate::interface::{Member, Mutant, Nanos};
 use crate::services::Account;
 
-/// Time for which a new group with a majority waits for the votes of its other present holders.
-const GROWTH_TIME: Nanos = 2 * SECOND;
+/// Time for which a creation or deletion waits for present holders that it does not need.
+const GRACE_TIME: Nanos = 2 * SECOND;
 
 /// Lists new members behind the streams that they bring, and updates the profiles of the others.
 pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
@@ -54,9 +54,12 @@ impl Stages {
             // A restore takes as long as its data needs, while the first holder and a majority are
             // there.
             let absent = cluster.roster().absent(&old);
-            let is_restoring = old.restore.is_some()
-                && 2 * absent.len() < old.holders.len()
-                && !absent.contains(&old.holders[0]);
+            let is_restoring = old.restore.as_ref().is_some_and(|call| {
+                cluster
+                    .roster()
+                    .pulse(&old.holders[0])
+                    .is_some_and(|it| it.profile.run == call.run)
+            }) && 2 * absent.len() < old.holders.len();
             let since = before
                 .get(&old.id)
                 .map_or(cluster.now(), |it| *it)
@@ -97,7 +100,7 @@ fn next<'a>(
             !voters.contains(it) && roster.pulse(it).is_some_and(|it| !it.refuses_streams)
         };
         2 * voters.len() > old.holders.len()
-            && (time > GROWTH_TIME || !old.holders.iter().any(is_awaited))
+            && (time > GRACE_TIME || !old.holders.iter().any(is_awaited))
     };
     let has_no_files = |it: &Member| match roster.holding(it, old.id) {
         Some(holding) => holding.progress == Progress::Gone(old.revision),
@@ -129,7 +132,9 @@ fn next<'a>(
         }
         Stage::Deleting | Stage::Deleted => {
             new.holders.retain(|it| !has_no_files(it));
-            if !old.could_serve_with(new.holders.len())
+            let is_awaited =
+                time <= GRACE_TIME && new.holders.iter().any(|it| roster.is_present(it));
+            if !(is_awaited || old.could_serve_with(new.holders.len()))
                 || cluster.runtime().has_mutant(Mutant::NameFreedEarly)
             {
                 new.stage = Stage::Deleted;
@@ -157,13 +162,7 @@ fn follow_stream(cluster: &Cluster, old: &Entry, new: &mut Entry) {
     else {
         return;
     };
-    if *revision > old.revision
-        && let Some(config) = &server.config
-    {
-        // A rescue has lost this update in the catalogue, but not in the stream.
-        new.revision = *revision;
-        new.config = config.clone();
-    } else if *revision == old.revision {
+    if *revision == old.revision {
         new.old_subjects.clear();
         let wanted = old.wanted();
         let has_moved = |it: &Holding| it.moved == Some(old.revision);
@@ -178,12 +177,24 @@ fn follow_stream(cluster: &Cluster, old: &Entry, new: &mut Entry) {
     }
 }
 
-/// Moves a group away from removed members, and to a further one if it has too few.
+/// Moves a group away from removed members, and towards its number of replicas.
 fn replace_holders<'a>(cluster: &'a Cluster, entry: &mut Entry, placer: &mut Option<Placer<'a>>) {
     let mut kept = entry.wanted();
     kept.retain(|it| !cluster.catalogue().is_removed(it));
     if !entry.has_group {
         return;
+    } else if kept.is_empty() {
+        // All targets of a move are removed, so the stream stays.
+        kept.extend(
+            entry
+                .leaving
+                .iter()
+                .filter(|it| !cluster.catalogue().is_removed(it))
+                .cloned(),
+        );
+    }
+    if cluster.roster().is_led(entry) {
+        kept.truncate(entry.config.replicas());
     }
     let count = kept.len() + 1;
     let has_spare = cluster

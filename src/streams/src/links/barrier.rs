@@ -1,0 +1,22 @@
+//! The wait until a member has its copy of each request that was sent before.
+
+use super::{Links, Ping};
+use crate::interface::LinkId;
+
+/// A fence on the routes, and then a PING on the link for requests.
+pub(crate) struct Barrier {
+    fence: u64,
+    ping: Option<Ping>,
+}
+
+impl Barrier {
+    /// Returns `None` on a server without routes.
+    pub(crate) fn start(links: &Links) -> Option<Self> {
+        links.plan_fence().map(|fence| Self { fence, ping: None })
+    }
+
+    pub(crate) fn has_passed(&mut self, links: &Links, api: LinkId) -> bool {
+        links.is_fenced(self.fence)
+            && links.is_confirmed(*self.ping.get_or_insert_with(|| links.ping(api)))
+    }
+}
