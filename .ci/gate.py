@@ -87,6 +87,9 @@ JOBS = [
         rm -f {TIERED}
         cargo test --workspace""", places=PLACES),
     Job("combinations", WAITS, second_tier("~ /^(it|process)-/", "--test it --test process"), ("tests",), PLACES),
+    Job("many-streams", WAITS,
+        f"GNATSD_UNDER_TEST={SERVER} cargo test --workspace --locked --test it -- --ignored thousand_streams",
+        ("release", "tests"), PLACES),
     Job("searches", COMPUTES, second_tier("!~ /^(it|process)-/", "--tests"), ("tests",)),
     Job("one-build", COMPUTES, """
         packages=$(cargo tree --workspace --depth 0 --prefix none | cut -d ' ' -f 1)
@@ -109,7 +112,7 @@ JOBS = [
         cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
         scripts/dependencies
         cargo clippy {ASYNC_NATS} --all-targets -- -D warnings
-        cargo clippy {FUZZ} -- -D warnings""", after=("async-nats",)),
+        cargo clippy {FUZZ} -- -D warnings""", after=("async-nats", "many-streams")),
     Job("documentation", COMPUTES, 'RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet',
         after=("lints",)),
     # Two scenarios are left out, because this server differs from gnatsd 1.2.0 on purpose. It can reload more

@@ -210,10 +210,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "catalogue_unavailable",
         gravity: Gravity::CatalogueDown,
         title: "the catalogue of streams has no leader or is not current",
-        remedy: "Start a majority of the members with their stores, and check their routes and \
-                 disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a \
-                 majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without \
-                 the named members, and can lose messages.",
+        remedy: "Free space if the disk is full. Without a leader, start a majority of the members \
+                 with their stores, and check their routes and disks. Only if a majority is lost \
+                 for good, run \"gnatsd -c FILE --rescue NAME,NAME\", which goes on without the \
+                 named members and can lose messages.",
         section: "routes",
         log_after: A_WHILE,
         alert: Some(("GnatsdCatalogueUnavailable", "1m")),

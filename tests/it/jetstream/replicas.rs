@@ -238,9 +238,18 @@ fn request_each(client: &mut RawClient, names: &[String], prefix: &str, body: &s
 }
 
 #[test]
-fn many_streams_outlast_a_killed_member() {
-    let names = Vec::from_iter((0..by_tier(12, 1000)).map(|it| format!("S{it}")));
-    let _heavy = (names.len() > 100).then(heavy);
+fn dozen_streams_outlast_a_killed_member() {
+    streams_outlast_a_killed_member(12);
+}
+
+#[test]
+#[ignore = "needs a release build in GNATSD_UNDER_TEST"]
+fn thousand_streams_outlast_a_killed_member() {
+    streams_outlast_a_killed_member(1000);
+}
+
+fn streams_outlast_a_killed_member(count: usize) {
+    let names = Vec::from_iter((0..count).map(|it| format!("S{it}")));
     let members = trio();
     let mut all = members.start();
     let mut client = login(&all[1], "");

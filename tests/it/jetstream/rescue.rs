@@ -163,6 +163,40 @@ fn rescue_with_a_majority_removes_a_dead_member() {
 }
 
 #[test]
+fn rescue_with_an_old_catalogue_undoes_no_update() {
+    let (members, mut all) = filled(3);
+    let limit = |server: &Server, count: u64| {
+        let config = json!({"name": "S", "num_replicas": 3, "max_msgs": count}).to_string();
+        let answer = request(&mut login(server, ""), "$JS.API.STREAM.UPDATE.S", &config);
+        assert_eq!(answer["config"]["max_msgs"], count, "{answer}");
+    };
+    let shell = |script: &str| {
+        let mut command = Command::new("sh");
+        command
+            .args(["-ec", script])
+            .current_dir(own_directory(members.store(0)));
+        assert!(command.status().unwrap().success());
+    };
+    limit(&all[0], 2);
+    all.clear();
+    shell("mkdir ../old; cp -r ?CLUSTER.* ../old");
+    all = members.start();
+    limit(&all[0], 10);
+    assert_eq!(request(&mut login(&all[0], ""), "S", "3")["seq"], 3);
+    wait_copy(&all[0], 3);
+    all.clear();
+    shell("rm -r ?CLUSTER.*; mv ../old/* .");
+    rescue(&members, 0, "n1,n2");
+    let survivor = members.member(0).start();
+    survivor.wait_log(COMPLETED, TIMEOUT);
+    wait_until(TIMEOUT, "the update in the catalogue", || {
+        request(&mut login(&survivor, ""), "$JS.API.STREAM.LIST", "")["streams"][0]["config"]["max_msgs"]
+            == 10
+    });
+    assert_eq!(survivor.wait_stream("S", |_| true)["state"]["messages"], 3);
+}
+
+#[test]
 fn request_lapses_for_a_connected_member() {
     let (members, all) = filled(2);
     let file = own_directory(members.store(0)).join("rescue-request");

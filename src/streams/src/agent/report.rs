@@ -146,7 +146,7 @@ impl Agent {
             .get(self.seat.id())
             .filter(|_| founding.is_none())
             .and_then(|it| match it.lag() {
-                _ if group.leader.is_empty() => {
+                _ if group.leader.is_empty() && !groups.lack_room() => {
                     Some(self.without_leader(it.other_members().iter()))
                 }
                 None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),

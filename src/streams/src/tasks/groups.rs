@@ -147,6 +147,11 @@ impl Groups {
         self.touched.extend(self.slots.keys());
     }
 
+    /// Returns whether the disk lacks its headroom, so that replicas take no messages.
+    pub(crate) fn lack_room(&self) -> bool {
+        self.missing_bytes > 0
+    }
+
     /// Notes that the group of a task may have output, if that task has one.
     #[inline]
     pub(crate) fn touch(&mut self, task: TaskId) {
