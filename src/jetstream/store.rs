@@ -100,6 +100,7 @@ impl Store {
                 unique_tag: own.unique_tag.clone(),
                 max_ha_assets: own.max_ha_assets,
                 has_resolver: prepared.options.resolver.is_some(),
+                permissions: it.permissions.clone(),
             }),
             site: Site {
                 server_name: prepared.options.server_name.clone().unwrap_or_default(),

@@ -210,10 +210,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "catalogue_unavailable",
         gravity: Gravity::CatalogueDown,
         title: "the catalogue of streams has no leader or is not current",
-        remedy: "Free space if the disk is full. Without a leader, start a majority of the members \
-                 with their stores, and check their routes and disks. Only if a majority is lost \
-                 for good, run \"gnatsd -c FILE --rescue NAME,NAME\", which goes on without the \
-                 named members and can lose messages.",
+        remedy: "Free space if the disk is full. For an election, start a majority of the \
+                 members with their stores, and check their routes. Only if a majority is lost \
+                 for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and \
+                 reload. That can lose messages.",
         section: "routes",
         log_after: A_WHILE,
         alert: Some(("GnatsdCatalogueUnavailable", "1m")),
@@ -241,10 +241,9 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "stream_leaderless",
         gravity: Gravity::StreamDown,
         title: "a stream has no leader",
-        remedy: "Start a majority of the members that hold it, and check their routes and \
-                 disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a \
-                 majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without \
-                 the named members, and can lose messages.",
+        remedy: "Start a majority of the members that hold it, and check their routes and disks. \
+                 Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" \
+                 with the lost members, and reload. That can lose messages.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdStreamLeaderless", "1m")),
@@ -290,7 +289,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         log_after: A_WHILE,
         alert: Some(("GnatsdDiskFull", "0m")),
         find: |facts, found| {
-            let text = "The disk is full, so streams refuse messages.";
+            let text = "The disk is full, so streams on this server take no messages.";
             found.add_if(facts.report.is_disk_full, text);
         },
     },
@@ -332,8 +331,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "member_missing",
         gravity: Gravity::Critical,
         title: "a member of the cluster is missing",
-        remedy: "Clients miss the messages of that server. If it was removed for good, reload the \
-                 configuration.",
+        remedy: "Clients miss the messages of that server. If it is gone for good, take it out \
+                 of routes, and reload the configuration.",
         section: "routes",
         log_after: A_WHILE,
         alert: Some(("GnatsdMemberMissing", "1m")),
@@ -399,9 +398,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "replica_missing",
         gravity: Gravity::Warning,
         title: "a stream lacks a replica on another member",
-        remedy: "Start or repair that member before you stop another one. If it is gone for good, \
-                 run \"nats server cluster peer-remove NAME\", or without a system user or a majority \
-                 \"gnatsd -c FILE --rescue NAME\". Add a member if too few are left.",
+        remedy: "Start or repair that member before you stop another one. If it is gone for \
+                 good, remove it with \"nats server cluster peer-remove NAME\" while a majority \
+                 runs, and delete the streams that stay offline. If too few members are left, \
+                 add one or lower the number of replicas.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdReplicaMissing", "5m")),
@@ -410,10 +410,29 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         },
     },
     Kind {
+        name: "cluster_settings",
+        title: "a setting keeps clients from their streams",
+        remedy: "Give all members the same accounts, let the routes pass $JS.>, _R_.>, the \
+                 inboxes and the subjects of the streams, and reload.",
+        section: "routes",
+        log_after: A_WHILE,
+        alert: Some(("GnatsdClusterSettings", "5m")),
+        find: |facts, found| {
+            if let Some(reason) = &facts.cluster.obstacle {
+                found.add(
+                    "",
+                    sentence("Some clients cannot use their streams", reason),
+                );
+            }
+        },
+        ..Kind::NEW
+    },
+    Kind {
         name: "stray_directory",
         gravity: Gravity::Warning,
         title: "the store has a directory that the cluster does not use",
-        remedy: "The files are kept. Move them out of the store while the server is stopped.",
+        remedy: "The files are kept. Move them out of the store while the server is stopped. A \
+                 stream with one replica works in the store of a single server.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdStrayDirectory", "5m")),
@@ -465,7 +484,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "messages_refused",
         title: "streams have refused messages",
-        remedy: "The disk hangs, or is too slow for the publishers. Check it, or publish less.",
+        remedy: "The disk hangs, or is too slow for the publishers. Check it, or publish less. \
+                 In a cluster, a route may also have stalled during a change of leader.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdMessagesRefused", "0m")),

@@ -271,3 +271,49 @@ fn streams_outlast_a_killed_member(count: usize) {
         all[0].http("/jsz").json()["messages"] == 2 * names.len()
     });
 }
+
+#[test]
+fn interest_stream_keeps_messages_while_its_copy_is_down_and_not_after_its_deletion() {
+    let members = trio();
+    let mut all = members.start();
+    let mut client = login(&all[0], "");
+    let mut call = |subject: &str, body: &str| {
+        let answer = request(&mut client, subject, body);
+        assert!(answer.is_object() && answer["error"].is_null(), "{answer}");
+    };
+    let wait_catalogue = |server: &Server| {
+        wait_until(TIMEOUT, "a leader", || {
+            server
+                .try_request("$JS.API.STREAM.NAMES", "")
+                .is_some_and(|it| it.payload.windows(3).any(|it| it == br#""M""#))
+        })
+    };
+    call(
+        "$JS.API.STREAM.CREATE.M",
+        r#"{"name":"M","sources":[{"name":"P"}],"placement":{"tags":["n2"]}}"#,
+    );
+    all[2].kill();
+    wait_catalogue(&all[0]);
+    call(
+        "$JS.API.STREAM.CREATE.P",
+        r#"{"name":"P","retention":"interest","placement":{"tags":["n1"]}}"#,
+    );
+    call("P", "kept");
+    // This message expires after the time for which a copy is awaited without an outage.
+    call(
+        "$JS.API.STREAM.CREATE.T",
+        r#"{"name":"T","max_age":11000000000}"#,
+    );
+    call("T", "");
+    all[0].wait_stream("T", |it| it["state"]["messages"] == 0);
+    all[2] = members.member(2).start();
+    all[0].wait_stream("M", |it| it["state"]["messages"] == 1);
+
+    all[1].kill();
+    wait_catalogue(&all[0]);
+    call("$JS.API.STREAM.DELETE.M", "");
+    all[1] = members.member(1).start();
+    all[0].wait_stream("P", |_| true);
+    call("P", "unneeded");
+    all[0].wait_stream("P", |it| it["state"]["messages"] == 0);
+}

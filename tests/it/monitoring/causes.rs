@@ -49,7 +49,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 44] = [
+const CASES: [(&str, Case); 45] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -70,6 +70,7 @@ const CASES: [(&str, Case); 44] = [
     ("stream_leaderless", members::lost_majority),
     ("replica_behind", members::behind),
     ("replica_missing", members::lost_follower),
+    ("cluster_settings", rescue::other_accounts),
     ("stray_directory", members::stray),
     ("disk_full", disk_full),
     ("disk_slow", disk_slow),

@@ -66,7 +66,7 @@ impl Held {
         let is_new = entry.stage == Stage::Planned && !entry.has_group;
         Self {
             barrier: is_new
-                .then(|| Barrier::start(cluster.services().links()))
+                .then(|| Barrier::entry(cluster.services().links()))
                 .flatten(),
             cluster,
             account,
@@ -213,7 +213,7 @@ impl Held {
         let is_holder = !is_deleted && self.entry.holders.contains(self.cluster.own());
         let may_run = is_holder && (is_listed || !seat.is_fresh()) && seat.may_hold(&self.entry);
         if was_serving && is_deleted {
-            self.barrier = Barrier::start(local.services.links());
+            self.barrier = Barrier::exit(local.services.links());
         }
         self.poll(local);
         match self.state {

@@ -28,7 +28,7 @@ use self::reception::Reception;
 use self::seat::Seat;
 use self::watch::Watch;
 use crate::api::{ApiError, MILLISECOND, Request, StepDown};
-use crate::cluster::{Cluster, Courier, Inventory, Message, Registrar};
+use crate::cluster::{Cluster, Courier, Inventory, Message, Registrar, Stage};
 use crate::group::TICK;
 use crate::interface::{Frame, Member, Nanos, Output, RouteCommand, RouteView};
 use crate::links::Ping;
@@ -238,7 +238,7 @@ impl Agent {
     }
 
     /// Lets the accounts and the holdings follow the changes of the catalogue.
-    fn define_changed(&mut self, local: &Local) {
+    fn define_changed(&mut self, local: &mut Local) {
         let changes = self.cluster.catalogue_mut().take_changes();
         let catalogue = self.cluster.catalogue();
         for changed in changes {
@@ -246,6 +246,19 @@ impl Agent {
             match catalogue.find(&changed.account, &changed.config.name) {
                 Some(entry) => account.define(entry.number, entry.claim()),
                 None => account.undefine(&changed.config.name),
+            }
+            if catalogue
+                .get(changed.id)
+                .is_none_or(|it| it.stage == Stage::Deleted)
+            {
+                for origin in changed.config.origins() {
+                    let entry = catalogue.find(&changed.account, &origin.name);
+                    if let Some(task) =
+                        entry.and_then(|it| self.holdings.serving_task(it.id, local.groups))
+                    {
+                        local.tasks.send(task, Command::CopyDeleted);
+                    }
+                }
             }
             if changed.concerns(self.cluster.own()) {
                 self.reception.want(&account);

@@ -132,6 +132,14 @@ impl Reception {
         };
         match own {
             Some(_) if self.want(account) => Verdict::Wait,
+            // A reload may not have reached this member yet.
+            Some(_)
+                if !account.is_enabled()
+                    && !subjects::is_for_operators(call)
+                    && cluster.roster().with_other_accounts().is_some() =>
+            {
+                Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE)
+            }
             Some(verdict) => verdict,
             None if entry.as_ref().is_some_and(|it| holdings.is_parting(it.id)) => {
                 Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE)

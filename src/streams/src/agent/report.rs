@@ -1,5 +1,6 @@
 //! The state of a member for monitoring.
 
+use gnatsd_core::permissions::Permissions;
 use serde_json::json;
 
 use super::Agent;
@@ -18,7 +19,7 @@ fn fault<'a>(roster: &'a Roster, member: &str, entry: Option<&Entry>) -> Option<
         return Some("it is absent");
     };
     let Some(entry) = entry else {
-        return (!pulse.is_current).then_some("it is no current voter");
+        return (!pulse.is_current).then_some("it is not current");
     };
     let Some(holding) = roster.holding(member, entry.id) else {
         return Some("it has no copy yet");
@@ -169,6 +170,7 @@ impl Agent {
             catalogue: lag,
             rescue: self.seat.rescue().wait(self.seat.id(), groups),
             is_removed: self.seat.is_removed(),
+            obstacle: self.obstacle(),
             is_superseded: self.seat.is_superseded(),
             strays: self
                 .holdings
@@ -179,6 +181,32 @@ impl Agent {
                 .collect(),
             ..ClusterReport::default()
         }
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        if let Some(member) = self.cluster.roster().with_other_accounts() {
+            return Some(format!("{member} has JetStream for other accounts"));
+        }
+        let routes = Permissions::new(
+            self.cluster
+                .services()
+                .options()
+                .cluster
+                .as_ref()?
+                .permissions
+                .clone()?,
+        );
+        let passes = |it: &[u8]| routes.may_publish(it) && routes.may_receive(it);
+        let catalogue = self.cluster.catalogue();
+        let subjects = catalogue
+            .entries()
+            .flat_map(|it| &it.config.subjects)
+            .map(String::as_str);
+        let blocked = ["$JS.API.INFO"]
+            .into_iter()
+            .chain(subjects)
+            .find(|it| !passes(it.as_bytes()))?;
+        Some(format!("the permissions of the routes block {blocked}"))
     }
 
     /// Returns what the founding waits for, unless it is over.
@@ -201,7 +229,7 @@ impl Agent {
             .map(|it| format!("the founder {it}"))
     }
 
-    /// Says that a group with these members has no leader.
+    /// Says why a group with these members has no leader.
     fn without_leader<'a>(&self, members: impl Iterator<Item = &'a Member>) -> String {
         match Vec::from_iter(
             members
@@ -210,8 +238,8 @@ impl Agent {
         )
         .join(", ")
         {
-            absent if absent.is_empty() => "it has no leader".to_owned(),
-            absent => format!("it has no leader, and misses {absent}"),
+            absent if absent.is_empty() => "its election has no result yet".to_owned(),
+            absent => format!("its election misses {absent}"),
         }
     }
 
@@ -250,8 +278,16 @@ impl Agent {
             .map(|it| it.describe().replicas)
             .unwrap_or_default();
         let reason = match peers.iter().find(|it| !it.current) {
+            _ if absent.len() == entry.holders.len() => {
+                format!("it is offline without {}", absent.join(", "))
+            }
             _ if !absent.is_empty() => format!("it misses {}", absent.join(", ")),
-            Some(peer) => format!("its replica on {} is not current", peer.name),
+            Some(peer) => format!(
+                "on {}, {}",
+                peer.name,
+                fault(&self.cluster.roster(), &peer.name, Some(entry))
+                    .unwrap_or("it is not current")
+            ),
             None if entry.wanted().len() < entry.config.replicas() => {
                 "no further member can take a replica".to_owned()
             }

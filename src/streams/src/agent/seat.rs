@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profi
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
 use crate::links::Address;
-use crate::services::Account;
+use crate::services::{Account, StreamName};
 use crate::tasks::{Driver, Groups, Local};
 
 /// Most streams that one pulse offers.
@@ -285,7 +285,20 @@ impl Seat {
         let cluster = self.cluster.clone();
         let catalogue = cluster.catalogue();
         let profile = catalogue.members().get(cluster.own());
-        self.is_fresh |= profile.is_some_and(|it| it.run == self.run);
+        if !self.is_fresh && profile.is_some_and(|it| it.run == self.run) {
+            self.is_fresh = true;
+            for (_, it) in self
+                .offers
+                .iter()
+                .filter(|it| it.0 && catalogue.get(it.1.id).is_none())
+            {
+                log::error!(
+                    "{} from the time as a single server is not served. A cluster takes \
+                     such a stream only from a new member, and if its name and subjects are free",
+                    StreamName::new(&it.account, &it.config.name)
+                );
+            }
+        }
         self.is_superseded |= cluster.roster().view().is_some_and(|it| it.is_superseded);
         self.offers.retain(|it| strays.contains_key(&it.1.id));
         let is_rescue = self.is_fresh && self.rescue.consent().is_some();
@@ -367,6 +380,13 @@ impl Seat {
                         .any(|it| it.concerns(cluster.own())),
             },
             cluster: self.id,
+            accounts: options
+                .accounts
+                .keys()
+                .take_while(|_| !own.has_resolver)
+                .fold(0, |sum, name| {
+                    crc32fast::hash(name.as_bytes()).wrapping_add(sum)
+                }),
             founders: Founding::proposal(cluster)
                 .ok()
                 .filter(|_| self.id == 0 && self.takes_part() && !self.is_leaving)

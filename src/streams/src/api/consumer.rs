@@ -18,6 +18,9 @@ const CREATED_KEY: &str = "_nats.origin.created";
 
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
+
+/// Key in the metadata for the number and the name of a copy in the catalogue of its origin.
+const ENTRY_KEY: &str = "_nats.copy.entry";
 /// End of the place of a copy in memory.
 const IN_MEMORY: &str = "-memory";
 
@@ -123,7 +126,23 @@ impl ConsumerConfig {
 
     /// Returns whether the consumer's mirror or source is in the account of its origin.
     pub(crate) fn feeds_local_copy(&self) -> bool {
-        self.sourcing && self.mem_storage
+        (self.sourcing && self.mem_storage) || self.copy_entry().is_some()
+    }
+
+    /// Names a mirror or source that is in the cluster and the account of its origin.
+    pub(crate) fn set_copy_entry(&mut self, number: u64, name: &str) {
+        self.metadata
+            .insert(ENTRY_KEY.into(), format!("{number} {name}"));
+    }
+
+    /// Returns the arguments of [`set_copy_entry`](Self::set_copy_entry), if it was called.
+    pub(crate) fn copy_entry(&self) -> Option<(u64, &str)> {
+        let (number, name) = self
+            .metadata
+            .get(ENTRY_KEY)
+            .filter(|_| self.sourcing)?
+            .split_once(' ')?;
+        Some((number.parse().ok()?, name))
     }
 
     /// Lets the consumer begin at a sequence.

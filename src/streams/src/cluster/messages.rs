@@ -53,6 +53,8 @@ pub(crate) struct Pulse {
     pub(crate) founders: Vec<Member>,
     /// The leader of the catalogue that it hears. It names itself only while it answers.
     pub(crate) leader: Option<Member>,
+    /// Checksum of the names of its accounts with JetStream, or 0 with a resolver.
+    pub(crate) accounts: u32,
     /// Whether it answers requests at all.
     pub(crate) is_listening: bool,
     /// Whether it stops, or has a full disk.

@@ -110,6 +110,12 @@ impl Roster {
         self.pulses().filter(move |it| Some(it.cluster) == own)
     }
 
+    /// Returns a member whose accounts with JetStream differ from those of this one.
+    pub(crate) fn with_other_accounts(&self) -> Option<&Member> {
+        let own = self.pulse(&self.own)?.accounts;
+        Some(&self.fellows().find(|it| it.accounts != own)?.profile.name)
+    }
+
     pub(crate) fn pulse(&self, member: &str) -> Option<&Pulse> {
         Some(&self.words.get(member)?.pulse)
     }

@@ -188,6 +188,9 @@ impl Consumers {
         self.board.remove(&consumer.config().name);
         self.feeding -= usize::from(consumer.config().feeds_copy());
         self.hidden -= usize::from(consumer.config().direct);
+        // A copy that replaces its consumer must not count as the return of another one.
+        self.absent_copies +=
+            usize::from(self.absent_copies > 0 && consumer.config().feeds_local_copy());
         self.receivers -= slot.receivers;
         self.state_bytes -= slot.state_bytes;
         self.schedule.remove(id, &slot.place);
@@ -594,13 +597,27 @@ impl Consumers {
         // No client could connect so far, so all waits start now.
         self.change_all(|_, consumer| consumer.mark_active(context.now()));
         self.await_returns(context.now());
+        self.count_absent_copies(context);
+    }
+
+    /// Goes on waiting for absent mirrors and sources if a stream of the cluster has been down,
+    /// because that may be one of them.
+    pub(crate) fn prolong_returns(&mut self, context: &Context) {
+        let outage_at = context.account().services().post().outage_at();
+        let is_recent = outage_at.is_some_and(|it| context.now() < it + SOURCES_RETURN_WITHIN);
+        if context.stream().retention != Retention::Limits
+            && (is_recent || self.returns_until.is_some())
+        {
+            self.count_absent_copies(context);
+        }
+        if self.absent_copies > 0 {
+            self.await_returns(context.now());
+        }
+    }
+
+    fn count_absent_copies(&mut self, context: &Context) {
         let configs = self.slots.values().map(|slot| slot.consumer.config());
-        let present = configs
-            .filter(|it| {
-                it.feeds_local_copy()
-                    || (it.sourcing && context.account().services().is_clustered())
-            })
-            .count();
+        let present = configs.filter(|it| it.feeds_local_copy()).count();
         let copies = context.account().copy_count(&context.stream().name);
         self.absent_copies = copies.saturating_sub(present);
     }

@@ -165,6 +165,8 @@ pub struct ClusterOptions {
     pub max_ha_assets: Option<u64>,
     /// Whether a resolver loads accounts at their first use.
     pub has_resolver: bool,
+    /// The permissions of the routes.
+    pub permissions: Option<gnatsd_core::permissions::Rules>,
 }
 
 /// What tells a server from others whose streams and consumers have the same names.

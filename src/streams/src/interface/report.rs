@@ -104,6 +104,8 @@ pub struct ClusterReport {
     pub is_superseded: bool,
     /// Mistakes in the configuration or the stores of this member or of others.
     pub conflicts: Vec<String>,
+    /// A setting that keeps some clients from their streams.
+    pub obstacle: Option<String>,
     /// Why this member is no current voter in a catalogue that has a leader.
     pub catalogue: Option<String>,
     /// The own replicas that have no leader.

@@ -10,9 +10,19 @@ pub(crate) struct Barrier {
 }
 
 impl Barrier {
-    /// Returns `None` on a server without routes.
-    pub(crate) fn start(links: &Links) -> Option<Self> {
-        links.plan_fence().map(|fence| Self { fence, ping: None })
+    /// Starts the wait of a member that is about to serve. Returns `None` on a server without
+    /// routes.
+    pub(crate) fn entry(links: &Links) -> Option<Self> {
+        links
+            .plan_fence(true)
+            .map(|fence| Self { fence, ping: None })
+    }
+
+    /// Starts the wait of a member that has served. Late routes lose nothing by it.
+    pub(crate) fn exit(links: &Links) -> Option<Self> {
+        links
+            .plan_fence(false)
+            .map(|fence| Self { fence, ping: None })
     }
 
     pub(crate) fn has_passed(&mut self, links: &Links, api: LinkId) -> bool {

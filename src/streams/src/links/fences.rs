@@ -27,9 +27,10 @@ impl Fences {
         self.next.get_or_insert_default().pongs.push(link);
     }
 
-    /// Plans a fence for a new leader, and returns its number.
-    pub(super) fn plan_for_leader(&mut self) -> u64 {
-        self.next.get_or_insert_default().is_for_leader = true;
+    /// Plans a fence, and returns its number. That for a new leader drops the messages of late
+    /// routes.
+    pub(super) fn plan(&mut self, is_for_leader: bool) -> u64 {
+        self.next.get_or_insert_default().is_for_leader |= is_for_leader;
         self.ended + 1 + u64::from(self.running.is_some())
     }
 

@@ -400,8 +400,8 @@ impl Links {
     }
 
     /// Plans the fence of a new leader and returns its number, if the server has routes.
-    pub(crate) fn plan_fence(&self) -> Option<u64> {
-        Some(self.fences.as_ref()?.borrow_mut().plan_for_leader())
+    pub(crate) fn plan_fence(&self, is_for_leader: bool) -> Option<u64> {
+        Some(self.fences.as_ref()?.borrow_mut().plan(is_for_leader))
     }
 
     pub(crate) fn is_fenced(&self, number: u64) -> bool {

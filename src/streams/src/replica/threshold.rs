@@ -33,7 +33,7 @@ impl Threshold {
         if self.term != term {
             *self = Self {
                 term,
-                entry: Barrier::start(links),
+                entry: Barrier::entry(links),
                 ..Self::default()
             };
         }

@@ -437,6 +437,32 @@ impl ConsumerCalls<'_> {
             .await
     }
 
+    /// Deletes the consumers whose mirrors or sources have left the catalogue without doing so.
+    pub(super) async fn delete_orphans(&mut self) -> Result<(), Fault> {
+        let account = self.account;
+        let is_gone = |(number, name): (u64, &str)| {
+            account.services().post().has_known(number)
+                && account
+                    .definitions()
+                    .get(name)
+                    .is_none_or(|it| it.number != number)
+        };
+        for id in self.contents.consumers().ids() {
+            if self.consumer(id).config().copy_entry().is_some_and(is_gone) {
+                self.delete(id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the messages that were kept only for mirrors and sources that have not returned.
+    pub(super) async fn end_returns(&mut self) -> Result<(), Fault> {
+        self.delete_orphans().await?;
+        let (consumers, _, context) = self.parts();
+        consumers.prolong_returns(&context);
+        self.contents.remove_unneeded().await
+    }
+
     /// Returns the state of a consumer, without the pulls of clients that have gone.
     async fn info(&mut self, id: ConsumerId) -> ConsumerInfo {
         let (consumers, store, context) = self.parts();

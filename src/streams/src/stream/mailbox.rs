@@ -18,6 +18,8 @@ pub(crate) enum Command {
     Attach,
     /// Subscriptions of the server have changed.
     CheckInterest,
+    /// A mirror or source of the stream has left the catalogue.
+    CopyDeleted,
     /// A consumer of another stream sends dead letters.
     DeadLetters(Parcel),
     Drain,

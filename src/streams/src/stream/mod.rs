@@ -339,7 +339,7 @@ impl Stream {
             Box::pin(self.expire()).await?;
         }
         if self.contents.are_returns_overdue() {
-            Box::pin(self.contents.remove_unneeded()).await?;
+            Box::pin(self.consumers().end_returns()).await?;
         }
         self.sources
             .run_timers(&mut self.contents, self.committer.gate());
@@ -473,10 +473,10 @@ impl Stream {
                     self.lose(fault).await?;
                 }
             }
+            Command::CopyDeleted => return self.consumers().delete_orphans().await,
             Command::CheckInterest => self.consumers().check_interest(),
             Command::DeadLetters(parcel) => {
-                let is_ready = self.stage != Stage::Detached;
-                let intake = is_ready.then_some(&self.intake);
+                let intake = (self.stage != Stage::Detached).then_some(&self.intake);
                 dead_letters::take(parcel, intake, &mut self.contents, &mut self.committer).await?;
             }
             Command::Attach => {

@@ -1,4 +1,4 @@
-//! Provokes the causes of a rescue and of a removal.
+//! Provokes the causes of a rescue, of a removal, and of members that differ.
 
 use gnatsd_support::Members;
 
@@ -58,4 +58,15 @@ pub(super) fn removed(cause: &str) {
     watched.expect(cause, Effect::StreamDown);
     drop(watched);
     start(&members, 2).expect_healthy();
+}
+
+pub(super) fn other_accounts(cause: &str) {
+    let (members, [watched, _second, third]) = found();
+    drop(third);
+    let accounts = "\naccounts { A { jetstream: enabled } }";
+    let third = Watched::start(with_conf(&(members.conf(2, "", "") + accounts)));
+    watched.expect_among_others(cause, Effect::None);
+    drop(third);
+    let _third = start(&members, 2);
+    watched.expect_end(cause);
 }

@@ -35,6 +35,12 @@ pub(super) async fn infos(desk: &Desk, request: &ListRequest) -> Value {
                 },
             )) => drop(offline.insert(&entry.config.name, reason.clone())),
             Some((member, _)) => served.push((entry, member.clone())),
+            None if entry.holders.len() == 1 => {
+                offline.insert(
+                    &entry.config.name,
+                    format!("it waits for its only member {}", entry.holders[0]),
+                );
+            }
             None => drop(offline.insert(&entry.config.name, "it has no leader".to_owned())),
         }
     }

@@ -1,5 +1,6 @@
 //! The requests that remove a replica, a member, or all streams of an account.
 
+use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 
 use super::changes::await_live;
@@ -9,6 +10,7 @@ use crate::cluster::entry::{Entry, Item, Profile, Stage};
 use crate::cluster::placement::Placer;
 use crate::cluster::shared::Cluster;
 use crate::interface::Member;
+use crate::services::StreamName;
 use crate::stream::refuse_if;
 
 fn is_named(member: &str, name_or_id: &str) -> bool {
@@ -47,6 +49,17 @@ pub(super) fn propose_removal(cluster: &Cluster, member: &Member) {
         is_removed: true,
         ..known
     }));
+    let name = Printable(member.as_bytes());
+    log::warn!("JetStream removes the member {name}");
+    for entry in catalogue
+        .entries()
+        .filter(|it| it.stage == Stage::Live && it.holders == [member.clone()])
+    {
+        log::warn!(
+            "{} has its only replica on {name}, and is offline without it",
+            StreamName::new(&entry.account, &entry.config.name)
+        );
+    }
     for entry in catalogue
         .entries()
         .filter(|it| it.has_group && it.holders.contains(member))

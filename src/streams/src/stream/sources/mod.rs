@@ -143,6 +143,7 @@ impl Sources {
                 continue;
             }
             let owner = reader::Owner {
+                name: contents.config().name.clone(),
                 identity: identity(&self.account, contents),
                 place: place(&self.account, contents),
                 is_in_memory: contents.directory().is_none(),

@@ -53,6 +53,7 @@ enum Confirmation {
 
 /// The stream that keeps the copies.
 pub(super) struct Owner {
+    pub(super) name: String,
     /// Text that tells it from other copies on any server, unless both are in memory.
     pub(super) identity: String,
     /// Text that tells it from all copies but those that it replaces.
@@ -300,6 +301,12 @@ impl SourceReader {
             .filter(|_| config.feeds_external_copy())
         {
             config.set_copy_place(self.digest(place), owner.is_in_memory);
+        }
+        if self.is_clustered
+            && self.source.external.is_none()
+            && let Some(own) = account.definitions().get(&owner.name)
+        {
+            config.set_copy_entry(own.number, &owner.name);
         }
         let identity = position.origin.identity();
         let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
