@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gnatsd_sim::{Hosts, MemberEvent};
 use gnatsd_streams::Streams;
-use gnatsd_streams::interface::{Frame, Input, Nanos, Phase, RouteCommand, RouteEvent};
+use gnatsd_streams::interface::{Frame, Input, Nanos, Options, Phase, RouteCommand, RouteEvent};
 use gnatsd_streams::simulated::{Random, SimulatedDisk};
 
 use crate::server::{MILLISECOND, Process, Settings};
@@ -23,6 +23,8 @@ pub(crate) struct Machine {
     number: usize,
     disk: Arc<SimulatedDisk>,
     process: Option<Process>,
+    /// The options of the last start.
+    options: Option<Box<Options>>,
     /// The last view of the routes. A real server has none until its streams have loaded.
     view: Option<Input>,
     /// Id of the catalogue, or 0.
@@ -42,6 +44,7 @@ impl Machine {
             number,
             disk: Arc::new(SimulatedDisk::new(random.number())),
             process: None,
+            options: None,
             view: None,
             cluster: 0,
             loss: Loss::None,
@@ -70,6 +73,7 @@ impl Machine {
     }
 
     pub(super) fn start(&mut self, settings: &Settings, random: &mut Random) {
+        self.options = Some(settings.options.clone().into());
         self.disk.revive();
         self.disk.put_directory("streams-gnatsd");
         self.process = Some(Process::new(&self.disk, settings, random, settings.start));
@@ -83,6 +87,15 @@ impl Machine {
         self.cluster = 0;
         self.is_leaving = false;
         self.paused_until = 0;
+    }
+
+    /// Gives the streams the same options again.
+    pub(crate) fn reload(&mut self) {
+        if let Some(process) = &mut self.process {
+            process
+                .input
+                .extend(self.options.clone().map(Input::Options));
+        }
     }
 
     /// Tells the streams that the member will stop.

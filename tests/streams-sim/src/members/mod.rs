@@ -77,6 +77,7 @@ impl<'a> Members<'a> {
         settings.options.site.run_id = format!("{:X}", self.random.number());
         settings.options.cluster = Some(ClusterOptions {
             name: "bus".to_owned(),
+            tags: vec![settings.name.clone()],
             ..ClusterOptions::default()
         });
         self.hosts.start(member);
@@ -126,7 +127,7 @@ impl<'a> Members<'a> {
     pub(crate) fn ask(&mut self, member: usize, request: Message) -> usize {
         let number = self.calls.len();
         self.note(format_args!("#{number} to n{member}: {request:?}"));
-        let is_for_operators = ["$JS.API.META.", "$JS.API.SERVER."]
+        let is_for_operators = ["$JS.API.META.", "$JS.API.SERVER.", "$JS.API.ACCOUNT."]
             .iter()
             .any(|it| request.subject.starts_with(it));
         let account = if is_for_operators {

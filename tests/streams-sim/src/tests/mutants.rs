@@ -10,7 +10,8 @@ const SEED_MAX: u64 = 2000;
 /// Asserts that a history fails with `mutant`, and passes without it.
 ///
 /// The search starts at the seed that is `known` to do so. If a change of the histories makes a
-/// test slow, enter the seed that it prints.
+/// test slow, enter the seed that it prints. A mutant with a plot needs none, because its search
+/// skips all other histories.
 #[track_caller]
 fn assert_found(mutant: Mutant, known: u64) {
     let shape = if MUTANTS.contains(&mutant) {
@@ -259,7 +260,7 @@ fn catch_up_keeps_differing_records_is_found() {
 
 #[test]
 fn late_request_repeated_is_found() {
-    assert_found(Mutant::LateRequestRepeated, 126);
+    assert_found(Mutant::LateRequestRepeated, 1);
 }
 
 #[test]
@@ -269,20 +270,25 @@ fn founding_by_majority_is_found() {
 
 #[test]
 fn second_first_voter_is_found() {
-    assert_found(Mutant::SecondFirstVoter, 17);
+    assert_found(Mutant::SecondFirstVoter, 1);
 }
 
 #[test]
 fn older_revision_applied_is_found() {
-    assert_found(Mutant::OlderRevisionApplied, 65);
+    assert_found(Mutant::OlderRevisionApplied, 1);
 }
 
 #[test]
 fn name_freed_early_is_found() {
-    assert_found(Mutant::NameFreedEarly, 142);
+    assert_found(Mutant::NameFreedEarly, 1);
 }
 
 #[test]
 fn second_target_is_found() {
-    assert_found(Mutant::SecondTarget, 71);
+    assert_found(Mutant::SecondTarget, 1);
+}
+
+#[test]
+fn rescue_keeps_id_is_found() {
+    assert_found(Mutant::RescueKeepsId, 1);
 }

@@ -1,11 +1,13 @@
 //! The faults of a cluster. Each lasts for its own time, or until [`World::mend`].
 
 use gnatsd_sim::Damage;
+use gnatsd_streams::interface::Mutant;
 use gnatsd_streams::simulated::Fault;
 use serde_json::{Value, json};
 
 use super::record::{Intent, KEPT, PURGED, Verdict};
 use super::world::{Theme, World};
+use super::{procedures, rescue};
 use crate::members::{Loss, duration};
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
@@ -14,6 +16,7 @@ use crate::server::{MILLISECOND, SECOND};
 type Action = fn(&mut World, usize);
 /// Whether a history allows an episode.
 type Condition = fn(&World) -> bool;
+type Plot = (&'static str, Condition, Action);
 
 /// Faults that may hit any member at any step.
 const STRIKES: &[(&str, Action)] = &[
@@ -87,7 +90,7 @@ const STRIKES: &[(&str, Action)] = &[
 
 /// Procedures with aimed faults. Each starts in a healthy cluster, and gets the leader of the first
 /// stream.
-const PLOTS: &[(&str, Condition, Action)] = &[
+const PLOTS: &[Plot] = &[
     (
         "late requests",
         |it| it.theme == Theme::Log && it.replicas[0] > 1,
@@ -103,11 +106,7 @@ const PLOTS: &[(&str, Condition, Action)] = &[
         |it| it.theme == Theme::Log && it.replicas[0] > 2,
         failover,
     ),
-    (
-        "emptied disks",
-        |it| it.replicas.iter().all(|it| *it > 2),
-        emptied_disk,
-    ),
+    ("emptied disks", |it| it.fewest_replicas > 2, emptied_disk),
     (
         "deletions without a holder",
         |it| it.theme == Theme::Names,
@@ -123,7 +122,52 @@ const PLOTS: &[(&str, Condition, Action)] = &[
         |it| it.theme == Theme::Names,
         late_deletion,
     ),
+    ("other counts", |_| true, procedures::other_count),
+    (
+        "other placements",
+        |it| it.first_replicas() < it.members.all().len(),
+        procedures::other_placement,
+    ),
+    (
+        "removed replicas",
+        |it| it.theme != Theme::Names && it.replicas[0] < it.members.all().len(),
+        procedures::removed_replica,
+    ),
+    (
+        "removed running members",
+        |_| true,
+        procedures::removed_running_member,
+    ),
+    (
+        "removed dead members",
+        |it| it.members.all().len() > 2,
+        procedures::removed_dead_member,
+    ),
+    (
+        "purged accounts",
+        |it| it.theme == Theme::Names,
+        procedures::purged_account,
+    ),
+    (
+        "backups and restores",
+        |it| it.theme == Theme::Log && !it.has_mirror,
+        procedures::backup_and_restore,
+    ),
+    ("rescues", rescue::is_possible, rescue::run),
 ];
+
+/// Returns the plot that finds a mutant. Its search skips the histories that start otherwise.
+pub(super) fn plot_against(mutant: Mutant) -> Option<&'static str> {
+    Some(match mutant {
+        Mutant::LateRequestRepeated => "late requests",
+        Mutant::SecondFirstVoter => "emptied disks",
+        Mutant::OlderRevisionApplied => "leaders with old catalogues",
+        Mutant::NameFreedEarly => "deletions without a holder",
+        Mutant::SecondTarget => "dead letters in doubt",
+        Mutant::RescueKeepsId => "rescues",
+        _ => return None,
+    })
+}
 
 impl World<'_> {
     pub(super) fn strike(&mut self, victim: usize) {
@@ -133,21 +177,49 @@ impl World<'_> {
         action(self, victim);
     }
 
-    pub(super) fn episode(&mut self) {
+    /// Returns a member that is not lost, and prefers leaders.
+    pub(super) fn victim(&mut self) -> usize {
+        let leader = match self.random.below(3) {
+            0 => Some(self.leader(self.first_stream().0)),
+            1 => self.registrar(),
+            _ => None,
+        };
+        leader
+            .filter(|it| !self.lost.contains(it))
+            .unwrap_or_else(|| self.any_remaining())
+    }
+
+    /// Strikes after a random number of turns.
+    pub(super) fn interrupt_within(&mut self, turns_max: u64) {
+        self.members.run_turns(self.random.below(turns_max), SECOND);
+        let victim = self.victim();
+        self.strike(victim);
+    }
+
+    /// Strikes at an early or late step of a procedure, while a publisher goes on.
+    pub(super) fn interrupt(&mut self) {
+        for _ in 0..self.random.pick(&[0, 1, 2, 4, 8]) {
+            self.members.run_turns(self.random.below(200), SECOND);
+            self.publish();
+        }
+        self.interrupt_within(100);
+    }
+
+    pub(super) fn choose_plot(&mut self) -> Option<Plot> {
         let plots = Vec::from_iter(PLOTS.iter().filter(|it| it.1(self)));
-        if !plots.is_empty() && self.random.chance(25) {
-            let (name, _, action) = self.random.pick(&plots);
+        self.random.chance(45).then(|| *self.random.pick(&plots))
+    }
+
+    /// Runs a plot if the history still allows it, and else a strike.
+    pub(super) fn episode(&mut self, plot: Option<Plot>) {
+        if let Some((name, _, action)) = plot.filter(|it| it.1(self)) {
             self.recover();
             self.count(name);
             let leader = self.leader(self.first_stream().0);
             return action(self, leader);
         }
         self.burst();
-        let victim = match (self.random.below(3), self.registrar()) {
-            (0, _) => self.leader(self.first_stream().0),
-            (1, Some(registrar)) => registrar,
-            _ => self.any(),
-        };
+        let victim = self.victim();
         self.strike(victim);
         self.burst();
     }

@@ -2,7 +2,7 @@
 
 use gnatsd_streams::simulated::SimulatedDisk;
 
-use super::record::{Intent, KEPT};
+use super::record::Intent;
 use super::world::World;
 use crate::members::Call;
 use crate::message::Message;
@@ -47,8 +47,8 @@ impl World<'_> {
             ..settings
         });
         let (name, subject) = self.first_stream();
-        self.replicas[usize::from(name != "S")] = 1;
-        let publish = Intent::Publish(if name == "S" { KEPT } else { subject });
+        self.set_first_replicas(1);
+        let publish = self.first_publish();
         for (sent_at, intent) in [(-4, Intent::Create(name, subject)), (-2, publish)] {
             let answer = Message {
                 received_at: sent_at + 1,

@@ -43,10 +43,24 @@ fn check_answer_count(all: &[Record], call: &Record) {
         .iter()
         .filter(|it| it.may_act() && it.start <= last && (call.start < it.end || !call.is_calm));
     let counts = match call.intent {
-        Intent::Pull | Intent::Read(_) => 1..=usize::MAX,
-        Intent::Info(name) if *name != "S" && rivals.any(|it| matches!(it.intent, Intent::Create(other, _) | Intent::Delete(other) if other == name)) => 1..=usize::MAX,
+        Intent::Pull | Intent::Read(_) | Intent::Backup => 1..=usize::MAX,
+        Intent::Info(name)
+            if *name != "S"
+                && rivals.any(|it| {
+                    it.deletes(name)
+                        || matches!(it.intent, Intent::Create(other, _) if other == name)
+                }) =>
+        {
+            1..=usize::MAX
+        }
         // A message is dropped if its subject loses its subscriber on the way.
-        Intent::Publish("a" | "b") if rivals.any(|it| it.is_calm && matches!(it.intent, Intent::Update(..) | Intent::Delete(_))) => 0..=1,
+        Intent::Publish("a" | "b")
+            if rivals.any(|it| {
+                it.is_calm && matches!(it.intent, Intent::Update(..) | Intent::Delete(_))
+            }) =>
+        {
+            0..=1
+        }
         _ => 1..=1,
     };
     assert!(
@@ -62,9 +76,7 @@ fn check_answer_count(all: &[Record], call: &Record) {
 /// Checks that a stream that `earlier` has seen exists until its deletion, and no longer.
 fn check_existence(all: &[Record], creation: &Record, earlier: &Record, later: &Record) {
     let name = creation.stream().expect("a creation");
-    let mut deletions = all
-        .iter()
-        .filter(|it| matches!(it.intent, Intent::Delete(other) if *other == name) && it.may_act());
+    let mut deletions = all.iter().filter(|it| it.deletes(name) && it.may_act());
     let is_same = later.creation() == Some(creation.number);
     let is_gone = match (later.intent, later.verdict) {
         (Intent::Names, Verdict::Done) => later.body["streams"]

@@ -3,7 +3,9 @@
 mod episodes;
 mod founding;
 mod judge;
+mod procedures;
 mod record;
+mod rescue;
 mod traffic;
 mod world;
 
@@ -19,13 +21,14 @@ use crate::router::SYSTEM_ACCOUNT;
 use crate::server::{MILLISECOND, Settings};
 
 /// All faults that can be planted between members.
-pub const CLUSTER_MUTANTS: [Mutant; 6] = [
+pub const CLUSTER_MUTANTS: [Mutant; 7] = [
     Mutant::LateRequestRepeated,
     Mutant::FoundingByMajority,
     Mutant::SecondFirstVoter,
     Mutant::OlderRevisionApplied,
     Mutant::NameFreedEarly,
     Mutant::SecondTarget,
+    Mutant::RescueKeepsId,
 ];
 
 pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, tally: &mut Tally) {
@@ -67,10 +70,19 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, tally: &mu
         random,
         tally,
     );
+    // This choice comes before all work, so no change of the server shifts it.
+    let mut plot = world.choose_plot();
+    if mutant
+        .and_then(episodes::plot_against)
+        .is_some_and(|name| plot.is_none_or(|it| it.0 != name))
+    {
+        return;
+    }
     world.found(settings);
     world.begin();
     for _ in 0..=world.random.below(3) {
-        world.episode();
+        world.episode(plot);
+        plot = world.choose_plot();
         let time = world.random.pick(&[10, 10, 500, 4000]) * MILLISECOND;
         world.traffic(time);
         if world.random.chance(50) {

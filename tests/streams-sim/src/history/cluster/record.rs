@@ -26,6 +26,10 @@ pub(super) enum Intent {
     Create(Name, Name),
     Update(Name, Name),
     Delete(Name),
+    /// Deletes all streams.
+    PurgeAccount,
+    /// Sends the archive of `S` to the inbox of the request.
+    Backup,
     Info(Name),
     Names,
     Publish(Name),
@@ -44,7 +48,12 @@ pub(super) enum Intent {
 }
 
 impl Intent {
-    pub(super) fn message(&self, number: usize, replicas: [usize; 4]) -> Message {
+    pub(super) fn message(
+        &self,
+        number: usize,
+        replicas: [usize; 4],
+        avoided: Option<(Name, usize)>,
+    ) -> Message {
         let api = |call: &str, name: &str, body| Message::api(&format!("{call}.{name}"), &body);
         match self {
             Self::Create(name, subject) | Self::Update(name, subject) => {
@@ -57,12 +66,21 @@ impl Intent {
                     }),
                 );
                 if matches!(self, Self::Update(..)) {
+                    if let Some((_, member)) = avoided.filter(|it| it.0 == *name) {
+                        config["placement"] = json!({"tags": [format!("!n{member}")]});
+                    }
                     return api("STREAM.UPDATE", name, config);
                 }
                 config["first_seq"] = json!(number as u64 * SEQUENCES + 1);
                 api("STREAM.CREATE", name, config)
             }
             Self::Delete(name) => api("STREAM.DELETE", name, Value::Null),
+            Self::PurgeAccount => api("ACCOUNT.PURGE", "A", Value::Null),
+            Self::Backup => api(
+                "STREAM.SNAPSHOT",
+                "S",
+                json!({"deliver_subject": format!("_INBOX.{number}"), "chunk_size": 1024}),
+            ),
             Self::Info(name) => api("STREAM.INFO", name, Value::Null),
             Self::Names => Message::api("STREAM.NAMES", &Value::Null),
             Self::Publish(subject) => Message::new(subject, number.to_string()),
@@ -168,9 +186,15 @@ impl<'a> Record<'a> {
             sequence,
             version: body["config"]["description"]
                 .as_str()
+                .filter(|_| !matches!(intent, Intent::Other(_)))
                 .and_then(|it| it.parse().ok()),
             body,
         }
+    }
+
+    pub(super) fn deletes(&self, name: &str) -> bool {
+        *self.intent == Intent::PurgeAccount
+            || matches!(self.intent, Intent::Delete(other) if *other == name)
     }
 
     pub(super) fn may_act(&self) -> bool {
@@ -190,7 +214,7 @@ impl<'a> Record<'a> {
             | Intent::Delete(name)
             | Intent::Info(name)
             | Intent::Read(name) => Some(name),
-            Intent::Purge | Intent::Get { .. } => Some("S"),
+            Intent::Purge | Intent::Backup | Intent::Get { .. } => Some("S"),
             _ => self.body["stream"].as_str(),
         }
     }

@@ -23,6 +23,17 @@ impl World<'_> {
         }
     }
 
+    pub(super) fn first_publish(&self) -> Intent {
+        let (name, subject) = self.first_stream();
+        Intent::Publish(if name == "S" { KEPT } else { subject })
+    }
+
+    /// Sends a message to the first stream, through any member.
+    pub(super) fn publish(&mut self) {
+        let member = self.any_remaining();
+        self.ask(member, self.first_publish());
+    }
+
     /// Creates the streams of the theme, and uses them without faults.
     pub(super) fn begin(&mut self) {
         self.is_calm = true;
@@ -36,7 +47,7 @@ impl World<'_> {
         } else {
             Intent::Create(name, subject)
         });
-        self.demand(Intent::Publish(if name == "S" { KEPT } else { subject }));
+        self.demand(self.first_publish());
         let mut consumer = json!({"ack_wait": SECOND, "filter_subject": KEPT});
         if self.theme == Theme::Letters {
             self.demand(Intent::Create("X", "a"));
@@ -172,6 +183,7 @@ impl World<'_> {
             .iter()
             .flat_map(|it| self.record(it.0).messages())
             .map(|it| it.1)
+            .chain(self.consumed.iter().copied())
             .collect()
     }
 
@@ -190,7 +202,7 @@ impl World<'_> {
         BTreeSet::new()
     }
 
-    fn records(&self) -> Vec<Record<'_>> {
+    pub(super) fn records(&self) -> Vec<Record<'_>> {
         (0..self.intents.len()).map(|it| self.record(it)).collect()
     }
 

@@ -30,11 +30,22 @@ pub(super) struct World<'a> {
     pub(super) is_calm: bool,
     /// The number of replicas of `S`, `X`, `Y` and `M`.
     pub(super) replicas: [usize; 4],
+    /// The lowest of these numbers so far.
+    pub(super) fewest_replicas: usize,
+    /// The member that updates of the first stream exclude in their placement.
+    pub(super) avoided: Option<usize>,
+    /// The members that stay down when the faults end.
+    pub(super) lost: Vec<usize>,
+    /// The members that an operator has removed. They keep the directories that the catalogue has
+    /// dropped in their absence.
+    pub(super) removed: Vec<usize>,
+    /// The publishes whose deliveries a rescue may have undone.
+    pub(super) consumed: Vec<usize>,
     pub(super) has_mirror: bool,
     /// The pulls that may get further messages, each with the number of its handled answers.
     pub(super) pulls: Vec<(usize, usize)>,
     /// Id of the catalogue that has served.
-    catalogue: Option<u64>,
+    pub(super) catalogue: Option<u64>,
 }
 
 impl<'a> World<'a> {
@@ -61,6 +72,11 @@ impl<'a> World<'a> {
             random,
             tally,
             replicas,
+            fewest_replicas: replicas.into_iter().fold(count, usize::min),
+            avoided: None,
+            lost: Vec::new(),
+            removed: Vec::new(),
+            consumed: Vec::new(),
             intents: Vec::new(),
             is_calm: false,
             pulls: Vec::new(),
@@ -80,6 +96,42 @@ impl<'a> World<'a> {
     pub(super) fn any_but(&mut self, member: usize) -> usize {
         let count = self.members.all().len();
         (member + 1 + self.random.index(count - 1)) % count
+    }
+
+    /// Returns the members that are not lost.
+    pub(super) fn remaining(&self) -> Vec<usize> {
+        self.members
+            .all()
+            .filter(|it| !self.lost.contains(it))
+            .collect()
+    }
+
+    pub(super) fn any_remaining(&mut self) -> usize {
+        self.random.pick(&self.remaining())
+    }
+
+    pub(super) fn lose(&mut self, member: usize) {
+        self.members.kill(member, self.random.chance(50));
+        self.lost.push(member);
+    }
+
+    pub(super) fn first_replicas(&self) -> usize {
+        self.replicas[usize::from(self.theme == Theme::Names)]
+    }
+
+    pub(super) fn set_first_replicas(&mut self, count: usize) {
+        self.replicas[usize::from(self.theme == Theme::Names)] = count;
+        self.fewest_replicas = self.fewest_replicas.min(count);
+    }
+
+    /// Returns whether `S` exists with several replicas.
+    pub(super) fn has_replicated_log(&self) -> bool {
+        self.theme != Theme::Names && self.replicas[0] > 1
+    }
+
+    pub(super) fn cluster_report(&self, member: usize) -> ClusterReport {
+        let report = self.members.report(member, None);
+        report.and_then(|it| it.cluster).unwrap_or_default()
     }
 
     pub(super) fn millis(&mut self, choices: &[Nanos]) -> Nanos {
@@ -118,16 +170,11 @@ impl<'a> World<'a> {
     pub(super) fn registrar(&mut self) -> Option<usize> {
         let mut found = None;
         for member in self.members.all() {
-            if self
-                .members
-                .report(member, None)
-                .and_then(|it| it.cluster)
-                .is_some_and(|it| it.is_leader)
-            {
+            if self.cluster_report(member).is_leader {
                 let id = self.members.machines[member].cluster;
-                assert_eq!(
-                    *self.catalogue.get_or_insert(id),
-                    id,
+                let is_rescue = 2 * self.lost.len() >= self.members.all().len();
+                assert!(
+                    is_rescue || *self.catalogue.get_or_insert(id) == id,
                     "a second catalogue serves"
                 );
                 found = Some(member);
@@ -137,7 +184,8 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn message(&self, intent: &Intent) -> Message {
-        intent.message(self.intents.len(), self.replicas)
+        let avoided = self.avoided.map(|it| (self.first_stream().0, it));
+        intent.message(self.intents.len(), self.replicas, avoided)
     }
 
     /// Sends a request through a member, and returns its number.
@@ -181,7 +229,7 @@ impl<'a> World<'a> {
         self.members.note(format_args!("the faults end"));
         self.registrar();
         self.members.hosts.unblock();
-        for member in self.members.all() {
+        for member in self.remaining() {
             let machine = &mut self.members.machines[member];
             machine.loss = Loss::None;
             machine.disk_busy_until = 0;
@@ -197,13 +245,16 @@ impl<'a> World<'a> {
     fn is_healthy(&self, member: usize) -> bool {
         let report = self.members.report(member, None).unwrap_or_default();
         // A stream without a group may count a torn message as lost. The judge finds real losses.
-        (report.lost_messages == 0 || self.replicas.contains(&1))
+        (report.lost_messages == 0 || self.fewest_replicas == 1)
             && report.failed_streams == 0
             && report.is_subscribed
             && report.cluster.is_some_and(|it| {
-                it.founding.or(it.catalogue).is_none()
+                it.founding.or(it.catalogue).or(it.rescue).is_none()
                     && it.handovers == 0
-                    && it.conflicts.len() + it.strays.len() == 0
+                    && it.conflicts.is_empty()
+                    && !it.is_removed
+                    && !it.is_superseded
+                    && (it.strays.is_empty() || self.removed.contains(&member))
                     && it.leaderless.count + it.behind.count + it.degraded.count == 0
             })
     }
@@ -213,6 +264,12 @@ impl<'a> World<'a> {
         self.mend();
         let mut was_well = false;
         for _ in 0..200 {
+            for member in self.removed.clone() {
+                if self.cluster_report(member).is_removed {
+                    self.members.kill(member, false);
+                    self.members.start(member);
+                }
+            }
             self.members.advance(300 * MILLISECOND);
             let is_well = self.members.hosts.is_whole()
                 && self.members.all().all(|it| self.is_healthy(it))
@@ -221,21 +278,44 @@ impl<'a> World<'a> {
                 return self.members.note(format_args!("all are healthy"));
             }
         }
-        let ill = self.members.all().filter(|it| !self.is_healthy(*it));
-        let reports = ill.map(|it| {
-            (
-                it,
-                self.members.report(it, None).and_then(|it| {
-                    Some((
-                        it.failures,
-                        ClusterReport {
-                            meta: Default::default(),
-                            ..it.cluster?
-                        },
-                    ))
-                }),
-            )
+        panic!("the members do not recover: {}", self.faults());
+    }
+
+    /// Describes the remaining members that are not healthy.
+    fn faults(&self) -> String {
+        let ill = self
+            .remaining()
+            .into_iter()
+            .filter(|it| !self.is_healthy(*it));
+        let reports = ill.map(|member| {
+            let failures = self.members.report(member, None).map(|it| it.failures);
+            let mut report = self.cluster_report(member);
+            report.meta.take();
+            (member, failures, report)
         });
-        panic!("the members do not recover: {:?}", Vec::from_iter(reports));
+        format!("{:?}", Vec::from_iter(reports))
+    }
+
+    /// Waits until something holds. Panics after a minute.
+    pub(super) fn await_that(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
+        let end = self.members.now() + 60 * SECOND;
+        while !holds(self) {
+            assert!(
+                self.members.now() < end,
+                "a minute passes before {what}: {}",
+                self.faults()
+            );
+            self.members.advance(300 * MILLISECOND);
+        }
+    }
+
+    /// Repeats a request until it succeeds or gets the verdict `other`. Returns its last number.
+    pub(super) fn insist(&mut self, intent: &Intent, other: Option<Verdict>) -> usize {
+        self.await_that(&format!("{intent:?} succeeds"), |it| {
+            let member = it.any_remaining();
+            let number = it.ask(member, intent.clone());
+            it.await_answer(number) || Some(it.record(number).verdict) == other
+        });
+        self.intents.len() - 1
     }
 }
