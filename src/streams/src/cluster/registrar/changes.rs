@@ -7,15 +7,19 @@ use serde_json::{Value, json};
 
 use super::desk::Desk;
 use crate::api::{
-    Advisory, ApiError, RestoreRequest, StreamConfig, StreamEvent, StreamInfo, StreamRequest,
+    Advisory, ApiError, RestoreRequest, SECOND, StreamConfig, StreamEvent, StreamInfo,
+    StreamRequest,
 };
 use crate::cluster::entry::{Entry, RestoreCall, Stage};
 use crate::cluster::messages::{Progress, Survey};
 use crate::cluster::placement::Placer;
 use crate::files::CATALOGUE_ACCOUNT;
-use crate::interface::Member;
+use crate::interface::{Member, Nanos};
 use crate::services::Caller;
 use crate::stream::refuse_if;
+
+/// Time in which the catalogue learns that a restore has failed.
+const RESTORE_END_TIME: Nanos = SECOND / 2;
 
 /// Returns whether a deleted stream waits for holders that are present.
 fn is_ending(desk: &Desk, entry: &Entry) -> bool {
@@ -176,12 +180,26 @@ pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Va
     }))
 }
 
+/// Refuses a restore while another one has the name. After a long wait, it would take the name for
+/// a client that has given up, and so block the next attempt in turn.
+async fn refuse_second_restore(desk: &Desk, name: &str) -> Result<(), ApiError> {
+    let end = desk.cluster().now() + RESTORE_END_TIME;
+    desk.wait(|| match desk.find(name) {
+        Some(it) if it.restore.is_some() => {
+            (end <= desk.cluster().now()).then_some(Err(ApiError::RESTORE_NAME_IN_USE))
+        }
+        _ => Some(Ok(())),
+    })
+    .await
+}
+
 /// Passes a restore to the first holder of a new stream, which answers the `caller`.
 pub(super) async fn restore(
     desk: &Desk,
     caller: &Caller,
     request: RestoreRequest,
 ) -> Result<(), ApiError> {
+    refuse_second_restore(desk, &request.config.name).await?;
     let bytes = request.state.bytes;
     let mut request = StreamRequest {
         config: request.config,
