@@ -7,6 +7,9 @@ use crate::{CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Tally, run};
 /// Highest seed by which a mutant must be found.
 const SEED_MAX: u64 = 2000;
 
+/// The same for a cluster, where a few seeds in a hundred start with the plot of a mutant.
+const CLUSTER_SEED_MAX: u64 = 10_000;
+
 /// Asserts that a history fails with `mutant`, and passes without it.
 ///
 /// The search starts at the seed that is `known` to do so. If a change of the histories makes a
@@ -14,15 +17,15 @@ const SEED_MAX: u64 = 2000;
 /// skips all other histories.
 #[track_caller]
 fn assert_found(mutant: Mutant, known: u64) {
-    let shape = if MUTANTS.contains(&mutant) {
-        Shape::Single
+    let (shape, seed_max) = if MUTANTS.contains(&mutant) {
+        (Shape::Single, SEED_MAX)
     } else if CLUSTER_MUTANTS.contains(&mutant) {
-        Shape::Cluster
+        (Shape::Cluster, CLUSTER_SEED_MAX)
     } else {
-        Shape::Group
+        (Shape::Group, SEED_MAX)
     };
     let fails = |seed, mutant| run(shape, seed, mutant, false, &mut Tally::new()).is_err();
-    let mut seeds = (known..=SEED_MAX).chain(1..known);
+    let mut seeds = (known..=seed_max).chain(1..known);
     let seed = seeds.find(|seed| fails(*seed, Some(mutant)) && !fails(*seed, None));
     println!(
         "{mutant:?}: seed {}",
@@ -265,7 +268,7 @@ fn late_request_repeated_is_found() {
 
 #[test]
 fn founding_by_majority_is_found() {
-    assert_found(Mutant::FoundingByMajority, 2);
+    assert_found(Mutant::FoundingByMajority, 30);
 }
 
 #[test]

@@ -207,7 +207,7 @@ impl World<'_> {
 
     pub(super) fn choose_plot(&mut self) -> Option<Plot> {
         let plots = Vec::from_iter(PLOTS.iter().filter(|it| it.1(self)));
-        self.random.chance(45).then(|| *self.random.pick(&plots))
+        self.random.chance(40).then(|| *self.random.pick(&plots))
     }
 
     /// Runs a plot if the history still allows it, and else a strike.

@@ -72,6 +72,15 @@ impl World<'_> {
         self.set_first_replicas(count);
     }
 
+    /// Sometimes starts a move, which the next procedure meets.
+    fn perhaps_start_move(&mut self) {
+        if self.theme != Theme::Names && self.random.chance(35) {
+            self.count("procedures during a move");
+            self.change_count();
+            self.insist(&Intent::Update("S", "s.*"), None);
+        }
+    }
+
     /// Returns the configuration and the archive of `S`, if a backup is complete.
     fn download(&mut self, has_fault: bool) -> Option<(Value, Vec<u8>)> {
         let member = self.any();
@@ -121,6 +130,7 @@ impl World<'_> {
 }
 
 pub(super) fn other_count(world: &mut World, _: usize) {
+    world.perhaps_start_move();
     world.change_count();
     world.update_holders();
 }
@@ -149,6 +159,7 @@ pub(super) fn removed_replica(world: &mut World, _: usize) {
 
 /// The member joins again at its next start, which the fault may cause at once.
 pub(super) fn removed_running_member(world: &mut World, _: usize) {
+    world.perhaps_start_move();
     let member = world.victim();
     world.removed.push(member);
     world.ask_with_fault(removal("SERVER.REMOVE", member));

@@ -3,7 +3,7 @@
 use gnatsd_streams::request_rescue;
 
 use super::judge;
-use super::record::{Intent, Verdict};
+use super::record::{Intent, NOT_FOUND, Verdict};
 use super::world::{Theme, World};
 use crate::members::Loss;
 use crate::server::{MILLISECOND, SECOND};
@@ -36,7 +36,17 @@ pub(super) fn run(world: &mut World, leader: usize) {
     }
     let applied = world.last_on_followers();
     world.rescue(survivors, lost);
-    if world.theme != Theme::Names {
+    if world.theme == Theme::Names {
+        // A new stream stays offline if no survivor has got its files. The judge is not told of the
+        // deletion, and so objects if a client has seen that stream.
+        for name in ["X", "Y"] {
+            if !world.await_creation(name) {
+                world.count("streams without a survivor");
+                let deletion = world.message(&Intent::Delete(name));
+                world.insist(&Intent::Other(deletion), Some(NOT_FOUND));
+            }
+        }
+    } else {
         let info = world.insist(&Intent::Info("S"), None);
         assert!(
             world.record(info).sequence >= applied,

@@ -206,15 +206,18 @@ impl World<'_> {
         (0..self.intents.len()).map(|it| self.record(it)).collect()
     }
 
-    /// Waits for the end of an unconfirmed creation, which no report shows.
-    fn await_creation(&mut self, name: Name) {
+    /// Waits for the end of an unconfirmed creation, which no report shows. Returns `false` if the
+    /// stream neither serves nor is gone.
+    pub(super) fn await_creation(&mut self, name: Name) -> bool {
+        let member = self.remaining()[0];
         for _ in 0..15 {
-            self.request(0, Intent::Info(name));
+            self.request(member, Intent::Info(name));
             if self.record(self.intents.len() - 1).verdict != Verdict::Open {
-                return;
+                return true;
             }
             self.members.advance(SECOND);
         }
+        false
     }
 
     /// Ends the faults, reads all streams, and judges the history.
