@@ -182,11 +182,13 @@ impl Node {
         self.raw.raft.raft_log.commit_to(last);
     }
 
-    /// Returns whether the log has a change of the members that is not known to be committed.
-    pub(super) fn has_open_change(&self) -> bool {
+    /// Returns the changes of the members in the log that are not known to be committed. One that
+    /// cannot be read is `None`.
+    pub(super) fn open_changes(&self) -> impl Iterator<Item = Option<Membership>> {
         (self.settled() + 1..=self.last())
             .filter_map(|it| self.entries().get(it))
-            .any(|it| it.entry_type != EntryType::EntryNormal)
+            .filter(|it| it.entry_type != EntryType::EntryNormal)
+            .map(members_in)
     }
 
     pub(super) fn is_leader(&self) -> bool {

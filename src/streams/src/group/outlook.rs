@@ -18,8 +18,8 @@ pub(crate) struct Position {
     pub(crate) replica: u64,
     /// The voters that it knows, with their ids.
     pub(crate) voters: Vec<(Member, u64)>,
-    /// Whether its log has a later change of the members.
-    pub(crate) has_open_change: bool,
+    /// Whether its log has a later change of the members, after which others can commit without it.
+    pub(crate) may_be_bypassed: bool,
 }
 
 impl Group {
@@ -37,7 +37,11 @@ impl Group {
                 .voters()
                 .map(|it| (it.member.clone(), it.replica))
                 .collect(),
-            has_open_change: node.has_open_change(),
+            may_be_bypassed: node.open_changes().any(|members| {
+                members.is_none_or(|it| {
+                    it.voters().count() > 2 || it.voters().all(|seat| seat.replica != node.id())
+                })
+            }),
         })
     }
 
@@ -55,7 +59,7 @@ impl Group {
         let saved = &self.saved_members;
         self.node.as_ref().is_some_and(|it| {
             it.members() == saved
-                && !it.has_open_change()
+                && it.open_changes().next().is_none()
                 && saved.voters().any(|seat| seat.replica == it.id())
         }) && leaving.iter().all(|it| saved.seat_of(it).is_none())
     }

@@ -131,7 +131,7 @@ pub(super) fn advance(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) 
         let is_last = |it: &Position| {
             it.is_voter
                 && it.voters.len() == 2
-                && !it.has_open_change
+                && !it.may_be_bypassed
                 && it.term >= entry.era
                 && it.voters.iter().any(is_lost)
         };
