@@ -89,15 +89,20 @@ impl World<'_> {
             self.interrupt_within(60);
         }
         let (mut config, mut archive) = (Value::Null, Vec::new());
+        let mut has_ended = false;
         for next in 0.. {
+            // The chunks can overtake the answer.
+            if has_ended && !config.is_null() {
+                break;
+            }
             self.members
                 .run_until(2 * SECOND, |it| it.calls[number].answers.len() > next);
             let answer = self.members.calls[number].answers.get(next)?.clone();
             if answer.status() == "204" {
-                break;
+                has_ended = true;
             } else if !answer.status().is_empty() {
                 return None;
-            } else if next == 0 {
+            } else if answer.reply.is_empty() {
                 config = answer.json().get("config")?.clone();
             } else {
                 self.ask(member, Intent::Other(Message::new(&answer.reply, "")));
@@ -107,7 +112,7 @@ impl World<'_> {
         Some((config, archive))
     }
 
-    /// Restores `S`, perhaps with a fault at one of the four steps. Returns whether it is confirmed.
+    /// Restores `S`, perhaps with a fault at one of four steps. Returns whether it is confirmed.
     fn upload(&mut self, config: &Value, archive: &[u8], faulty_step: Option<usize>) -> bool {
         let member = self.any();
         let request = json!({"config": config}).to_string();
