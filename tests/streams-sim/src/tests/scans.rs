@@ -26,7 +26,7 @@ fn single(config: Value) -> Server {
     let mut server = Server::new(settings());
     server.add_stream("S", config);
     for number in 1..=30 {
-        server.put("s.a", &payload(number));
+        server.put("s.a", payload(number));
     }
     server
 }
@@ -35,7 +35,7 @@ fn single(config: Value) -> Server {
 fn trio() -> Cluster {
     let mut cluster = Cluster::new(3, json!({}), settings());
     for number in 1..=30 {
-        cluster.request(Message::new("s.a", &payload(number)));
+        cluster.request(Message::new("s.a", payload(number)));
     }
     cluster.advance(70 * SECOND);
     cluster
@@ -198,7 +198,7 @@ fn check_verifies_a_replica_up_to_its_checkpoint() {
     let mut files = cluster.server(1).disk().files().into_iter();
     let (journal, old) = files.find(|it| it.0.ends_with("/journal")).unwrap();
     for number in 31..=45 {
-        cluster.request(Message::new("s.a", &payload(number)));
+        cluster.request(Message::new("s.a", payload(number)));
     }
     cluster.advance(70 * SECOND);
     let server = cluster.server(1);
