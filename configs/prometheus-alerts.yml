@@ -107,7 +107,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: The catalogue of streams has no leader or is not current{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Start a majority of the members with their stores, and check their routes and disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without the named members, and can lose messages."
+          description: "Free space if the disk is full. For an election, start a majority of the members with their stores, and check their routes. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
 
       - alert: GnatsdStreamFailed
         expr: gnatsd_health_cause{cause="streams_failed"} == 1
@@ -123,7 +123,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A stream has no leader{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Start a majority of the members that hold it, and check their routes and disks. Remove a dead member with \"nats server cluster peer-remove NAME\". If a majority is lost for good, \"gnatsd -c FILE --rescue NAME,NAME\" goes on without the named members, and can lose messages."
+          description: "Start a majority of the members that hold it, and check their routes and disks. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
 
       - alert: GnatsdReplicaBehind
         expr: gnatsd_health_cause{cause="replica_behind"} == 1
@@ -171,7 +171,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A member of the cluster is missing{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Clients miss the messages of that server. If it was removed for good, reload the configuration."
+          description: "Clients miss the messages of that server. If it is gone for good, take it out of routes, and reload the configuration."
 
       - alert: GnatsdRouteDown
         expr: gnatsd_health_cause{cause="route_down"} == 1
@@ -219,7 +219,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A stream lacks a replica on another member{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Start or repair that member before you stop another one. If it is gone for good, run \"nats server cluster peer-remove NAME\", or without a system user or a majority \"gnatsd -c FILE --rescue NAME\". Add a member if too few are left."
+          description: "Start or repair that member before you stop another one. If it is gone for good, remove it with \"nats server cluster peer-remove NAME\" while a majority runs, and delete the streams that stay offline. If too few members are left, add one or lower the number of replicas."
+
+      - alert: GnatsdClusterSettings
+        expr: gnatsd_health_cause{cause="cluster_settings"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: A setting keeps clients from their streams{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Give all members the same accounts, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload."
 
       - alert: GnatsdStrayDirectory
         expr: gnatsd_health_cause{cause="stray_directory"} == 1
@@ -227,7 +235,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: The store has a directory that the cluster does not use{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "The files are kept. Move them out of the store while the server is stopped."
+          description: "The files are kept. Move them out of the store while the server is stopped. A stream with one replica works in the store of a single server."
 
       - alert: GnatsdAccountUnserved
         expr: gnatsd_health_cause{cause="account_unserved"} == 1
@@ -259,7 +267,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: Streams have refused messages{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "The disk hangs, or is too slow for the publishers. Check it, or publish less."
+          description: "The disk hangs, or is too slow for the publishers. Check it, or publish less. In a cluster, a route may also have stalled during a change of leader."
 
       - alert: GnatsdOriginFailed
         expr: gnatsd_health_cause{cause="origin_failed"} == 1
