@@ -26,7 +26,7 @@ fn single(config: Value) -> Server {
     let mut server = Server::new(settings());
     server.add_stream("S", config);
     for number in 1..=30 {
-        server.put("s.a", payload(number));
+        server.put("s.a", &payload(number));
     }
     server
 }
