@@ -135,19 +135,27 @@ fn flood_through_a_follower_is_answered_in_bounded_memory_by_one_leader() {
     assert!(before.is_string());
     let _heavy = heavy();
     let mut publisher = all[1].raw_client();
+    let (end, ended) = std::sync::mpsc::channel();
     let flood = thread::spawn(move || {
         let message = format!("PUB S r {BYTES}\r\n{}\r\n", "x".repeat(BYTES));
         (0..count).for_each(|_| publisher.send(&message));
-        publisher.ping();
+        // A leader with slow rounds refuses in silence, so the answers cannot be counted.
+        wait_until(TIMEOUT, "the error that ends the answers", || {
+            publisher.send("HPUB S r 37 37\r\nNATS/1.0\r\nNats-Expected-Stream: X\r\n\r\n");
+            ended.try_recv().is_ok()
+        });
     });
     let mut last = 1;
-    for _ in 0..count {
+    loop {
         let answer: Value = serde_json::from_slice(&client.message().payload).unwrap();
-        if answer["error"]["code"] != 429 {
+        if answer["error"]["err_code"] == 10060 {
+            break;
+        } else if answer["error"]["code"] != 429 {
             last += 1;
             assert_eq!(answer["seq"], last, "{answer}");
         }
     }
+    end.send(()).unwrap();
     flood.join().unwrap();
     let peaks = Vec::from_iter(all.iter().map(|it| take_rss_peak_bytes(it.pid()) >> 20));
     println!("{} of {count} stored, peaks in MiB: {peaks:?}", last - 1);
@@ -156,7 +164,7 @@ fn flood_through_a_follower_is_answered_in_bounded_memory_by_one_leader() {
     assert_eq!(reign(), before);
     for at in 0..3 {
         all[1].move_leader("S", at);
-        assert_eq!(stored(&mut client), last);
+        assert_eq!(all[1].wait_stream("S", |_| true)["state"]["messages"], last);
     }
 }
 

@@ -20,6 +20,9 @@ const DOUBT_TIME: Nanos = SECOND * 3 / 4;
 /// Duration of a round from which the stream counts as stalled.
 const STALLED_AFTER: Nanos = SECOND;
 
+/// Time after a confirmed round in which no other leader can serve. An election takes longer.
+const UNRIVALLED_FOR: Nanos = 3 * SECOND / 2;
+
 /// The question to a majority that the output of a stream waits for.
 #[derive(Default)]
 enum Round {
@@ -57,6 +60,8 @@ pub(super) struct Leader {
     reign: u64,
     round: Round,
     round_started_at: Nanos,
+    /// Start of the round before that, which a majority has confirmed.
+    previous_round_at: Nanos,
     /// Earliest time at which an unfit leader steps down.
     stays_until: Nanos,
     seating: Seating,
@@ -82,6 +87,7 @@ impl Leader {
             reign: 0,
             round: Round::Over,
             round_started_at: 0,
+            previous_round_at: 0,
             stays_until: 0,
             seating: Seating::default(),
         }
@@ -132,6 +138,16 @@ impl Leader {
         !self.is_round_over() && now - self.round_started_at > STALLED_AFTER
     }
 
+    /// Returns whether the last confirmed round is so old that the followers may have voted again.
+    pub(super) fn may_have_successor(&self, now: Nanos) -> bool {
+        let confirmed_at = if self.is_round_over() {
+            self.round_started_at
+        } else {
+            self.previous_round_at
+        };
+        now - confirmed_at > UNRIVALLED_FOR
+    }
+
     /// Starts a round, which is a read if it has no effects.
     pub(super) fn begin_round(
         &mut self,
@@ -139,7 +155,7 @@ impl Leader {
         node: &mut Node,
         runtime: &Runtime,
     ) {
-        self.round_started_at = runtime.now();
+        self.previous_round_at = std::mem::replace(&mut self.round_started_at, runtime.now());
         self.round = effects.map_or_else(|| Round::Read(node.read()), Round::Queued);
     }
 

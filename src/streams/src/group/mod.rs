@@ -521,6 +521,13 @@ impl Group {
             .is_some_and(|it| it.is_stalled(self.runtime.now()))
     }
 
+    /// Returns whether another replica may handle the input that this one gets.
+    pub(crate) fn may_have_other_leader(&self) -> bool {
+        self.leader
+            .as_ref()
+            .is_none_or(|it| it.may_have_successor(self.runtime.now()))
+    }
+
     /// Returns the state, without that of the owner.
     pub(crate) fn status(&self) -> ReplicaStatus {
         let mut status = ReplicaStatus {

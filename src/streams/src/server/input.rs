@@ -208,25 +208,23 @@ impl Streams {
                 let is_answered = matches!(address.purpose, Purpose::Pull | Purpose::DirectGet)
                     || (address.purpose == Purpose::Publish && !mailbox.is_silent());
                 let reply = if is_answered { message.reply } else { &[] };
-                self.refuse(arrival.link, reply, address.purpose);
+                self.refuse(arrival.link, reply, address);
             }
             None => {}
         }
     }
 
-    /// Answers a message for which its stream has no room.
+    /// Answers a message for which its stream has no room, unless another leader may store it.
     #[cold]
-    fn refuse(&mut self, link: LinkId, reply: &[u8], purpose: Purpose) {
+    fn refuse(&mut self, link: LinkId, reply: &[u8], address: Address) {
         self.refusals.add();
-        if !reply.is_empty() && !self.services.links().is_congested() {
+        let is_publish = address.purpose == Purpose::Publish;
+        let may_be_stored = is_publish && self.groups.may_have_other_leader(address.task);
+        if !may_be_stored && !reply.is_empty() && !self.services.links().is_congested() {
             let body =
                 serde_json::json!({ "error": ApiError::TOO_MANY_REQUESTS, "seq": 0 }).to_string();
             let mut out = Vec::new();
-            let payload = if purpose == Purpose::Publish {
-                body.as_bytes()
-            } else {
-                &[]
-            };
+            let payload = if is_publish { body.as_bytes() } else { &[] };
             Message {
                 subject: reply,
                 reply: b"",

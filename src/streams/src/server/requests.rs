@@ -190,7 +190,10 @@ impl Streams {
                     return mailbox.push(Command::Api(caller, request));
                 }
                 self.refusals.add();
-                Err(ApiError::TOO_MANY_REQUESTS)
+                Err(match self.groups.may_have_other_leader(task) {
+                    true => ApiError::TEMPORARILY_UNAVAILABLE,
+                    false => ApiError::TOO_MANY_REQUESTS,
+                })
             }
             Err(error) => Err(error),
         };

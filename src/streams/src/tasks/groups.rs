@@ -152,6 +152,13 @@ impl Groups {
         self.missing_bytes > 0
     }
 
+    /// Returns whether another replica may handle a copy of the input for a task.
+    pub(crate) fn may_have_other_leader(&self, task: TaskId) -> bool {
+        self.slots
+            .get(&task)
+            .is_some_and(|it| it.group.borrow().may_have_other_leader())
+    }
+
     /// Notes that the group of a task may have output, if that task has one.
     #[inline]
     pub(crate) fn touch(&mut self, task: TaskId) {
