@@ -113,7 +113,7 @@ fn bad_streams_get_their_codes() {
         (r#""subjects":["$JS.API.x"]"#, 10052),
         (r#""subjects":["$JS.EVENT.>"]"#, 0),
         (r#""subjects":["o.x"]"#, 10065),
-        (r#""num_replicas":3"#, 10074),
+        (r#""num_replicas":6"#, 10052),
         (r#""mirror":{"name":"O"}"#, 10052),
         (r#""mirror":{"name":"a b","external":{}}"#, 10142),
         (

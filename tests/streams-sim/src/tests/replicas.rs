@@ -425,3 +425,9 @@ fn distant_learner_is_promoted_under_load() {
     cluster.load(400);
     assert_eq!(cluster.reached(Rule::Promote), 1);
 }
+
+#[test]
+fn single_server_refuses_replicas() {
+    let config = json!({"subjects": ["t"], "num_replicas": 3});
+    assert_eq!(with_stream(json!({})).stream_code("T", config), 10074);
+}
