@@ -134,14 +134,14 @@ fn flood_through_a_follower_is_answered_in_bounded_memory_by_one_leader() {
     let before = reign();
     assert!(before.is_string());
     let _heavy = heavy();
-    let mut publisher = all[1].raw_client();
+    let mut publisher = login(&all[1], "");
     let (end, ended) = std::sync::mpsc::channel();
     let flood = thread::spawn(move || {
         let message = format!("PUB S r {BYTES}\r\n{}\r\n", "x".repeat(BYTES));
         (0..count).for_each(|_| publisher.send(&message));
         // A leader with slow rounds refuses in silence, so the answers cannot be counted.
         wait_until(TIMEOUT, "the error that ends the answers", || {
-            publisher.send("HPUB S r 37 37\r\nNATS/1.0\r\nNats-Expected-Stream: X\r\n\r\n");
+            publisher.send("HPUB S r 37 37\r\nNATS/1.0\r\nNats-Expected-Stream: X\r\n\r\n\r\n");
             ended.try_recv().is_ok()
         });
     });
