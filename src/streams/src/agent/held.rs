@@ -193,7 +193,9 @@ impl Held {
         holding
     }
 
-    /// Takes the next step. Returns `false` once the stream no longer concerns this member.
+    /// Starts, changes or ends the stream as its entry demands.
+    ///
+    /// Returns `false` once the stream no longer concerns this member.
     pub(super) fn advance(
         &mut self,
         seat: &Seat,
@@ -443,7 +445,7 @@ impl Held {
         }
     }
 
-    /// Gives the running stream its group or its configuration, if it lacks one of them.
+    /// Converts the running stream to a replica, or updates it, if its entry demands that.
     fn revise(&mut self, task: TaskId, local: &mut Local) {
         let entry = &self.entry;
         let revision = self.listed(|it| {

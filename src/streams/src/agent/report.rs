@@ -61,7 +61,7 @@ impl Agent {
     pub(crate) fn report(&self, groups: &Groups, with_overview: bool) -> ClusterReport {
         let mut report = self.report_of_seat(groups);
         if report.is_superseded || (report.is_removed && report.groups <= 1) {
-            // Its catalogue is out of date, and the remedies for a lost majority would do harm.
+            // This member has left the cluster. Reporting a lost majority would invite a rescue.
             report.catalogue = None;
             return report;
         }

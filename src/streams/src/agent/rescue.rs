@@ -124,7 +124,7 @@ impl Rescue {
         self.job = Some(self.cluster.runtime().spawn(work));
     }
 
-    /// Takes the next step with the catalogue `id`. Returns the new id once its directory has that.
+    /// Advances the rescue of the catalogue `id`. Returns the new id once the directory is renamed.
     pub(super) fn tick(&mut self, id: u64, local: &mut Local) -> Option<u64> {
         if let Some(job) = &self.job {
             let result = job.take()?;

@@ -215,7 +215,7 @@ pub(crate) struct Profile {
     /// start.
     pub(crate) run: u64,
     pub(crate) tags: Vec<String>,
-    /// Its limit for each kind of storage, in bytes.
+    /// The member's limit for each kind of storage, in bytes.
     pub(crate) limits: [u64; 2],
     pub(crate) max_groups: Option<u64>,
     /// Whether an operator has removed it. Its next process joins again.

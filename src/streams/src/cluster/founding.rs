@@ -1,6 +1,6 @@
 //! The decision to found a cluster.
 //!
-//! It is unanimous, because members with emptied disks cannot know what an absent one has. A member
+//! All must agree, because members with emptied disks cannot know what an absent one has. A member
 //! joins only one catalogue, and a catalogue serves only when all its founders vote in it. Two
 //! catalogues with a common founder therefore never both serve.
 

@@ -15,7 +15,7 @@ pub(crate) struct Inventory {
     pub(crate) cluster: u64,
     /// The streams and replicas.
     pub(crate) directories: Vec<Directory>,
-    /// Those with readable journals.
+    /// The directories whose journals are readable, each with the definition of its stream.
     defined: Vec<(Directory, files::StreamDefinition)>,
     /// The rescue that a crash has interrupted.
     pub(crate) consent: Option<Consent>,
