@@ -218,7 +218,7 @@ impl<P: Port> LinkTable<P> {
         (received, link.is_closing)
     }
 
-    /// Takes output of the engine for the next hand-over.
+    /// Buffers as much of a link's output as fits, until it is passed to the link's thread.
     pub fn send(&mut self, key: ConnKey, slices: &[IoSlice<'_>]) -> Sent {
         let offered = slices.iter().map(|slice| slice.len()).sum();
         let len = self.room(key).min(offered);

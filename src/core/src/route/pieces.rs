@@ -84,7 +84,7 @@ impl FrameQueue {
         frames.push_back(frame);
     }
 
-    /// Gives the next flow its turn. `write` gets the head and the content of each piece.
+    /// Sends queued frames of the next flow. `write` gets the head and the content of each piece.
     pub(crate) fn write_turn(&mut self, mut write: impl FnMut(&[u8], &[u8])) {
         let Some(flow) = self.turns.pop_front() else {
             return;

@@ -42,7 +42,7 @@ impl WaitingFrames {
 pub struct RouteCommands(Vec<RouteCommand>, WaitingFrames);
 
 impl RouteCommands {
-    /// Takes the commands, except for the frames that `waiting` does not admit. Returns `None` if
+    /// Bundles commands, without the frames beyond the limit of `waiting`. Returns `None` if
     /// nothing is left.
     pub fn admit(mut commands: Vec<RouteCommand>, waiting: &WaitingFrames) -> Option<Self> {
         commands.retain(|it| !matches!(it, RouteCommand::Send(frame) if !waiting.admit(frame)));

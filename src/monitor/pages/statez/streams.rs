@@ -51,7 +51,7 @@ struct GroupRow {
     id: String,
     /// `None` unless accounts are configured.
     account: Option<String>,
-    /// It is empty for the catalogue.
+    /// Name of the stream, or an empty string for the catalogue.
     name: String,
     leader: Option<String>,
     replicas: Vec<ReplicaReport>,

@@ -34,7 +34,7 @@ pub enum Request {
     StreamRestore(Box<RestoreRequest>),
     /// A call that concerns only the stream with this name.
     Stream(String, StreamCall),
-    /// One of the three `LEADER.STEPDOWN` calls of a cluster.
+    /// `LEADER.STEPDOWN` for a stream, a consumer or the catalogue.
     StepDown(Box<StepDown>),
     /// `STREAM.PEER.REMOVE` with the name of the stream, and the name or id of its holder.
     RemoveReplica(String, String),
