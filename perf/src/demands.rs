@@ -111,6 +111,8 @@ pub(crate) struct Demands {
     pub(crate) has_imports: bool,
     /// Durability of streams, if the server needs JetStream.
     pub(crate) streams: Option<SyncInterval>,
+    /// Number of the server in its cluster, which selects its store.
+    pub(crate) member: usize,
     /// End of the leaf connection that the server has, if any.
     pub(crate) leaf_end: Option<LeafEnd>,
 }
@@ -153,6 +155,7 @@ impl Demands {
             websocket: self.websocket.or(others.websocket),
             has_imports: self.has_imports || others.has_imports,
             streams: self.streams.or(others.streams),
+            member: self.member,
             leaf_end: self.leaf_end.or(others.leaf_end),
             user: match self.user {
                 User::Anonymous => others.user,
@@ -181,7 +184,7 @@ impl Demands {
             let _ = writeln!(
                 text,
                 "jetstream {{\n  store_dir: \"{}\"\n  sync_interval: \"{}\"\n}}",
-                folder.join(STORE).display(),
+                folder.join(STORE).join(self.member.to_string()).display(),
                 sync.name()
             );
         }
@@ -383,6 +386,7 @@ mod tests {
         let files = ConfigFiles::create().unwrap();
         let folder = files.folder.path().to_owned();
         let demands = Demands {
+            member: 0,
             leaf_end: None,
             streams: None,
             requires_tls: true,

@@ -79,7 +79,7 @@ pub(crate) const SCALE: Set = Set {
     ..MOVES
 };
 
-const SETS: [Set; 5] = [
+const SETS: [Set; 6] = [
     // Traffic as applications send it. The README quotes this set first.
     Set {
         name: "everyday",
@@ -176,6 +176,25 @@ const SETS: [Set; 5] = [
             "js-recover-2m:64",
         ],
         peers: &["uring", "newest", "js-floor"],
+        references: &["newest"],
+        rounds: 3,
+        measured_time: Duration::from_millis(1000),
+        warmup: Duration::from_millis(250),
+        time_max: Some(Duration::from_secs(9 * 60 + 30)),
+    },
+    // Three replicas. With `2m`, only gnatsd syncs before it acknowledges.
+    Set {
+        name: "replicas",
+        scenarios: &[
+            "js3-publish-2m:120",
+            "js3-sync1-2m:120",
+            "js3-sync64-2m:120",
+            "js3-put-2m:128",
+            "js3-get-2m:128",
+            "js3-queue-2m:120",
+            "js3-many-2m:120",
+        ],
+        peers: &["uring", "newest"],
         references: &["newest"],
         rounds: 3,
         measured_time: Duration::from_millis(1000),

@@ -6,7 +6,7 @@
 
 use std::env;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -78,6 +78,26 @@ impl Peer {
             let mut member = self.clone();
             let options = ["--cluster", own, "--routes", &seed];
             member.command.extend(options.map(str::to_owned));
+            member
+        }))
+    }
+
+    /// Returns three such servers that can replicate streams.
+    ///
+    /// # Errors
+    /// Returns an error if there is no free port.
+    pub(crate) fn as_members(&self) -> Result<[Peer; 3]> {
+        let urls =
+            [free_port()?, free_port()?, free_port()?].map(|it| format!("nats://127.0.0.1:{it}"));
+        Ok([0, 1, 2].map(|at| {
+            let mut member = self.clone();
+            member.demands.member = at;
+            let options = format!(
+                "--name n{at} --cluster_name C --cluster {} --routes {} -m {MONITOR}",
+                urls[at],
+                urls.join(",")
+            );
+            member.command.extend(options.split(' ').map(str::to_owned));
             member
         }))
     }
@@ -376,6 +396,26 @@ impl Running {
             thread::sleep(Duration::from_millis(5));
         }
         Ok(())
+    }
+
+    /// Waits until `/healthz` succeeds.
+    ///
+    /// # Errors
+    /// Returns an error if that takes more than 30 s.
+    pub(crate) fn wait_until_healthy(&self) -> Result<()> {
+        let deadline = Instant::now() + 3 * START_TIMEOUT;
+        while Instant::now() < deadline {
+            let mut stream = TcpStream::connect(&self.monitor)?;
+            stream.set_read_timeout(Some(START_TIMEOUT))?;
+            stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n")?;
+            let mut status = String::new();
+            BufReader::new(stream).read_line(&mut status)?;
+            if status.contains(" 200 ") {
+                return Ok(());
+            }
+            thread::sleep(Duration::from_millis(50));
+        }
+        Err("the server does not become healthy".into())
     }
 
     fn wait_until_listening(&mut self, peer: &Peer) -> Result<()> {

@@ -50,7 +50,12 @@ impl TestedServer {
         files: &ConfigFiles,
     ) -> Result<(Outcome, ForeignLoad)> {
         if let Shape::Stored(stored) = cell.scenario.shape {
-            return self.measure_streams(plan, assignment, &cell.scenario, stored, files);
+            let measure = if stored.is_replicated {
+                Self::measure_replicas
+            } else {
+                Self::measure_streams
+            };
+            return measure(self, plan, assignment, &cell.scenario, stored, files);
         }
         let start = |peer: &Peer| {
             let demands = peer.demands.and(cell.scenario.shape.demands());
@@ -71,7 +76,10 @@ impl TestedServer {
         let load = Load {
             server: server.target.clone(),
             server_pid: Some(server.pid()),
-            second_server: second.as_ref().map(|it| (it.target.clone(), it.pid())),
+            other_servers: second
+                .iter()
+                .map(|it| (it.target.clone(), it.pid()))
+                .collect(),
             placeholders: self.placement.map_or(0, Placement::placeholders),
             ..plan.load.clone()
         };
@@ -138,6 +146,51 @@ impl TestedServer {
             }
         }
         Ok((outcome, foreign))
+    }
+
+    /// Measures a new cluster of three, whose members share the CPUs of the server.
+    fn measure_replicas(
+        &self,
+        plan: &Plan,
+        assignment: &CpuAssignment,
+        scenario: &Scenario,
+        stored: Stored,
+        files: &ConfigFiles,
+    ) -> Result<(Outcome, ForeignLoad)> {
+        files.remove_streams()?;
+        let start = |peer: &Peer| {
+            Running::start(
+                peer,
+                Demands {
+                    streams: Some(stored.sync),
+                    ..peer.demands
+                },
+                &plan.server_cpus,
+                files,
+            )
+        };
+        let members: Vec<_> = self
+            .peer
+            .as_members()?
+            .iter()
+            .map(start)
+            .collect::<Result<_>>()?;
+        members.iter().try_for_each(Running::wait_until_healthy)?;
+        let load = Load {
+            server: members[0].target.clone(),
+            server_pid: Some(members[0].pid()),
+            other_servers: members[1..]
+                .iter()
+                .map(|it| (it.target.clone(), it.pid()))
+                .collect(),
+            ..plan.load.clone()
+        };
+        streams::fill(scenario, stored.job, &load)?;
+        let watch = Watch::begin(assignment, load.server_pids())?;
+        Ok((
+            streams::run(scenario, stored, &load, Instant::now())?,
+            watch.end()?,
+        ))
     }
 
     /// Describes the server as JSON.

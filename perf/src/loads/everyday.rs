@@ -91,7 +91,7 @@ fn subjects(traffic: Traffic, publisher: usize, random: &mut Random) -> String {
 
 /// Runs an everyday load.
 pub(super) fn run(scenario: &Scenario, everyday: Everyday, load: &Load) -> Result<Outcome> {
-    let far = match (everyday.way, &load.second_server) {
+    let far = match (everyday.way, load.other_servers.first()) {
         (Way::Route | Way::Leaf, Some((target, _))) => target,
         (Way::Route | Way::Leaf, None) => {
             return Err(format!("{everyday} needs perf compare").into());

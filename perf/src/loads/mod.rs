@@ -75,8 +75,8 @@ pub(crate) struct Load {
     pub(crate) server: Target,
     /// Process ID of the server, for measuring its CPU time. `None` disables this measurement.
     pub(crate) server_pid: Option<u32>,
-    /// Address and process ID of a server that is connected to the first. Its CPU time counts, too.
-    pub(crate) second_server: Option<(Target, u32)>,
+    /// The servers behind a route or leaf connection, with their process IDs.
+    pub(crate) other_servers: Vec<(Target, u32)>,
     /// Subject to publish to. Workloads with multiple subjects use it as a prefix.
     pub(crate) subject: String,
     /// Condition that ends the measured phase.
@@ -102,7 +102,7 @@ impl Default for Load {
         Self {
             server: "127.0.0.1:4222".to_owned().into(),
             server_pid: None,
-            second_server: None,
+            other_servers: Vec::new(),
             subject: "foo".to_owned(),
             stop: Stop::After(Duration::from_secs(3)),
             warmup: Duration::from_millis(500),
@@ -118,8 +118,8 @@ impl Default for Load {
 impl Load {
     /// Returns the process IDs of the measured servers.
     pub(crate) fn server_pids(&self) -> Vec<u32> {
-        let second = self.second_server.as_ref().map(|(_, pid)| *pid);
-        self.server_pid.into_iter().chain(second).collect()
+        let others = self.other_servers.iter().map(|(_, pid)| *pid);
+        self.server_pid.into_iter().chain(others).collect()
     }
 
     /// Returns the condition that ends the warm-up phase.

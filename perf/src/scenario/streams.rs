@@ -9,6 +9,8 @@ use crate::demands::SyncInterval;
 pub(crate) struct Stored {
     pub(crate) job: Job,
     pub(crate) sync: SyncInterval,
+    /// Whether three servers each have a replica. The name then begins with `js3`.
+    pub(crate) is_replicated: bool,
 }
 
 /// What the clients do with the stream.
@@ -22,6 +24,8 @@ pub(crate) enum Job {
     Compressed,
     /// This number of publishers, which wait for each acknowledgement.
     Waiting(usize),
+    /// Each of 100 streams has a publisher with four messages in flight.
+    Many,
     /// Four publishers send atomic batches of 100 messages, and wait for the answer to each.
     Atomic,
     /// A durable consumer reads and acknowledges all messages.
@@ -40,12 +44,13 @@ pub(crate) enum Job {
     Recover,
 }
 
-const JOBS: [(&str, Job); 13] = [
+const JOBS: [(&str, Job); 14] = [
     ("publish", Job::Publish),
     ("memory", Job::Memory),
     ("compressed", Job::Compressed),
     ("sync1", Job::Waiting(1)),
     ("sync64", Job::Waiting(64)),
+    ("many", Job::Many),
     ("atomic", Job::Atomic),
     ("pull", Job::Pull),
     ("replay", Job::Replay),
@@ -59,12 +64,15 @@ const JOBS: [(&str, Job); 13] = [
 impl Stored {
     /// Returns `None` if `text` names another kind of load.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (job, sync) = text.strip_prefix("js-")?.split_once('-')?;
+        let replicated = text.strip_prefix("js3-");
+        let (job, sync) = replicated.or(text.strip_prefix("js-"))?.split_once('-')?;
         let mut intervals = [SyncInterval::Always, SyncInterval::TwoMinutes].into_iter();
         Some(Stored {
             job: JOBS.iter().find(|(name, _)| *name == job)?.1,
             sync: intervals.find(|it| it.name() == sync)?,
+            is_replicated: replicated.is_some(),
         })
+        .filter(|it| !(it.is_replicated && it.is_start()))
     }
 
     /// Returns whether the load measures the start of the server.
@@ -76,6 +84,7 @@ impl Stored {
 impl fmt::Display for Stored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (job, _) = JOBS.iter().find(|it| it.1 == self.job).ok_or(fmt::Error)?;
-        write!(f, "js-{job}-{}", self.sync.name())
+        let replicas = if self.is_replicated { "3" } else { "" };
+        write!(f, "js{replicas}-{job}-{}", self.sync.name())
     }
 }

@@ -23,6 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Connection with one subscription for all its answers.
 pub(super) struct Client {
     connection: Connection,
+    index: usize,
     inbox: String,
     outgoing: Vec<u8>,
     buffer: Vec<u8>,
@@ -33,17 +34,27 @@ pub(super) struct Client {
 impl Client {
     /// Connects a client. Its `index` must differ from those of the other clients.
     pub(super) fn connect(load: &Load, index: usize) -> Result<Self> {
-        let mut connection = Connection::connect(&load.server)?;
+        // Clients use the members of a cluster in turn.
+        let server = load
+            .other_servers
+            .get(index % 3)
+            .map_or(&load.server, |it| &it.0);
+        let mut connection = Connection::connect(server)?;
         let inbox = format!("_INBOX.{index:022}");
         connection.scanner.keep_messages();
         connection.subscribe(&format!("{inbox}.*"), None)?;
         Ok(Client {
+            index,
             connection,
             inbox,
             outgoing: Vec::new(),
             buffer: vec![0; SMALL_READ_BYTES],
             in_flight: 0,
         })
+    }
+
+    pub(super) fn index(&self) -> usize {
+        self.index
     }
 
     /// Queues a request whose reply subject ends with `number`. Unless `size` is 0, the payload

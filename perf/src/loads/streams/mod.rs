@@ -25,6 +25,8 @@ use crate::{Result, cpu};
 const READER: usize = 1000;
 /// Largest mean size of a payload. Several loads store a fixed number of messages.
 const PAYLOAD_BYTES_MAX: usize = 4096;
+/// Number of the further streams of [`Job::Many`].
+const MANY_STREAMS: usize = 100;
 /// Number of messages in an atomic batch.
 const ATOMIC_MESSAGES: u64 = 100;
 /// A second in the unit of the API.
@@ -33,7 +35,12 @@ const SECOND: u64 = 1_000_000_000;
 /// Returns the number of messages that the stream has before the measurement.
 fn backlog(job: Job) -> u64 {
     match job {
-        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Atomic => 0,
+        Job::Publish
+        | Job::Memory
+        | Job::Compressed
+        | Job::Waiting(_)
+        | Job::Many
+        | Job::Atomic => 0,
         Job::Queue | Job::Put | Job::Get => 20_000,
         Job::Pull | Job::Replay => 200_000,
         Job::Start | Job::Recover => 1_000_000,
@@ -54,6 +61,7 @@ fn create(job: Job, load: &Load) -> Result<()> {
         "retention": if job == Job::Queue { "workqueue" } else { "limits" },
         "discard": if has_keys(job) { "new" } else { "old" },
         "max_msgs_per_subject": if has_keys(job) { 1 } else { -1 },
+        "num_replicas": 1 + load.other_servers.len(),
         "allow_direct": has_keys(job),
         "allow_rollup_hdrs": has_keys(job),
     });
@@ -62,9 +70,14 @@ fn create(job: Job, load: &Load) -> Result<()> {
     } else if job == Job::Compressed {
         config["compression"] = "s2".into();
     }
-    Client::connect(load, READER + 1)?
-        .call("STREAM.CREATE.S", &config)
-        .map(drop)
+    let mut client = Client::connect(load, READER + 1)?;
+    client.call("STREAM.CREATE.S", &config)?;
+    for number in (0..MANY_STREAMS).filter(|_| job == Job::Many) {
+        config["name"] = json!(format!("S{number}"));
+        config["subjects"] = json!([format!("s{number}.>")]);
+        client.call(&format!("STREAM.CREATE.S{number}"), &config)?;
+    }
+    Ok(())
 }
 
 /// Creates the stream with its backlog.
@@ -109,6 +122,7 @@ pub(crate) fn run(
         Job::Publish | Job::Memory | Job::Compressed => (2, 500),
         Job::Waiting(count) => (count, 1),
         Job::Atomic => (4, 1),
+        Job::Many => (MANY_STREAMS, 4),
         Job::Put | Job::Get => (4, 16),
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => (1, BATCH),
     };
@@ -116,11 +130,13 @@ pub(crate) fn run(
         create(job, load)?;
     }
     let mut requesters = Requesters::connect(scenario, job, load, clients)?;
+    let mut sequences = [0; MANY_STREAMS];
     match job {
         Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => {
             requesters.publish(load.warm_up())?
         }
         Job::Atomic => requesters.publish_atomic(load.warm_up())?,
+        Job::Many => requesters.publish_apart(load.warm_up(), &mut sequences)?,
         Job::Get => requesters.get(load.warm_up())?,
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
     };
@@ -131,6 +147,7 @@ pub(crate) fn run(
             requesters.publish(load.stop)?
         }
         Job::Atomic => requesters.publish_atomic(load.stop)?,
+        Job::Many => requesters.publish_apart(load.stop, &mut sequences)?,
         Job::Get => requesters.get(load.stop)?,
         Job::Queue => work(&mut requesters, load)?,
         Job::Pull | Job::Replay => read(job, load)?,
@@ -243,6 +260,29 @@ impl Requesters {
             expect("acknowledged sequence", found, wanted)?;
         }
         Ok(count)
+    }
+
+    /// Lets each client publish to a stream of its own, whose last sequence is in `sequences`.
+    fn publish_apart(&mut self, stop: Stop, sequences: &mut [u64]) -> Result<u64> {
+        let push = |client: &mut Client| {
+            let (stream, device) = (client.index(), self.random.below(100));
+            client.push(
+                format_args!("s{stream}.device.{device}"),
+                stream as u64,
+                self.payload_bytes,
+            );
+        };
+        exchange(&mut self.clients, self.window, stop, push, |answer| {
+            let stream: usize = answer
+                .subject
+                .rsplit('.')
+                .next()
+                .unwrap_or_default()
+                .parse()?;
+            let last = sequences.get_mut(stream).ok_or("an answer of no stream")?;
+            *last += 1;
+            expect("acknowledged sequence", sequence_of(answer.payload)?, *last)
+        })
     }
 
     /// Publishes atomic batches, and returns the number of their messages.
