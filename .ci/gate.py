@@ -124,9 +124,7 @@ JOBS = [
     suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
     suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
-    # One scenario is left out, because a member cannot take over the volume of a member of nats-server.
-    suite("replicas", *(
-        f"scenarios/cluster/run.py --only '^(?!c/volumes-of-a-go-cluster$)' --jobs 12 -- {extra}" for extra in BOTH)),
+    suite("replicas", *(f"scenarios/cluster/run.py --jobs 12 -- {extra}" for extra in BOTH)),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
           before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
     suite("faults", "scenarios/faults/run.py --seconds 10 --mode kill --mode power-all --mode partition --mode wipe "

@@ -1,4 +1,5 @@
-# Three members with replicated streams, for the official chart. Use volumes that no nats-server cluster has used.
+# Three members with replicated streams, for the official chart.
+# For a release that runs nats-server, follow ../manual/guide/nats-server.md.
 #
 #   helm upgrade --install nats nats/nats -f configs/replicas/helm-values.yaml
 #

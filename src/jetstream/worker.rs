@@ -185,6 +185,7 @@ impl Worker {
         let (mut input, mut output) = (Vec::new(), Output::default());
         let (mut clock, mut phase) = (WallClock::new(), Phase::Loading);
         let mut query: Option<ReportQuery> = None;
+        let mut may_import = true;
         loop {
             let bytes = input.iter().map(handed_over_bytes).sum();
             let now = clock.now();
@@ -202,8 +203,7 @@ impl Worker {
                 routes.send(mem::take(&mut output.routes));
             }
             self.pool.run(&mut output.jobs);
-            if phase == Phase::Loading {
-                // An import is one job, which takes long on any disk.
+            if mem::replace(&mut may_import, streams.may_be_importing()) {
                 self.pool.times().forget_ended();
             }
             if mem::replace(&mut phase, streams.phase()) != phase {

@@ -1,6 +1,7 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
 mod founding;
+pub(crate) mod go_cluster;
 mod isolation;
 mod lifecycle;
 mod links;

@@ -191,6 +191,32 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         },
     },
     Kind {
+        name: "import_pending",
+        gravity: Gravity::CatalogueDown,
+        title: "the streams of nats-server are not imported yet",
+        remedy: "Stop all nats-servers of the cluster, start gnatsd on each of their stores, and \
+                 wait. The files of nats-server stay unchanged.",
+        section: "routes",
+        log_after: Duration::ZERO,
+        alert: Some(("GnatsdImportPending", "15m")),
+        find: |facts, found| {
+            if let Some(reason) = facts
+                .report
+                .cluster
+                .as_ref()
+                .and_then(|it| it.takeover.as_ref())
+            {
+                found.add(
+                    "",
+                    sentence(
+                        "The import of nats-server's streams is not complete",
+                        reason,
+                    ),
+                );
+            }
+        },
+    },
+    Kind {
         name: "cluster_founding",
         gravity: Gravity::CatalogueDown,
         title: "the cluster is not founded yet",
@@ -302,7 +328,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         alert: Some(("GnatsdDiskSlow", "0m")),
         find: |facts, found| {
             // An import at the start is one long job.
-            if facts.has_report && facts.streams.is_some_and(|it| it.is_disk_slow()) {
+            if facts.has_report
+                && facts.cluster.takeover.is_none()
+                && facts.streams.is_some_and(|it| it.is_disk_slow())
+            {
                 let text =
                     format!("A disk job has taken more than {SLOW_JOB:?}, so publishers wait.");
                 found.add("", text);
@@ -426,6 +455,18 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
             }
         },
         ..Kind::NEW
+    },
+    Kind {
+        name: "stream_in_doubt",
+        gravity: Gravity::Critical,
+        title: "an imported stream waits for a decision",
+        remedy: "As a user of its account, delete it with \"nats stream rm NAME\", or serve it as \
+                 it is with \"nats request '$JS.API.STREAM.ACCEPT.NAME' ''\". The files of \
+                 nats-server stay in both cases.",
+        section: "streams",
+        log_after: Duration::ZERO,
+        alert: Some(("GnatsdStreamInDoubt", "0m")),
+        find: |facts, found| add_streams(facts, &facts.cluster.doubts, "is offline", found),
     },
     Kind {
         name: "stray_directory",

@@ -49,7 +49,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 45] = [
+const CASES: [(&str, Case); 47] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -65,12 +65,14 @@ const CASES: [(&str, Case); 45] = [
     ("member_removed", rescue::removed),
     ("rescue_pending", rescue::pending),
     ("cluster_conflict", members::conflict),
+    ("import_pending", members::import),
     ("cluster_founding", members::founding),
     ("catalogue_unavailable", members::lost_majority),
     ("stream_leaderless", members::lost_majority),
     ("replica_behind", members::behind),
     ("replica_missing", members::lost_follower),
     ("cluster_settings", rescue::other_accounts),
+    ("stream_in_doubt", members::doubt),
     ("stray_directory", members::stray),
     ("disk_full", disk_full),
     ("disk_slow", disk_slow),

@@ -61,7 +61,7 @@ pub struct ClientTexts {
 pub enum Screening {
     /// The client has never had permissions.
     Never,
-    /// The client has had permissions, or is a link of the streams.
+    /// The client has had permissions.
     Possible,
     /// A subscription overlaps the deny list, or has done so under the current permissions. That
     /// list then also applies to the subjects of stored messages.

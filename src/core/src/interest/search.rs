@@ -235,6 +235,29 @@ impl Interest {
         Some(plain[at].sub)
     }
 
+    /// Returns the subject or pattern with which `conn` subscribes to a subject, unless the search
+    /// takes too long.
+    pub(crate) fn subject_of_receiver(
+        &mut self,
+        account: AccountId,
+        conn: ConnKey,
+        subject: &[u8],
+        work_max: usize,
+    ) -> Option<&[u8]> {
+        let found = self.try_match(account, subject, work_max)?;
+        let set = self.cache.set(found.slot);
+        let mut lists = [&set.plain].into_iter().chain(
+            set.groups
+                .walk(&mut self.meter)
+                .iter()
+                .map(|it| &it.members),
+        );
+        let sub = lists.find_map(|list| {
+            Some(list[list.position(&mut self.meter, |it| it.conn == conn)?].sub)
+        })?;
+        Some(self.subs[sub].subject())
+    }
+
     /// Returns whether `conn` has a subscription of any kind among the `receivers`.
     pub fn is_receiver(&mut self, receivers: Receivers, conn: ConnKey) -> bool {
         let (set, meter) = match receivers {

@@ -10,6 +10,10 @@ use bytes::Bytes;
 /// The `server_name` of a member.
 pub type Member = Arc<str>;
 
+/// Byte that follows the sid of a link if the route of the message is late for a
+/// [fence](RouteCommand::Fence).
+pub const LATE_MARK: u8 = b'!';
+
 /// A message between the streams of two members. It may be lost, but not changed.
 #[derive(Clone, Debug)]
 pub struct Frame {
@@ -32,9 +36,9 @@ pub enum RouteCommand {
     Fence {
         /// Number of the fence, which rises.
         number: u64,
-        /// Whether the links of the streams get no message from a route that is late with this
-        /// PONG. An earlier leader may have handled another copy of that message.
-        drops_late_messages: bool,
+        /// Whether the messages of a route get the [`LATE_MARK`] while it is late with this
+        /// PONG. An earlier leader may have handled other copies of them.
+        marks_late_messages: bool,
     },
     /// Tells which routes would endanger the streams.
     Stand(Standing),
@@ -77,7 +81,12 @@ pub enum RouteEvent {
     Frame(Frame),
     /// All fences up to this number have ended. The messages from before their PONGs are in the
     /// lanes, so they precede the next SUB or PING of a link.
-    Fenced(u64),
+    Fenced {
+        /// Number of the last one.
+        number: u64,
+        /// Whether a route still owes a PONG.
+        has_late_route: bool,
+    },
     /// The routes have started, or their state has changed.
     View(RouteView),
 }

@@ -48,6 +48,8 @@ pub(super) struct Held {
     /// Holds back the start of a stream without a group, so that it gets no request to an earlier
     /// one with its name. Also holds back the end of a stream that [is parting](Self::is_parting).
     barrier: Option<Barrier>,
+    /// See [`Barrier::is_leaky`].
+    was_leaky: bool,
     retry_at: Nanos,
     /// The revision that waits in the mailbox.
     revising: Weak<(u64, Rc<StreamConfig>)>,
@@ -73,6 +75,7 @@ impl Held {
             entry,
             files,
             state: State::Idle,
+            was_leaky: false,
             retry_at: 0,
             revising: Weak::new(),
             is_converted: Rc::default(),
@@ -103,9 +106,10 @@ impl Held {
     /// Returns the task if this member answers for the stream.
     pub(super) fn serving_task(&self, groups: &Groups) -> Option<TaskId> {
         self.listed(|it| it.task).filter(|_| {
-            groups
-                .get(self.entry.id)
-                .map_or(self.entry.stage == Stage::Live, |it| it.reign() != 0)
+            groups.get(self.entry.id).map_or(
+                self.entry.stage == Stage::Live && !self.entry.is_importing,
+                |it| it.reign() != 0,
+            )
         })
     }
 
@@ -213,7 +217,10 @@ impl Held {
         let is_listed = new.map(|it| self.entry = it).is_some();
         let is_deleted = self.entry.stage > Stage::Live;
         let is_holder = !is_deleted && self.entry.holders.contains(self.cluster.own());
-        let may_run = is_holder && (is_listed || !seat.is_fresh()) && seat.may_hold(&self.entry);
+        let may_run = is_holder
+            && (is_listed || !seat.is_fresh())
+            && seat.may_hold(&self.entry)
+            && self.entry.doubt.is_none();
         if was_serving && is_deleted {
             self.barrier = Barrier::exit(local.services.links());
         }
@@ -248,6 +255,13 @@ impl Held {
             _ => {}
         }
         if let State::Running(task) = self.state {
+            if let Some(mailbox) = local
+                .tasks
+                .mailbox(task)
+                .filter(|_| self.was_leaky && !self.entry.has_group)
+            {
+                mailbox.set_refuses_late(true);
+            }
             local
                 .groups
                 .change(self.entry.id, |group| self.steer(group, seat, is_hurried));
@@ -266,8 +280,13 @@ impl Held {
 
     /// Notes the end of the barrier, of a job or of the task.
     fn poll(&mut self, local: &mut Local) {
-        self.barrier
-            .take_if(|it| it.has_passed(local.services.links(), local.services.api_link()));
+        let links = local.services.links();
+        if let Some(barrier) = self
+            .barrier
+            .take_if(|it| it.has_passed(links, local.services.api_link()))
+        {
+            self.was_leaky = barrier.is_leaky(links);
+        }
         match &self.state {
             State::Working(job) => match job.take() {
                 None => {}
@@ -360,7 +379,9 @@ impl Held {
                 None
             }),
         };
-        local.tasks.send(task, Command::Attach);
+        if !entry.is_importing {
+            local.tasks.send(task, Command::Attach);
+        }
         self.state = State::Running(task);
     }
 
@@ -434,13 +455,14 @@ impl Held {
         } else {
             entry.wanted()
         });
+        let lacks_majority = entry.is_importing && 2 * group.voters().len() <= entry.wanted().len();
         let condition = group.condition();
         condition.assigned_revision = Some(entry.revision);
-        condition.is_held = entry.stage < Stage::Live;
+        condition.is_held = entry.stage < Stage::Live || lacks_majority;
         condition.is_draining = seat.is_leaving();
         condition.era = entry.era;
         condition.is_rescuer = entry.rescuer.as_ref() == Some(self.cluster.own());
-        if is_hurried && (entry.stage < Stage::Live || entry.is_converting) {
+        if is_hurried && (entry.stage < Stage::Live || entry.is_converting || lacks_majority) {
             group.hurry();
         }
     }
@@ -463,7 +485,7 @@ impl Held {
                     .has_mutant(Mutant::OlderRevisionApplied));
         let is_serving = self.serving_task(local.groups).is_some();
         if entry.has_group && local.groups.get(entry.id).is_none() {
-            if (is_serving || self.is_filled())
+            if (is_serving || self.is_filled() || entry.is_importing)
                 && self.retry_at <= self.cluster.now()
                 && local.tasks.stream(task).is_some()
             {

@@ -1,7 +1,7 @@
 //! The streams that the catalogue assigns to this member.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::advisories;
@@ -20,7 +20,7 @@ use crate::tasks::{Groups, Local};
 const BUSY_TIME: Nanos = SECOND;
 
 /// Ticks between two looks at a stream that is steady.
-const LOOK_TICKS: u64 = 5;
+const LOOK_TICKS: u64 = 10;
 
 /// All streams of this member, by their ids.
 pub(super) struct Holdings {
@@ -31,6 +31,8 @@ pub(super) struct Holdings {
     strays: BTreeMap<u64, Directory>,
     /// The streams that a client may wait for, each with the end of its [`BUSY_TIME`].
     busy: BTreeMap<u64, Nanos>,
+    /// The streams that were not [steady](Held::is_steady) at the last look.
+    unsteady: BTreeSet<u64>,
     loading: Rc<Cell<usize>>,
     ticks: u64,
 }
@@ -42,6 +44,7 @@ impl Holdings {
             held: BTreeMap::new(),
             strays: directories.map(|it| (it.id(), it)).collect(),
             busy: BTreeMap::new(),
+            unsteady: BTreeSet::new(),
             loading: Rc::default(),
             ticks: 0,
         }
@@ -107,7 +110,7 @@ impl Holdings {
     }
 
     /// Returns the accounts of these streams that the server does not have.
-    pub(super) fn missing_accounts(&self) -> std::collections::BTreeSet<String> {
+    pub(super) fn missing_accounts(&self) -> BTreeSet<String> {
         self.held
             .values()
             .filter(|it| !it.0.account().is_enabled())
@@ -123,20 +126,17 @@ impl Holdings {
         (is_tick, is_hurried): (bool, bool),
         local: &mut Local,
     ) -> Vec<Holding> {
-        let ids: Vec<u64> = if is_tick {
+        let mut ids = BTreeSet::from_iter(self.busy.keys().copied());
+        if is_tick {
             self.ticks += 1;
-            self.held
-                .iter()
-                .filter(|(id, (held, told))| {
-                    *id % LOOK_TICKS == self.ticks % LOOK_TICKS
-                        || self.busy.contains_key(id)
-                        || !held.is_steady(told, local.groups)
-                })
-                .map(|it| *it.0)
-                .collect()
-        } else {
-            self.busy.keys().copied().collect()
-        };
+            ids.extend(
+                self.held
+                    .keys()
+                    .filter(|id| *id % LOOK_TICKS == self.ticks % LOOK_TICKS),
+            );
+            ids.append(&mut self.unsteady);
+            ids.append(&mut local.groups.take_changed());
+        }
         self.busy
             .retain(|id, until| self.cluster.now() < *until && self.held.contains_key(id));
         ids.into_iter()
@@ -159,6 +159,8 @@ impl Holdings {
         }
         let new = held.observe(local.groups);
         let old = std::mem::replace(told, new.clone());
+        self.unsteady
+            .extend((!held.is_steady(told, local.groups)).then_some(id));
         let entry = held.entry();
         let serves = |it: &Holding| matches!(it.progress, Progress::Serving(1..));
         if entry.config.replicas() > 1 && serves(&new) && !serves(&old) {

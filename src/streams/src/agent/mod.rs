@@ -3,6 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `seat.rs` | founding or joining, and the own replica of the catalogue |
+//! | `takeover.rs` | the import of the volumes of nats-servers |
 //! | `rescue.rs` | a new catalogue after a lost majority |
 //! | `holdings.rs`, `held.rs` | the streams of this member, from their creation to their deletion |
 //! | `reception.rs` | which member answers a request |
@@ -18,6 +19,7 @@ mod reception;
 mod report;
 mod rescue;
 mod seat;
+mod takeover;
 mod watch;
 
 use std::io;
@@ -32,6 +34,7 @@ use crate::cluster::{Cluster, Courier, Inventory, Message, Registrar, Stage};
 use crate::group::TICK;
 use crate::interface::{Frame, Member, Nanos, Output, RouteCommand, RouteView};
 use crate::links::Ping;
+use crate::runtime::TaskId;
 use crate::services::{Account, Caller, Parcel, Unparsed};
 use crate::stream::Command;
 use crate::tasks::{Groups, Local};
@@ -81,10 +84,25 @@ impl Agent {
         }
     }
 
-    pub(crate) fn set_view(&mut self, view: RouteView) {
+    pub(crate) fn set_view(&mut self, view: RouteView, groups: &mut Groups) {
+        let is_lost = |it: &&Member| !view.members.contains(it) && !view.connecting.contains(it);
+        for member in self
+            .cluster
+            .roster()
+            .view()
+            .iter()
+            .flat_map(|it| it.members.iter().chain(&it.connecting))
+            .filter(is_lost)
+        {
+            groups.change_all(|it| it.note_lost_member(member));
+        }
         self.cluster.roster_mut().set_view(view);
         self.report_in = 0;
         self.has_news = true;
+    }
+
+    pub(crate) fn is_importing(&self) -> bool {
+        self.seat.takeover().is_working()
     }
 
     pub(crate) fn note_reload(&mut self) {
@@ -110,6 +128,19 @@ impl Agent {
     ) -> Option<Unparsed> {
         self.reception
             .sort(account, request, (&self.holdings, &self.watch, groups))
+    }
+
+    /// Returns the task of the stream or of the catalogue that would answer a call here.
+    pub(crate) fn answering_task(
+        &self,
+        account: &Account,
+        call: &[u8],
+        groups: &Groups,
+    ) -> Option<TaskId> {
+        match Request::addressee(call) {
+            Some(name) => Some(account.streams().get(name)?.task),
+            None => Some(groups.find(self.seat.id())?.0),
+        }
     }
 
     /// Returns the requests that have waited, and that this member must answer now.
@@ -171,6 +202,7 @@ impl Agent {
                     local.tasks.send(task, Command::DeadLetters(parcel));
                 }
             }
+            Some(Message::Volume(run, volume)) => self.seat.note_volume(member, run, volume),
             Some(Message::Outcome(number, outcome)) => self.courier.complete(number, outcome),
             None => {}
         }
@@ -186,6 +218,9 @@ impl Agent {
             self.tick_at = now + TICK;
             self.report_in = self.report_in.saturating_sub(1);
             cluster.roster_mut().tick();
+            if let Some(directories) = self.seat.take_over() {
+                self.holdings = Holdings::new(cluster.clone(), directories.into_iter());
+            }
             self.seat.tick(local);
             self.watch.tick(&cluster, local);
         }

@@ -108,7 +108,8 @@ impl Reception {
             return Verdict::Ignore;
         }
         let entry = Request::addressee(call)
-            .and_then(|name| cluster.catalogue().find(account.name(), name));
+            .and_then(|name| cluster.catalogue().find(account.name(), name))
+            .filter(|it| it.doubt.is_none());
         let existing = entry
             .as_deref()
             .filter(|it| matches!(it.stage, Stage::Growing | Stage::Live));

@@ -67,6 +67,13 @@ impl Agent {
         }
         let catalogue = self.cluster.catalogue();
         let mut live = Vec::from_iter(catalogue.entries().filter(|it| it.stage == Stage::Live));
+        for entry in live.extract_if(.., |it| it.doubt.is_some()) {
+            report.doubts.add(
+                &entry.account,
+                &entry.config.name,
+                entry.doubt.as_deref().unwrap_or_default(),
+            );
+        }
         for entry in &live {
             self.add_faults(entry, groups, &mut report);
         }
@@ -160,6 +167,7 @@ impl Agent {
             is_guest: self.seat.is_guest(),
             groups: groups.iter().count() as u64,
             handovers: groups.iter().filter(|it| it.is_stepping_down()).count() as u64,
+            takeover: self.seat.takeover().status(),
             founding,
             conflicts: view
                 .conflicts

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
 
 use super::advisories;
 use super::rescue::{Rescue, era_of};
+use super::takeover::Takeover;
 use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
 use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
+use crate::go_format::{GoStore, Volume};
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
 use crate::links::Address;
 use crate::services::{Account, StreamName};
@@ -37,6 +40,7 @@ pub(super) struct Seat {
     fault: Option<String>,
     founding: Founding,
     rescue: Rescue,
+    takeover: Takeover,
     /// See [`Inventory::take_offers`].
     offers: Vec<(bool, Entry)>,
     /// Ticks since each member was present.
@@ -64,6 +68,13 @@ impl Seat {
             rescue: Rescue::new(
                 cluster.clone(),
                 inventory.as_mut().ok().and_then(|it| it.consent.take()),
+            ),
+            takeover: Takeover::new(
+                cluster.clone(),
+                inventory
+                    .as_ref()
+                    .map(|it| it.go_store.clone())
+                    .unwrap_or_default(),
             ),
             absences: BTreeMap::new(),
             is_superseded: false,
@@ -107,6 +118,24 @@ impl Seat {
 
     pub(super) fn rescue(&self) -> &Rescue {
         &self.rescue
+    }
+
+    pub(super) fn takeover(&self) -> &Takeover {
+        &self.takeover
+    }
+
+    pub(super) fn note_volume(&mut self, member: Member, run: u64, volume: Arc<Volume>) {
+        self.takeover.note_volume(member, run, volume);
+    }
+
+    /// Advances a takeover. Returns all directories of the store after an import.
+    pub(super) fn take_over(&mut self) -> Option<Vec<Directory>> {
+        if self.id != 0 || self.fault.is_some() {
+            return None;
+        }
+        let mut inventory = self.takeover.tick(self.run)?;
+        self.offers = inventory.take_offers(self.cluster.own());
+        Some(inventory.directories)
     }
 
     pub(super) fn note_reload(&mut self) {
@@ -171,6 +200,7 @@ impl Seat {
     /// Starts the replica of a catalogue. With `founders`, it is the first voter.
     fn open(&mut self, id: u64, founders: &[Member], local: &mut Local) {
         self.id = id;
+        self.takeover = Takeover::new(self.cluster.clone(), GoStore::default());
         let account = Rc::new(Account::new(CATALOGUE_ACCOUNT, local.services.clone()));
         let definition = Keeper::definition(founders, self.cluster.runtime().time_of_day());
         let directory = Directory::of_replica(CATALOGUE_ACCOUNT, self.cluster.own(), id);
@@ -218,10 +248,15 @@ impl Seat {
                     it.hurry()
                 }
             });
-        } else if let Some(id) = existing.filter(|_| self.takes_part()) {
+        } else if let Some(id) = existing.filter(|_| self.takes_part() && self.takeover.may_join())
+        {
             log::info!("JetStream joins the cluster {id:016x}");
             self.open(id, &[], local);
-        } else if let Some(founders) = self.founding.tick(&self.cluster) {
+        } else if let Some(founders) = self
+            .founding
+            .tick(&self.cluster)
+            .filter(|_| self.takeover.may_found())
+        {
             self.open(
                 ClusterId::draw(self.cluster.runtime().random()),
                 &founders,
@@ -389,7 +424,12 @@ impl Seat {
                 }),
             founders: Founding::proposal(cluster)
                 .ok()
-                .filter(|_| self.id == 0 && self.takes_part() && !self.is_leaving)
+                .filter(|_| {
+                    self.id == 0
+                        && self.takes_part()
+                        && !self.is_leaving
+                        && self.takeover.may_found()
+                })
                 .unwrap_or_default(),
             leader: cluster.is_leader().then(|| cluster.own().clone()).or(heard),
             is_listening: self.listening_on.is_some() && !self.is_removed(),
@@ -404,6 +444,7 @@ impl Seat {
                 .is_some_and(|it| it.voters().contains(cluster.own())),
             is_current: groups.get(self.id).is_some_and(|it| it.lag().is_none()),
             rescue: self.rescue.consent().cloned(),
+            awaited_volumes: self.takeover.awaited(),
         }
     }
 

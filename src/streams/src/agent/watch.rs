@@ -10,6 +10,8 @@ use crate::tasks::Local;
 
 /// Ticks without a leader after which requests get an error. An election takes fewer.
 const LEADERLESS_TICKS: u32 = 50;
+/// Ticks between two looks at all streams.
+const LOOK_TICKS: u32 = 5;
 
 #[derive(Clone, Copy, Default)]
 struct Seen {
@@ -22,6 +24,8 @@ struct Seen {
 #[derive(Default)]
 pub(super) struct Watch {
     catalogue_ticks: u32,
+    /// Ticks since the last look at the streams.
+    ticks: u32,
     streams: BTreeMap<u64, Seen>,
 }
 
@@ -33,15 +37,22 @@ impl Watch {
         } else {
             self.catalogue_ticks.saturating_add(1)
         };
+        self.ticks = (self.ticks + 1) % LOOK_TICKS;
+        if self.ticks > 0 {
+            return;
+        }
         let catalogue = cluster.catalogue();
         self.streams.retain(|id, _| catalogue.get(*id).is_some());
         let mut remote = BTreeMap::<&str, RemoteBytes>::new();
-        for entry in catalogue.entries().filter(|it| it.stage <= Stage::Live) {
+        for entry in catalogue
+            .entries()
+            .filter(|it| it.stage <= Stage::Live && it.doubt.is_none())
+        {
             let seen = self.streams.entry(entry.id).or_default();
             seen.ticks = if roster.is_led(entry) {
                 0
             } else {
-                seen.ticks.saturating_add(1)
+                seen.ticks.saturating_add(LOOK_TICKS)
             };
             if seen.ticks >= LEADERLESS_TICKS {
                 local.services.post().note_outage(cluster.now());

@@ -30,6 +30,8 @@ pub enum Request {
     StreamUpdate(Box<StreamRequest>),
     /// `STREAM.DELETE` with the name of the stream.
     StreamDelete(String),
+    /// `STREAM.ACCEPT` with the name of an imported stream that is in doubt.
+    StreamAccept(String),
     /// `STREAM.RESTORE`.
     StreamRestore(Box<RestoreRequest>),
     /// A call that concerns only the stream with this name.
@@ -175,7 +177,7 @@ impl Request {
         match Vec::from_iter(str::from_utf8(subject).ok()?.splitn(5, '.'))[..] {
             [
                 "STREAM",
-                "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "PEER",
+                "CREATE" | "UPDATE" | "DELETE" | "RESTORE" | "PEER" | "ACCEPT",
                 ..,
             ] => None,
             ["STREAM", "MSG" | "LEADER", _, name]
@@ -203,7 +205,8 @@ impl Request {
             ["STREAM", "RESTORE", name] => ("stream_restore", body.restore(name)),
             ["STREAM" | "CONSUMER", "LEADER" | "PEER" | "CANCEL_MOVE", ..]
             | ["META" | "SERVER", _, ..]
-            | ["ACCOUNT", "STREAM", ..] => cluster_call(&tokens, body),
+            | ["ACCOUNT", "STREAM", ..]
+            | ["STREAM", "ACCEPT", _] => cluster_call(&tokens, body),
             ["STREAM", "MSG", _, name] | ["CONSUMER", "DURABLE", _, name, _] | [_, _, name, ..] => {
                 let (kind, call) = stream_call(&tokens, body);
                 (kind, call.map(|call| Self::Stream(name.into(), call)))
@@ -243,6 +246,10 @@ fn cluster_call(tokens: &[&str], body: Body) -> Parsed<Request> {
             "stream_remove_peer",
             body.peer()
                 .map(|it| Request::RemoveReplica(stream.into(), it)),
+        ),
+        ["STREAM", "ACCEPT", name] => (
+            "stream_accept",
+            body.none(Request::StreamAccept(name.into())),
         ),
         ["SERVER", "REMOVE"] => ("meta_server_remove", body.peer().map(Request::RemoveMember)),
         _ => ("system", Err(ApiError::UNSUPPORTED_IN_CLUSTER)),

@@ -85,7 +85,7 @@ impl Catalogue {
     pub(crate) fn can_adopt(&self, offer: &Entry, account: &Account) -> bool {
         self.get(offer.id).is_none()
             && self.find(&offer.account, &offer.config.name).is_none()
-            && account.check_overlap(&offer.config).is_ok()
+            && account.check_overlap(&offer.claim()).is_ok()
     }
 
     pub(super) fn unsettled(&self) -> Vec<Rc<Entry>> {

@@ -56,7 +56,12 @@ pub(crate) struct Entry {
     /// The holder that must become the first voter of that era.
     pub(crate) rescuer: Option<Member>,
     /// The request for a restore, until the stream is live.
-    pub(crate) restore: Option<RestoreCall>,
+    pub(crate) restore: Option<Box<RestoreCall>>,
+    /// Why a stream of nats-server stays offline, until an operator accepts or deletes it.
+    pub(crate) doubt: Option<String>,
+    /// Whether a stream of nats-server must reach a majority of its holders before it serves.
+    #[serde(default)]
+    pub(crate) is_importing: bool,
 }
 
 /// A request for a restore, which the first holder answers.
@@ -92,6 +97,8 @@ impl Entry {
             is_converting: false,
             era: 0,
             rescuer: None,
+            doubt: None,
+            is_importing: false,
             restore: None,
             old_subjects: Vec::new(),
             stage,
@@ -106,7 +113,7 @@ impl Entry {
             && self.old_subjects.is_empty()
             && !self.is_moving
             && self.dropped.is_empty()
-            && self.holders.len() >= self.config.replicas()
+            && (self.holders.len() >= self.config.replicas() || self.doubt.is_some())
     }
 
     /// Returns the revision for another configuration. It is beyond all that moves can reach, so a
@@ -146,6 +153,26 @@ impl Entry {
         }
     }
 
+    /// Lets an imported stream grow to these holders, and later to its number of replicas.
+    pub(super) fn spread_import(&mut self, holders: &[Member]) {
+        if self.config.replicas() > 1 {
+            self.move_to(holders);
+            self.has_group = true;
+            self.is_moving = true;
+            self.is_converting = true;
+            self.is_importing = true;
+        }
+    }
+
+    /// Returns why a stream in doubt is offline, with the two ways to decide.
+    pub(crate) fn doubt_with_remedy(&self) -> Option<String> {
+        Some(format!(
+            "{}. Delete it, or accept it with a request to $JS.API.STREAM.ACCEPT.{}",
+            self.doubt.as_ref()?,
+            self.config.name
+        ))
+    }
+
     /// Returns the entry that starts the deletion. A group that lacks holders can have a single
     /// voter.
     pub(super) fn deleted(&self) -> Self {
@@ -178,7 +205,12 @@ impl Entry {
     /// Returns the configuration with all subjects that no other stream may have.
     pub(crate) fn claim(&self) -> Rc<StreamConfig> {
         let mut config = self.config.clone();
-        if !self.old_subjects.is_empty() {
+        if self.doubt.is_some() {
+            config = Rc::new(StreamConfig {
+                name: config.name.clone(),
+                ..StreamConfig::default()
+            });
+        } else if !self.old_subjects.is_empty() {
             Rc::make_mut(&mut config)
                 .subjects
                 .extend_from_slice(&self.old_subjects);

@@ -5,7 +5,7 @@ use std::io;
 use super::entry::{Entry, Stage};
 use super::messages::Consent;
 use crate::files::{self, CATALOGUE_ACCOUNT, Directory, Trust};
-use crate::go_format;
+use crate::go_format::{GoStore, Takings};
 use crate::interface::{Disk, Member};
 
 /// The directories of a member. None is loaded before the catalogue assigns it.
@@ -19,6 +19,8 @@ pub(crate) struct Inventory {
     defined: Vec<(Directory, files::StreamDefinition)>,
     /// The rescue that a crash has interrupted.
     pub(crate) consent: Option<Consent>,
+    pub(crate) go_store: GoStore,
+    takings: Takings,
 }
 
 impl Inventory {
@@ -38,11 +40,15 @@ impl Inventory {
                 other.path(),
                 other.names().1
             )));
-        } else if cluster == 0 && go_format::has_unimported(disk)? {
-            return Err(io::Error::other(
-                "the store has streams of nats-server, which a member cannot import. Start it once \
-                 without its cluster block, or use another store_dir",
-            ));
+        }
+        let takings = Takings::read(disk)?;
+        let go_store = takings.find(disk)?;
+        if let Some(path) = go_store.uncompared.as_ref().filter(|_| cluster != 0) {
+            return Err(io::Error::other(format!(
+                "nats-server has written {path:?} after the cluster was founded. To keep the streams of \
+                 gnatsd, move those of nats-server out of the store. To import those of nats-server, stop \
+                 all members, and move \"streams-gnatsd\" out of each store"
+            )));
         }
         // Of two directories with one id, the later one counts.
         directories.splice(..0, streams);
@@ -59,6 +65,8 @@ impl Inventory {
             cluster,
             directories,
             defined,
+            go_store,
+            takings,
             consent: files::rescue::read(disk, files::rescue::CONSENT)?,
         })
     }
@@ -67,20 +75,27 @@ impl Inventory {
     /// no catalogue has had yet.
     pub(crate) fn take_offers(&mut self, member: &Member) -> Vec<(bool, Entry)> {
         let offer = |(directory, definition): (Directory, files::StreamDefinition)| {
-            let has_group = directory.is_replica();
-            (
-                definition.revision.is_none(),
-                Entry {
-                    has_group,
-                    is_moving: has_group,
-                    ..Entry::new(
-                        directory.id(),
-                        definition,
-                        Stage::Live,
-                        vec![member.clone()],
-                    )
-                },
-            )
+            let is_new = definition.revision.is_none();
+            let mut entry = Entry::new(
+                directory.id(),
+                definition,
+                Stage::Live,
+                vec![member.clone()],
+            );
+            entry.has_group = directory.is_replica();
+            entry.is_moving = entry.has_group;
+            if let Some(import) = self
+                .takings
+                .imports
+                .remove(&entry.id)
+                .filter(|_| is_new && !entry.has_group)
+            {
+                entry.doubt = import.doubt;
+                if entry.doubt.is_none() {
+                    entry.spread_import(&import.holders);
+                }
+            }
+            (is_new, entry)
         };
         self.defined.drain(..).map(offer).collect()
     }

@@ -1,12 +1,14 @@
 //! What members tell each other outside of groups: JSON in the frames of the group 0.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Profile};
 use crate::api::{ApiError, StreamConfig, StreamInfo};
+use crate::go_format::Volume;
 use crate::group::Position;
 use crate::interface::Member;
 use crate::services::{Letters, Outcome};
@@ -29,6 +31,8 @@ pub(crate) enum Message {
         letters: Letters,
     },
     Outcome(u64, Outcome),
+    /// What nats-server has left in the store of the sender, with the id of the sender's process.
+    Volume(u64, Arc<Volume>),
 }
 
 impl Message {
@@ -70,6 +74,9 @@ pub(crate) struct Pulse {
     /// Some streams that the catalogue lacks, from its time as a single server or in a rescue.
     pub(crate) offers: Vec<Entry>,
     pub(crate) rescue: Option<Consent>,
+    /// The members whose volumes it needs for a takeover.
+    #[serde(default)]
+    pub(crate) awaited_volumes: Vec<Member>,
 }
 
 /// A rescue as its requesting member has proposed it.

@@ -97,6 +97,15 @@ impl Directory {
         }
     }
 
+    /// Returns the directory of the log that the replicas of a member share.
+    pub(crate) fn of_shared_log() -> Self {
+        Self {
+            path: format!("{ROOT}/shared").into(),
+            salt: Salt(0),
+            is_contested: false,
+        }
+    }
+
     pub(crate) fn is_replica(&self) -> bool {
         self.path.ends_with(REPLICA)
     }

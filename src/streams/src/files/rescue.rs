@@ -1,4 +1,5 @@
 //! The two files of a rescue: the request of the operator, and what a survivor has agreed to.
+//! A takeover stores its JSON in the same way.
 
 use std::io::{self, ErrorKind};
 
@@ -13,8 +14,8 @@ use crate::interface::Disk;
 pub(crate) const REQUEST: &str = "rescue-request";
 pub(crate) const CONSENT: &str = "rescue-consent";
 
-/// Most bytes of such a file. It has a few lists of members.
-const BYTES_MAX: u64 = 1 << 20;
+/// Most bytes of such a file. That of a takeover lists all streams.
+const BYTES_MAX: u64 = 64 << 20;
 
 /// Asks the member with this store for a rescue without the `lost` members. It may be running.
 ///

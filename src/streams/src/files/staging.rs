@@ -53,15 +53,19 @@ impl Staged {
         })
     }
 
+    /// Returns the content of a segment with these records.
+    pub(crate) fn file_with(records: &[u8]) -> Vec<u8> {
+        [&FileKind::Segment.head(Version::One), records].concat()
+    }
+
     /// Writes the segment durably.
     pub(crate) fn write(
         &self,
         disk: &dyn Disk,
         directory: &Directory,
-        records: &[u8],
+        file: &[u8],
     ) -> io::Result<()> {
-        let file = [&FileKind::Segment.head(Version::One), records].concat();
-        replace_via(disk, directory, &self.path(directory), TEMPORARY, &file)
+        replace_via(disk, directory, &self.path(directory), TEMPORARY, file)
     }
 }
 

@@ -34,7 +34,7 @@ const INTERLEAVED: &[u8] = b"3";
 pub(crate) const RECEIPT_START: char = '>';
 
 /// How far a consumer has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     /// Number of deliveries so far.
     pub(crate) consumer_sequence: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Position {
 }
 
 /// Delivered message that has not been acknowledged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unacknowledged {
     /// Number of deliveries, at least 1.
     pub(crate) deliveries: u64,

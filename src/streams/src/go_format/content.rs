@@ -42,6 +42,7 @@ pub(crate) struct Content {
 }
 
 /// A consumer with its progress.
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SavedConsumer {
     pub(crate) definition: ConsumerDefinition,
     pub(crate) position: Position,
@@ -249,10 +250,11 @@ impl Content {
         )?;
         let config = &mut definition.config;
         config.name = name.into();
-        config.num_replicas = config.num_replicas.min(1);
+        config.num_replicas = config.num_replicas.min(stream.num_replicas.max(1));
         let stream = StreamConfig {
             subjects: stream.subjects.clone(),
             retention: stream.retention,
+            num_replicas: stream.num_replicas,
             ..StreamConfig::default()
         };
         config

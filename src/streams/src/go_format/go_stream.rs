@@ -7,6 +7,7 @@ use super::build::build;
 use super::content::{Content, Sink};
 use super::feeds::possibly_local_copy;
 use super::input::{Input, invalid};
+use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
@@ -17,11 +18,8 @@ use crate::interface::Disk;
 /// Directory of nats-server, below the store directory.
 const GO_ROOT: &str = "jetstream";
 
-/// Number of copied bytes after which the progress is logged.
-const PROGRESS_BYTES: u64 = 1 << 30;
-
 /// Room for the directory, the journal and the receipt of a stream, in bytes.
-const STREAM_BYTES: u64 = 32 << 10;
+pub(super) const STREAM_BYTES: u64 = 32 << 10;
 
 /// A stream in the store of nats-server.
 #[derive(Clone, Debug)]
@@ -40,7 +38,7 @@ pub(super) enum Status {
 }
 
 /// A stream after the first pass over its files.
-struct Reader<'a> {
+pub(super) struct Reader<'a> {
     disk: &'a dyn Disk,
     path: String,
     stamp: String,
@@ -49,8 +47,17 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    pub(super) fn definition(&self) -> &StreamDefinition {
+        &self.definition
+    }
+
+    /// See [`Survey::has_current_index`].
+    pub(super) fn is_clean(&self) -> bool {
+        self.survey.has_current_index()
+    }
+
     /// Reads the messages of the stream, and passes them to `sink`.
-    fn read(&self, sink: Sink) -> io::Result<(Content, Receipt)> {
+    pub(super) fn read(&self, sink: Sink) -> io::Result<(Content, Receipt)> {
         let config = &self.definition.config;
         let walk = |visit: Visitor| walk_directory(self.disk, &self.path, visit);
         let mut times = 0_i64;
@@ -88,6 +95,19 @@ impl GoStream {
         Ok(streams)
     }
 
+    /// Returns the *key*, which names the stream on all volumes of a cluster.
+    pub(super) fn key(&self) -> String {
+        format!("{}/{}", self.account, self.name)
+    }
+
+    pub(super) fn of_key(key: &str) -> Self {
+        let (account, name) = key.rsplit_once('/').unwrap_or_default();
+        Self {
+            account: account.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
     pub(super) fn path(&self) -> String {
         format!("{GO_ROOT}/{}/streams/{}", self.account, self.name)
     }
@@ -101,7 +121,8 @@ impl GoStream {
         self.receipt_file().write_final(disk)
     }
 
-    fn open<'a>(&self, disk: &'a dyn Disk) -> io::Result<Reader<'a>> {
+    /// Runs the first pass over the files.
+    pub(super) fn open<'a>(&self, disk: &'a dyn Disk) -> io::Result<Reader<'a>> {
         let path = self.path();
         let stamp = stamp(disk, &path)?;
         let walk = |visit: Visitor| walk_directory(disk, &path, visit);
@@ -111,9 +132,7 @@ impl GoStream {
         config
             .check(false, &Default::default(), &Default::default(), |_| None)
             .map_err(invalid)?;
-        if config.num_replicas > 1 {
-            return Err(invalid(ApiError::REPLICAS_NOT_SUPPORTED));
-        }
+
         let definition = StreamDefinition {
             account: self.account.clone(),
             created,
@@ -135,6 +154,11 @@ impl GoStream {
         Ok(list(disk, &self.path())?
             .iter()
             .any(|name| name == "meta.inf"))
+    }
+
+    /// Returns whether the directory has neither a definition nor blocks.
+    pub(super) fn is_remnant(&self, disk: &dyn Disk) -> io::Result<bool> {
+        Ok(!self.is_defined(disk)? && list(disk, &format!("{}/msgs", self.path()))?.is_empty())
     }
 
     /// Compares the stream with its receipt.
@@ -215,23 +239,22 @@ impl GoStream {
         disk: &dyn Disk,
         id: u64,
         others: &[StreamConfig],
+        progress: &ImportProgress,
     ) -> io::Result<Directory> {
         let reader = self.open(disk)?;
         let path = &reader.path;
+        if reader.definition.config.num_replicas > 1 {
+            return Err(invalid(ApiError::REPLICAS_NOT_SUPPORTED));
+        }
         reader
             .definition
             .config
             .check_overlap(others)
             .map_err(invalid)?;
         let directory = Directory::new(&self.account, &self.name, id);
-        let mut bytes = 0;
         let content = build(disk, &directory, &reader.definition, |sink| {
             let (mut content, receipt) = reader.read(&mut |record| {
-                let before = bytes / PROGRESS_BYTES;
-                bytes += record.length() as u64;
-                if bytes / PROGRESS_BYTES > before {
-                    log::info!("Import of {path:?} has copied {} GiB", before + 1);
-                }
+                progress.add(&record);
                 sink(record)
             })?;
             self.drop_local_feeds(disk, &mut content)?;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use super::go_stream::{GoStream, Status};
+use super::progress::ImportProgress;
 use super::receipt::ReceiptFile;
 use crate::api::StreamConfig;
 use crate::files::{self, Directory, Trust};
@@ -52,7 +53,7 @@ fn own_streams(disk: &dyn Disk, directories: &[Directory]) -> BTreeMap<String, O
 }
 
 /// Adds the remedy to an error that keeps us from reading the store of nats-server.
-fn unreadable(error: io::Error) -> io::Error {
+pub(super) fn unreadable(error: io::Error) -> io::Error {
     io::Error::other(format!(
         "Cannot look for streams of nats-server: {error}. Let the user of this server read all of \
          \"jetstream\" in the store directory (chown -R), or move the streams of nats-server away"
@@ -122,14 +123,6 @@ fn missing_bytes(disk: &dyn Disk, streams: &[GoStream]) -> io::Result<u64> {
     Ok(missing(GoStream::measure))
 }
 
-/// Returns whether the store has a stream of nats-server that was never imported as it is.
-pub(crate) fn has_unimported(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(GoStream::find(disk)
-        .map_err(unreadable)?
-        .iter()
-        .any(|it| !matches!(it.status(disk), Ok(Status::Unchanged))))
-}
-
 /// Imports the streams of nats-server, and adds them to `directories`. Returns those that cannot be
 /// imported, with the reasons. `seed` must be random.
 ///
@@ -160,9 +153,12 @@ pub(crate) fn import_all(
                 missing.div_ceil(1 << 20)
             )))
         } else {
-            log::info!("Importing {path:?} from nats-server ({number} of {total})");
+            let progress = ImportProgress::default();
+            progress.begin(format!(
+                "copies {path:?} from nats-server ({number} of {total})"
+            ));
             let id = ahash::RandomState::with_seeds(seed, 0, 0, 0).hash_one(number);
-            stream.import(disk, id, others)
+            stream.import(disk, id, others, &progress)
         };
         match result {
             Ok(directory) => {

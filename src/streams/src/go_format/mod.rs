@@ -4,7 +4,9 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `import.rs`, `go_stream.rs`, `receipt.rs` | taking over a store |
+//! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
+//! | `volume.rs`, `choice.rs`, `takeover.rs` | taking over the stores of a cluster |
+//! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
@@ -14,8 +16,10 @@
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
 mod archive;
+mod assignments;
 mod block;
 mod build;
+mod choice;
 mod content;
 mod feeds;
 pub(crate) mod fuzzing;
@@ -24,17 +28,25 @@ mod import;
 mod index;
 mod input;
 mod loss;
+mod progress;
+mod raft;
 mod receipt;
 mod restore;
 mod s2;
 mod starts;
 mod survey;
+mod tail;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod volume;
 
 pub(crate) use archive::ArchiveWriter;
 pub(crate) use content::SavedConsumer;
 pub(crate) use go_stream::GoStream;
-pub(crate) use import::{has_unimported, import_all};
+pub(crate) use import::import_all;
+pub(crate) use progress::ImportProgress;
 pub(crate) use restore::{Unpacked, Upload};
+pub(crate) use takeover::{GoStore, Takings, take_over};
+pub(crate) use volume::Volume;

@@ -93,11 +93,13 @@ fn take(data: &mut &[u8], count: usize) -> Option<usize> {
 }
 
 /// Decompresses a block into the empty `out`.
-pub(super) fn expand(mut data: &[u8], out: &mut Vec<u8>) -> Option<()> {
-    let size = data
-        .unsigned()
-        .ok()
-        .filter(|&size| size <= BLOCK_BYTES_MAX)? as usize;
+pub(super) fn expand(data: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    expand_up_to(BLOCK_BYTES_MAX, data, out)
+}
+
+/// Works like [`expand`] for a block without a frame, which can be larger.
+pub(super) fn expand_up_to(bytes_max: u64, mut data: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let size = data.unsigned().ok().filter(|&size| size <= bytes_max)? as usize;
     let data = &mut data;
     let mut distance = 0;
     while let Some(tag) = take(data, 1) {

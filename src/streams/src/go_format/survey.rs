@@ -93,7 +93,8 @@ pub(super) struct Survey {
     suspects: Suspects,
 }
 
-fn number_of(path: &str, ending: &str) -> Option<u64> {
+/// Returns the number of a block or its index, if the path has this ending.
+pub(super) fn number_of(path: &str, ending: &str) -> Option<u64> {
     path.strip_prefix("msgs/")?
         .strip_suffix(ending)?
         .parse()

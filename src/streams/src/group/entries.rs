@@ -12,12 +12,15 @@ use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::log::{Log, Place};
+use super::shared_log::SharedLog;
 use crate::format::Membership;
 use crate::runtime::Share;
 
-/// Bytes of the entries that all groups of a member have in memory.
+/// What all groups of a member have in memory together.
 #[derive(Clone, Default)]
 pub(crate) struct Memory {
+    pub(crate) shared_log: Rc<RefCell<SharedLog>>,
+    /// Bytes of their entries.
     pub(super) cached: Rc<Cell<u64>>,
     /// The part that is committed, and waits for a checkpoint.
     pub(super) unsaved: Rc<Cell<u64>>,

@@ -56,7 +56,7 @@ pub(super) enum Body {
     /// A leader asks for the id of a replica that has no seat.
     Invite,
     /// The answer to a frame for this id, which the sender does not have. An id never returns, so
-    /// this also holds if it arrives late.
+    /// this also holds if it arrives late. With the id 0, the sender only shows that it runs.
     NotHere(u64),
     /// The receiver has committed entries that the leader of this term lacks.
     Diverged(u64),

@@ -20,7 +20,8 @@ const DOUBT_TIME: Nanos = SECOND * 3 / 4;
 /// Duration of a round from which the stream counts as stalled.
 const STALLED_AFTER: Nanos = SECOND;
 
-/// Time after a confirmed round in which no other leader can serve. An election takes longer.
+/// Time after a confirmed round in which no other leader can serve. An election takes longer,
+/// unless connections have ended.
 const UNRIVALLED_FOR: Nanos = 3 * SECOND / 2;
 
 /// The question to a majority that the output of a stream waits for.
@@ -146,6 +147,14 @@ impl Leader {
             self.previous_round_at
         };
         now - confirmed_at > UNRIVALLED_FOR
+    }
+
+    /// Notes that followers may have lost their connections to this leader, and vote again early.
+    pub(super) fn note_lost_member(&mut self) {
+        self.previous_round_at = 0;
+        if self.is_round_over() {
+            self.round_started_at = 0;
+        }
     }
 
     /// Starts a round, which is a read if it has no effects.

@@ -40,6 +40,16 @@ pub(crate) struct Log {
     pub(super) start: Place,
     pub(super) state: HardState,
     pub(super) entries: Vec<Entry>,
+    pub(super) lease: Option<Lease>,
+}
+
+/// The sign in the last write of a log that later ones may be in the shared log.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Lease {
+    /// Id of the shared log.
+    pub(super) file: u64,
+    /// Random id, which those writes repeat.
+    pub(super) id: u64,
 }
 
 /// The end of a log file.
@@ -81,6 +91,16 @@ impl LogFile {
         self.number = 0;
     }
 
+    /// Returns whether the next write replaces the file.
+    pub(super) fn is_new(&self) -> bool {
+        self.number == 0
+    }
+
+    /// Returns the bytes of all writes in the file.
+    pub(super) fn written_bytes(&self) -> usize {
+        self.end.saturating_sub(2 * self.seal_bytes())
+    }
+
     fn seal_bytes(&self) -> usize {
         (self.copy_bytes_max + SEAL_HEAD_BYTES).next_multiple_of(PAGE_BYTES)
     }
@@ -99,14 +119,13 @@ impl LogFile {
     /// Returns the operations that add a part to the file, and moves behind it.
     pub(crate) fn write(&mut self, part: &Log) -> Vec<Step> {
         self.number += 1;
-        let mut payload = Vec::new();
-        let before = part.entries.first().map_or(0, |first| first.index - 1);
-        put_all(
-            &mut payload,
-            &[part.state.term, part.state.vote, part.state.commit, before],
-        );
-        put_entries(&mut payload, &part.entries);
-        let mut write = self.record(b"", &payload, Vec::new());
+        let mut payload = Vec::with_capacity(part.bytes());
+        part.encode(&mut payload);
+        let mut lease = Vec::new();
+        if let Some(it) = part.lease {
+            put_all(&mut lease, &[it.file, it.id]);
+        }
+        let mut write = self.record(&lease, &payload, Vec::new());
         let is_small = write.len() <= self.copy_bytes_max;
         let mut fields = Vec::new();
         put_all(
@@ -191,7 +210,13 @@ impl LogFile {
             if number > seal.number {
                 runtime.reach(Rule::UnsealedWrite);
             }
-            log.apply(&mut Reader(write.payload))
+            let lease = &mut Reader(write.subject);
+            log.lease = lease
+                .number()
+                .zip(lease.number())
+                .map(|(file, id)| Lease { file, id });
+            Log::decode(&mut Reader(write.payload))
+                .and_then(|it| log.apply(it))
                 .ok_or_else(|| unknown("write of the log"))?;
             rest = rest.get(write.length()..).unwrap_or_default();
         }
@@ -219,20 +244,61 @@ impl Log {
         self.replica
     }
 
-    /// Applies one write. Its entries replace those from their first index on.
-    fn apply(&mut self, reader: &mut Reader) -> Option<()> {
-        self.state.term = reader.count()?;
-        self.state.vote = reader.number()?;
-        self.state.commit = reader.count()?;
+    pub(crate) fn lease(&self) -> Option<Lease> {
+        self.lease
+    }
+
+    /// Returns about the bytes of the encoded part.
+    pub(super) fn bytes(&self) -> usize {
+        self.entries
+            .iter()
+            .fold(64, |sum, it| sum + 16 + it.data.len() + it.context.len())
+    }
+
+    /// Appends the state and the entries of a part.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let before = self.entries.first().map_or(0, |first| first.index - 1);
+        put_all(
+            out,
+            &[self.state.term, self.state.vote, self.state.commit, before],
+        );
+        put_entries(out, &self.entries);
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Option<Self> {
+        let mut part = Self::default();
+        part.state.term = reader.count()?;
+        part.state.vote = reader.number()?;
+        part.state.commit = reader.count()?;
         let before = reader.count()?;
-        if !reader.0.is_empty() {
-            let kept = before
-                .checked_sub(self.start.index)
-                .filter(|it| *it <= self.entries.len() as u64)?;
-            self.entries.truncate(kept as usize);
-            self.entries.extend(read_entries(reader, before)?);
+        part.entries = read_entries(reader, before)?;
+        Some(part)
+    }
+
+    /// Makes one part of this and a later one, whose entries replace those from their first index
+    /// on.
+    pub(super) fn join(&mut self, later: Self) {
+        let mut entries = std::mem::take(&mut self.entries);
+        if let Some(first) = later.entries.first() {
+            entries.truncate(entries.partition_point(|it| it.index < first.index));
         }
-        (self.state.commit <= self.start.index + self.entries.len() as u64).then_some(())
+        entries.extend(later.entries);
+        *self = Self { entries, ..later };
+    }
+
+    /// Adds a part to a whole log, unless it does not fit.
+    pub(super) fn apply(&mut self, part: Self) -> Option<()> {
+        let last = |it: &Self| it.start.index + it.entries.len() as u64;
+        let fits = part
+            .entries
+            .first()
+            .is_none_or(|it| (self.start.index + 1..=last(self) + 1).contains(&it.index));
+        self.join(Self {
+            state: part.state,
+            entries: part.entries,
+            ..*self
+        });
+        (fits && self.state.commit <= last(self)).then_some(())
     }
 
     /// Discards the commits after a checkpoint, because the leader's log contradicts them.

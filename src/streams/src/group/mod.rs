@@ -7,6 +7,7 @@
 //! | `outlook.rs` | its state for clients and operators |
 //! | `node.rs`, `entries.rs` | the library, and its storage |
 //! | `writes.rs`, `log.rs` | the order of writes and messages, and the layout of the log |
+//! | `shared_log.rs`, `reserve.rs` | syncs that several groups or several rounds share |
 //! | `leader.rs`, `seating.rs` | rounds and stepdowns, and changes of the membership |
 //! | `frames.rs`, `peers.rs` | the encoding of messages, and what they tell of their senders |
 
@@ -18,7 +19,9 @@ mod log;
 mod node;
 mod outlook;
 mod peers;
+mod reserve;
 mod seating;
+mod shared_log;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -37,10 +40,12 @@ pub use self::frames::pledge_in;
 use self::frames::{Body, Envelope, Sender};
 use self::leader::Leader;
 use self::log::Place;
-pub(crate) use self::log::{Log, LogFile};
+pub(crate) use self::log::{Lease, Log, LogFile};
 use self::node::{Contradiction, Node};
 pub(crate) use self::outlook::{Position, group_name};
 use self::peers::Peers;
+use self::reserve::Reserve;
+pub(crate) use self::shared_log::SharedLog;
 use crate::api::{MILLISECOND, SECOND};
 use crate::format::{Checkpoint, Membership};
 use crate::interface::{Frame, Member, Mutant, Nanos, Pledge, ReplicaStatus, Rule};
@@ -113,6 +118,8 @@ pub(crate) struct Condition {
     pub(crate) era: u64,
     /// Whether this replica becomes the first voter of that era instead.
     pub(crate) is_rescuer: bool,
+    /// Index of an entry that erases messages, until no log has them any more. Otherwise 0.
+    pub(crate) erasure: u64,
 }
 
 /// One replica of a group. The server passes it frames, ticks and the ends of writes, so it votes
@@ -146,8 +153,9 @@ pub(crate) struct Group {
     invites_at: Nanos,
     mail: BTreeMap<(u8, Member), Bytes>,
     frames: Vec<Frame>,
+    reserve: Reserve,
     /// What the owner could know at the last [`take_news`](Self::take_news).
-    known: ([u64; 4], [bool; 14]),
+    known: ([u64; 5], [bool; 14]),
 }
 
 /// The calls of the server.
@@ -175,6 +183,7 @@ impl Group {
             invites_at: 0,
             mail: BTreeMap::new(),
             frames: Vec::new(),
+            reserve: Reserve::default(),
             known: Default::default(),
         }
     }
@@ -293,12 +302,32 @@ impl Group {
                 body,
             }
             .encode();
-            self.frames.push(Frame {
+            let frame = Frame {
                 member,
                 flow,
                 bytes,
-            });
+            };
+            if flow != Some(self.id) {
+                return self.frames.push(frame);
+            }
+            let is_spare = self.may_hold_back()
+                && self
+                    .node
+                    .as_ref()
+                    .is_some_and(|it| reserve::is_spare(to, it, &self.peers));
+            self.reserve
+                .send(frame, is_spare, self.runtime.now(), &mut self.frames);
         }
+    }
+
+    /// Returns whether appends may wait in the [`Reserve`].
+    fn may_hold_back(&self) -> bool {
+        self.may_serve() && self.reign() != 0 && !self.condition.announces_commits
+    }
+
+    /// Returns when [`take_output`](Self::take_output) has further frames without any input.
+    pub(crate) fn next_output(&self) -> Nanos {
+        self.reserve.due()
     }
 
     fn send_to_replica(&mut self, to: u64, body: Body) {
@@ -346,6 +375,33 @@ impl Group {
             node.tick();
         });
         self.invite();
+    }
+
+    /// Returns the number of ticks that may be passed at once, unless anything else happens before.
+    /// Visiting many idle groups at each tick would cost more than their heartbeats.
+    pub(crate) fn calm_ticks(&self) -> u64 {
+        let is_calm = self
+            .leader
+            .as_ref()
+            .is_none_or(|it| it.may_serve() && it.is_round_over())
+            && self.condition.erasure == 0;
+        self.node
+            .as_ref()
+            .filter(|_| is_calm)
+            .map_or(1, Node::calm_ticks)
+    }
+
+    /// Notes that all connections to a member have ended, as they do when its process dies.
+    pub(crate) fn note_lost_member(&mut self, member: &Member) {
+        self.change_node(|node, leader| match leader {
+            Some(leader) => leader.note_lost_member(),
+            None => node.note_lost_member(member),
+        });
+    }
+
+    /// Lets the replica write to its own log, which ends its lease.
+    pub(crate) fn end_lease(&mut self) {
+        self.change_node(|node, _| node.demand_write());
     }
 
     /// Lets a new group grow without waiting for its ticks.
@@ -409,6 +465,7 @@ impl Group {
                     self.mail.insert((*kind, member.clone()), bytes);
                 }
             }
+            (Body::NotHere(0), Some(_)) => node.hurry(),
             (Body::NotHere(replica), Some(leader)) if !is_elsewhere(replica) => {
                 leader.seating().note_retired(replica, node)
             }
@@ -473,7 +530,15 @@ impl Group {
     /// caller must run it, and call [`end_write`](Self::end_write).
     pub(crate) fn take_output(&mut self, send: impl FnMut(Frame)) -> Option<(LogFile, Log)> {
         self.change(|_| Ok(()));
+        if self.reserve.due() <= self.runtime.now() || !self.may_hold_back() {
+            self.reserve.release(self.runtime.now(), &mut self.frames);
+        }
         self.frames.drain(..).for_each(send);
+        if (1..=self.synced_start()).contains(&self.condition.erasure)
+            && self.memory.shared_log.borrow_mut().clean(self.id)
+        {
+            self.condition.erasure = 0;
+        }
         self.node
             .as_mut()?
             .begin_write()
@@ -483,7 +548,17 @@ impl Group {
     /// Ends the write of the log. `None` stands for a failure.
     pub(crate) fn end_write(&mut self, file: Option<LogFile>) {
         self.is_writing = false;
+        let is_first = self
+            .node
+            .as_ref()
+            .is_some_and(|it| it.writes().synced_term().is_none());
         self.change_node(|node, _| node.end_write(file));
+        if is_first {
+            // The leader need not wait for its next heartbeat to find this replica.
+            for member in self.other_members() {
+                self.send(member, 0, Body::NotHere(0));
+            }
+        }
     }
 
     /// Returns whether the owner needs a turn, because something has changed for it since the last
@@ -494,6 +569,7 @@ impl Group {
             self.reign(),
             self.synced_start(),
             self.needed_index,
+            self.condition.erasure,
         ];
         let flags = [
             self.is_leader(),
@@ -564,7 +640,12 @@ impl Group {
     ) -> io::Result<()> {
         assert!(!self.is_writing, "the old log is at rest");
         let runtime = self.runtime.clone();
-        let mut found = file.recover(content, &runtime)?;
+        let mut found = file.recover(content, &runtime)?.and_then(|it| {
+            self.memory
+                .shared_log
+                .borrow()
+                .complete(self.id, it, &runtime)
+        });
         if std::mem::take(&mut self.needed_index) == DIVERGED
             && let Some(log) = &mut found
         {
@@ -595,6 +676,11 @@ impl Group {
             Ok(())
         });
         Ok(())
+    }
+
+    /// Returns whether [`open`](Self::open) may be called, because the shared log has been read.
+    pub(crate) fn may_open(&self) -> bool {
+        self.memory.shared_log.borrow().is_read()
     }
 
     /// Stops the replica as a crash would.

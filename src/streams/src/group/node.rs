@@ -24,6 +24,8 @@ pub(super) const ELECTION_TICKS: usize = 20;
 /// otherwise double the outage.
 const HURRY: usize = 4;
 
+/// Ticks between the campaigns of two voters whose leader has lost its connections.
+const TURN_TICKS: usize = 2;
 /// Ticks before a probing append is repeated. The second heartbeat after it does that.
 const PROBE_TICKS: usize = 2 * HEARTBEAT_TICKS - 1;
 
@@ -290,6 +292,59 @@ impl Node {
         raft.tick();
     }
 
+    /// Returns the number of ticks of which only the last one can cause anything.
+    pub(super) fn calm_ticks(&self) -> u64 {
+        let raft = self.raft();
+        let ticks = match raft.state {
+            _ if !self.writes.is_idle() || raft.leader_id == 0 => 1,
+            StateRole::Leader
+                if self
+                    .members
+                    .0
+                    .iter()
+                    .all(|it| it.is_voter && self.matched(it.replica) == self.last()) =>
+            {
+                HEARTBEAT_TICKS.saturating_sub(raft.heartbeat_elapsed())
+            }
+            StateRole::Follower => PROBE_TICKS.saturating_sub(raft.election_elapsed),
+            _ => 1,
+        };
+        ticks.max(1) as u64
+    }
+
+    /// Lets the voters campaign early and in turn if their leader is on a lost member. Its next
+    /// message undoes that, and a voter that still hears it refuses the pre-vote.
+    pub(super) fn note_lost_member(&mut self, member: &str) {
+        if self
+            .members
+            .seat(self.raft().leader_id)
+            .is_some_and(|it| *it.member == *member)
+        {
+            let earlier = self
+                .members
+                .voters()
+                .filter(|it| *it.member != *member && it.replica < self.id())
+                .count();
+            self.timeout = ELECTION_TICKS + (TURN_TICKS * (1 + earlier)).min(ELECTION_TICKS - 1);
+            self.raw.raft.election_elapsed = ELECTION_TICKS - 1;
+        }
+    }
+
+    /// Demands a write without new entries, unless one is on its way.
+    pub(super) fn demand_write(&mut self) {
+        if self.writes.is_idle() {
+            self.writes.demand(None);
+        }
+    }
+
+    /// Returns whether a leader knows that a replica takes its appends.
+    pub(super) fn is_streaming_to(&self, replica: u64) -> bool {
+        self.raft()
+            .prs()
+            .get(replica)
+            .is_some_and(|it| it.state == ProgressState::Replicate)
+    }
+
     fn tell_those_behind(&mut self) {
         for replica in self.entries().take_behind() {
             let body = Body::Behind {
@@ -532,6 +587,8 @@ impl Node {
                 .apply_conf_change(&change_between(&self.members, &members)?)
                 .ok()?;
             self.members = members;
+            // A leader tells a new voter at once, which is not healthy before.
+            self.raw.ping();
             // A new leader can find its own removal in its log. The library would let it go on.
             if !self.raft().promotable() && self.raft().state != StateRole::Follower {
                 let term = self.raft().term;

@@ -376,3 +376,36 @@ fn no_part_of_a_small_write_retires_a_replica() {
         assert!(last_in(&mut follower, file) >= 2);
     }
 }
+
+#[test]
+fn lost_connections_depose_a_leader_early_only_if_a_majority_has_lost_them() {
+    for (cut, is_deposed) in [(1..2, false), (1..3, true)] {
+        let mut trio = Trio::led();
+        cut.for_each(|at| trio.0[at].group.note_lost_member(&"a".into()));
+        // The leader does not tick, so no heartbeat arrives.
+        for _ in 0..4 {
+            trio.0[1..].iter_mut().for_each(Puppet::tick);
+            trio.settle();
+        }
+        assert_eq!(trio.0[1].group.is_leader(), is_deposed);
+        assert_eq!(trio.0[0].group.term() > 2, is_deposed);
+    }
+}
+
+#[test]
+fn reserve_takes_the_place_of_a_follower_that_stalls() {
+    let mut trio = Trio::led();
+    trio.0[0].begin_round(Some(b"first"));
+    trio.settle();
+    trio.0[0].begin_round(Some(b"second"));
+    let lost = trio.0[0].output();
+    assert_eq!(lost.len(), 1);
+    trio.settle();
+    let leader = &trio.0[0].group;
+    assert!(!leader.is_round_over());
+    leader.runtime.set_now(leader.next_output());
+    trio.settle();
+    assert!(trio.0[0].group.is_round_over());
+    trio.0[0].begin_round(Some(b"third"));
+    assert_ne!(trio.0[0].output()[0].member, lost[0].member);
+}

@@ -142,6 +142,7 @@ impl Writes {
                 start: self.checkpoint,
                 state,
                 entries,
+                lease: None,
             },
         ))
     }

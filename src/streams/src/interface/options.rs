@@ -103,6 +103,8 @@ pub enum Mutant {
     OlderCheckpointBelieved,
     /// Recovery drops damaged writes of the log that a seal confirms.
     DamageTakenAsTorn,
+    /// A replica keeps its id although the shared log has lost its writes.
+    SharedLossIgnored,
     /// A leader reports a loss without asking the other replicas.
     LocalLossReplicated,
     /// A catch-up installs a snapshot without its last records.

@@ -96,6 +96,10 @@ pub struct ClusterReport {
     pub handovers: u64,
     /// What the founding of the cluster waits for.
     pub founding: Option<String>,
+    /// What the import of the streams of nats-server does or waits for.
+    pub takeover: Option<String>,
+    /// The imported streams that wait for the decision of an operator.
+    pub doubts: StreamFaults,
     /// What a requested rescue waits for.
     pub rescue: Option<String>,
     /// Whether an operator has removed this member. It joins again after a restart.

@@ -71,6 +71,10 @@ rules! {
     InstalledCheckpoint,
     /// A replica retires its id, because its log is damaged.
     RetireForLog,
+    /// A replica retires its id, because the shared log has lost its writes.
+    RetireForSharedLog,
+    /// Recovery takes writes from the shared log.
+    SharedRecovery,
     /// A replica retires its id, because its checkpoint is damaged or old.
     RetireForCheckpoint,
     /// A replica retires its id, because it has forgotten entries that it had confirmed.

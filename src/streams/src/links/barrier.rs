@@ -25,6 +25,12 @@ impl Barrier {
             .map(|fence| Self { fence, ping: None })
     }
 
+    /// Returns whether a route can still bring older messages after the wait. They are marked as
+    /// late.
+    pub(crate) fn is_leaky(&self, links: &Links) -> bool {
+        links.has_late_route(self.fence)
+    }
+
     pub(crate) fn has_passed(&mut self, links: &Links, api: LinkId) -> bool {
         links.is_fenced(self.fence)
             && links.is_confirmed(*self.ping.get_or_insert_with(|| links.ping(api)))

@@ -18,6 +18,8 @@ pub(super) struct Fence {
 pub(super) struct Fences {
     /// Number of the last fence that has ended.
     ended: u64,
+    /// Number of the last fence that has ended without the PONG of a route.
+    incomplete: u64,
     running: Option<Fence>,
     next: Option<Fence>,
 }
@@ -27,7 +29,7 @@ impl Fences {
         self.next.get_or_insert_default().pongs.push(link);
     }
 
-    /// Plans a fence, and returns its number. That for a new leader drops the messages of late
+    /// Plans a fence, and returns its number. That for a new leader marks the messages of late
     /// routes.
     pub(super) fn plan(&mut self, is_for_leader: bool) -> u64 {
         self.next.get_or_insert_default().is_for_leader |= is_for_leader;
@@ -43,11 +45,18 @@ impl Fences {
         let next = self.next.take_if(|_| self.running.is_none())?;
         Some(RouteCommand::Fence {
             number: self.ended + 1,
-            drops_late_messages: self.running.insert(next).is_for_leader,
+            marks_late_messages: self.running.insert(next).is_for_leader,
         })
     }
 
-    pub(super) fn end(&mut self, number: u64) -> Option<Fence> {
+    pub(super) fn has_late_route(&self, number: u64) -> bool {
+        number <= self.incomplete
+    }
+
+    pub(super) fn end(&mut self, number: u64, has_late_route: bool) -> Option<Fence> {
+        if has_late_route {
+            self.incomplete = number;
+        }
         self.running
             .take_if(|_| number > self.ended)
             .inspect(|_| self.ended += 1)

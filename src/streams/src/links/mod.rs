@@ -408,17 +408,24 @@ impl Links {
         self.fences.iter().all(|it| it.borrow().has_ended(number))
     }
 
+    /// Returns whether a route was late for the fence with this number, or for a later one.
+    fn has_late_route(&self, number: u64) -> bool {
+        self.fences
+            .iter()
+            .any(|it| it.borrow().has_late_route(number))
+    }
+
     /// Returns the command for the next fence, if that is due.
     pub(crate) fn start_fence(&self) -> Option<RouteCommand> {
         self.fences.as_ref()?.borrow_mut().start()
     }
 
     /// Counts the PONGs that have waited for a fence, and sends what they confirm.
-    pub(crate) fn end_fence(&self, number: u64) {
+    pub(crate) fn end_fence(&self, number: u64, has_late_route: bool) {
         if let Some(fence) = self
             .fences
             .as_ref()
-            .and_then(|it| it.borrow_mut().end(number))
+            .and_then(|it| it.borrow_mut().end(number, has_late_route))
         {
             fence
                 .pongs

@@ -142,10 +142,6 @@ impl CatchUp {
         if supply.is_complete {
             return self.install(supply, contents, replicator, home).await;
         }
-        home.runtime().reach(Rule::Staged);
-        let distance = supply.mark.saturating_sub(self.next());
-        self.is_losing = distance >= self.distance_min;
-        self.distance_min = self.distance_min.min(distance);
         Ok(())
     }
 
@@ -171,8 +167,16 @@ impl CatchUp {
                 .collect(),
         };
         self.staged.push(staged.clone());
+        if !supply.is_complete {
+            home.runtime().reach(Rule::Staged);
+            let distance = supply.mark.saturating_sub(self.next());
+            self.is_losing = distance >= self.distance_min;
+            self.distance_min = self.distance_min.min(distance);
+            // The leader reads the next records while these are written.
+            self.advance(home);
+        }
         if !(supply.is_complete && home.runtime().has_mutant(Mutant::SnapshotBeforeRecords)) {
-            let bytes = supply.records.to_vec();
+            let bytes = Staged::file_with(supply.records);
             home.on_disk(move |disk, directory| staged.write(disk, directory, &bytes))
                 .await?;
         }

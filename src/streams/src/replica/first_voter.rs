@@ -209,7 +209,7 @@ impl Conversion {
             next = last.sequence + 1;
             let directory = self.directory.clone();
             runtime
-                .spawn(move |disk| staged.write(disk, &directory, &bytes))
+                .spawn(move |disk| staged.write(disk, &directory, &Staged::file_with(&bytes)))
                 .wait()
                 .await
                 .map_err(Fault::Disk)?;

@@ -190,7 +190,9 @@ impl Replica {
             return Ok(());
         }
         if self.state == State::Unloaded {
-            if self.home.now() < self.loading.due() {
+            if !self.home.group.borrow().may_open() {
+                return Ok(());
+            } else if self.home.now() < self.loading.due() {
                 self.timer = self.loading.due();
                 return Ok(());
             }
@@ -305,6 +307,9 @@ impl Replica {
             // The stream counts its bytes by itself.
             self.listing.set_used(0);
             stream.gate().send_farewells();
+            stream
+                .mailbox()
+                .set_refuses_late(self.threshold.is_leaky(&self.home));
             stream.lead();
             self.timer = 0;
         }

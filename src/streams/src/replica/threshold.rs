@@ -48,6 +48,13 @@ impl Threshold {
         has_passed || home.runtime().has_mutant(Mutant::LateRequestRepeated)
     }
 
+    /// See [`Barrier::is_leaky`].
+    pub(super) fn is_leaky(&self, home: &Home) -> bool {
+        self.entry
+            .as_ref()
+            .is_some_and(|it| it.is_leaky(home.account.services().links()))
+    }
+
     /// Ends the pulls of a past reign as soon as the next one has begun, because clients pull again
     /// at once. Returns the time of the next call.
     pub(super) fn say_farewell(&mut self, stream: &mut Stream, home: &Home) -> Nanos {

@@ -170,6 +170,7 @@ impl Replicator {
             // A rewrite would keep a copy of the message.
             self.await_disk(contents).await?;
             contents.runtime().reach(Rule::Erasure);
+            self.group.borrow_mut().condition().erasure = self.ledger.place().index + 1;
         }
         let removed = self.ledger.apply(&effects).ok_or(Setback::UnknownEntry)?;
         let journal = self.ledger.journal();

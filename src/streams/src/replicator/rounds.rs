@@ -22,8 +22,6 @@ struct Flight {
     checkpoint: Option<Commit>,
     /// Whether the output also waits until no file has the erased messages.
     erases: bool,
-    /// Index of the checkpoint, once it has started.
-    index: u64,
 }
 
 impl Replicator {
@@ -115,11 +113,7 @@ impl Replicator {
         let checkpoint = (self.checkpoints.due(contents) <= now)
             .then(|| self.checkpoints.plan(contents))
             .flatten();
-        reign.flight = Some(Flight {
-            checkpoint,
-            erases,
-            index: 0,
-        });
+        reign.flight = Some(Flight { checkpoint, erases });
         committer.begin_round(&unwritten, state);
         self.group.borrow_mut().begin_round(reign.id, effects);
     }
@@ -170,10 +164,12 @@ impl Replicator {
             .checkpoint
             .take_if(|_| is_over || contents.runtime().has_mutant(Mutant::UncommittedCheckpoint))
         {
-            flight.index = self.ledger.place().index;
+            if flight.erases {
+                self.group.borrow_mut().condition().erasure = self.ledger.place().index;
+            }
             self.checkpoints.start(commit, &mut self.ledger);
         }
-        if is_over && (!flight.erases || flight.index <= self.group.borrow().synced_start()) {
+        if is_over && (!flight.erases || self.group.borrow_mut().condition().erasure == 0) {
             reign.flight = None;
             self.forwarded = None;
             committer.end_round();

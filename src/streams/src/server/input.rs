@@ -7,8 +7,9 @@ use crate::api::{Advisory, ApiError, SECOND, status};
 use crate::interface::{LinkEvent, LinkId, Nanos};
 use crate::links::protocol::{self, Message, Operation, Unread};
 use crate::links::{Address, Purpose};
-use crate::runtime::NEVER;
+use crate::runtime::{NEVER, TaskId};
 use crate::services::Services;
+use gnatsd_core::link::members::LATE_MARK;
 
 /// Most bytes that are reserved for the rest of a message before they have arrived.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -28,6 +29,12 @@ impl Refusals {
 
     pub(super) fn add(&mut self) {
         self.count += 1;
+    }
+
+    /// Counts the message of a late route, which gets no line about the disk.
+    pub(super) fn add_late(&mut self) {
+        self.count += 1;
+        self.logged += 1;
     }
 
     /// Logs the new refusals, at most once in a second. Returns when to call again.
@@ -172,12 +179,14 @@ impl Streams {
             self.pass_to_stream(arrival, address, message);
             return Ok(());
         }
-        let address = Address::parse(sid).ok_or(Malformed)?;
+        let Some(address) = Address::parse(sid) else {
+            return self.handle_late(arrival, sid, message);
+        };
         if address.purpose == Purpose::Api {
             if arrival.link != self.services.api_link() {
                 return Err(Malformed);
             }
-            self.handle_request(message);
+            self.handle_request(message, false);
             return Ok(());
         }
         match self
@@ -194,6 +203,38 @@ impl Streams {
             None => {}
         }
         Ok(())
+    }
+
+    /// Handles a message whose sid says that its route is late.
+    #[cold]
+    fn handle_late(
+        &mut self,
+        arrival: Arrival,
+        sid: &[u8],
+        message: Message,
+    ) -> Result<(), Malformed> {
+        let address = sid
+            .strip_suffix(&[LATE_MARK])
+            .and_then(Address::parse)
+            .ok_or(Malformed)?;
+        if address.purpose == Purpose::Api && arrival.link == self.services.api_link() {
+            self.handle_request(message, true);
+        } else if self.refuses_late(Some(address.task)) {
+            self.refusals.add_late();
+        } else if self
+            .services
+            .links()
+            .has_subscribed(address.task, arrival.link)
+            == Some(true)
+        {
+            self.pass_to_stream(arrival, address, message);
+        }
+        Ok(())
+    }
+
+    pub(super) fn refuses_late(&self, task: Option<TaskId>) -> bool {
+        task.and_then(|it| self.tasks.mailbox(it))
+            .is_some_and(|it| it.refuses_late())
     }
 
     #[inline]

@@ -75,7 +75,7 @@ impl Streams {
             phase: Phase::Loading,
             accounts: Accounts::default(),
             tasks: Tasks::default(),
-            groups: Groups::default(),
+            groups: Groups::new(),
             agent: None,
             partial: IdMap::default(),
             paused: BTreeSet::new(),
@@ -94,6 +94,11 @@ impl Streams {
     /// Returns the phase after the last step.
     pub fn phase(&self) -> Phase {
         self.phase
+    }
+
+    /// Returns whether a job may be importing streams of nats-server, which takes long on any disk.
+    pub fn may_be_importing(&self) -> bool {
+        self.phase == Phase::Loading || self.agent.as_ref().is_some_and(|it| it.is_importing())
     }
 
     /// Handles and removes all of `input`, and gives each stream with work a few milliseconds at

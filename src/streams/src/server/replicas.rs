@@ -43,15 +43,20 @@ impl Streams {
                 Some(id @ 1..) => self.groups.change(id, |it| it.receive(&frame)),
                 _ => drop(self.with_agent(|agent, local| agent.receive(frame, local))),
             },
-            RouteEvent::Fenced(number) => {
+            RouteEvent::Fenced {
+                number,
+                has_late_route,
+            } => {
                 let links = self.services.links();
-                links.end_fence(number);
+                links.end_fence(number, has_late_route);
                 links
                     .take_waiting_tasks()
                     .into_iter()
                     .for_each(|task| self.tasks.wake(task));
             }
-            RouteEvent::View(view) => drop(self.with_agent(|agent, _| agent.set_view(view))),
+            RouteEvent::View(view) => {
+                self.with_agent(|agent, local| agent.set_view(view, local.groups));
+            }
         }
     }
 

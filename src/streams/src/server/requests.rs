@@ -46,7 +46,7 @@ enum Handler {
 }
 
 impl Streams {
-    pub(super) fn handle_request(&mut self, message: Message) {
+    pub(super) fn handle_request(&mut self, message: Message, is_late: bool) {
         let fields = PublishHeaders::parse(message.headers);
         let Ok(Requester {
             acc,
@@ -66,6 +66,15 @@ impl Streams {
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
             return;
+        }
+        if is_late
+            && self.refuses_late(
+                self.agent
+                    .as_ref()
+                    .and_then(|it| it.answering_task(&account, call, &self.groups)),
+            )
+        {
+            return self.refusals.add_late();
         }
         let caller = Caller {
             reply: message.reply.into(),
@@ -273,7 +282,7 @@ impl Streams {
                     Handler::AllStreams,
                 ))
             }
-            Request::RemoveReplica(..) | Request::RemoveMember(_) => {
+            Request::RemoveReplica(..) | Request::RemoveMember(_) | Request::StreamAccept(_) => {
                 Err(ApiError::CLUSTER_REQUIRED)
             }
             Request::AccountPurge(_) => Err(ApiError::bad_request(

@@ -92,6 +92,9 @@ pub(crate) struct Mailbox {
     taken: Cell<usize>,
     /// Whether publishers get no answers.
     is_silent: Cell<bool>,
+    /// Whether the stream has begun to serve while a route was late. Its predecessor may have
+    /// handled what that route brings.
+    refuses_late: Cell<bool>,
 }
 
 impl Mailbox {
@@ -102,7 +105,16 @@ impl Mailbox {
             spare: Cell::default(),
             taken: Cell::new(0),
             is_silent: Cell::new(false),
+            refuses_late: Cell::new(false),
         }
+    }
+
+    pub(crate) fn refuses_late(&self) -> bool {
+        self.refuses_late.get()
+    }
+
+    pub(crate) fn set_refuses_late(&self, refuses: bool) {
+        self.refuses_late.set(refuses);
     }
 
     /// Returns the task of the stream.

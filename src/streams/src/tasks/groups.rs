@@ -1,19 +1,18 @@
 //! The groups of a member. They tick, vote and write their logs here, outside of the tasks, so that
 //! no busy stream loses its leadership.
 
-use std::cell::{Ref, RefCell};
+use std::cell::{Ref, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
-use gnatsd_core::quote::Printable;
-
+use super::logs::{LogWriter, Logs};
 use super::table::Tasks;
 use crate::api::SECOND;
-use crate::files::{self, Directory};
-use crate::group::{Group, LogFile, Memory, SharedGroup, TICK};
+use crate::files::Directory;
+use crate::group::{Group, Memory, SharedGroup, TICK};
 use crate::interface::{Nanos, RouteCommand, Rule};
-use crate::runtime::{Job, Panic, Runtime, TaskId};
+use crate::runtime::{Job, NEVER, Runtime, TaskId};
 use crate::services::Services;
 
 /// Most bytes of the disk that messages leave free for votes, purges and checkpoints.
@@ -25,62 +24,78 @@ const HEADROOM_DIVISOR: u64 = 20;
 /// Time between two looks at the free space while no log is written.
 const SPACE_PERIOD: Nanos = SECOND;
 
-/// A group with the write of its log.
+/// Returns the bytes of the disk that the messages of replicas leave free.
+pub(crate) fn headroom_bytes(services: &Services) -> u64 {
+    (services.runtime().scaled(HEADROOM_BYTES_MAX) as u64)
+        .min(services.options().max_storage / HEADROOM_DIVISOR)
+}
+
+/// A group with its log.
 struct Slot {
+    id: u64,
     group: SharedGroup,
-    directory: Directory,
-    job: Option<Job<io::Result<LogFile>>>,
-    /// Whether the last write has failed.
-    has_failed: bool,
+    log: LogWriter,
+    /// Number of the last tick that the group has got, and of the one at which it needs all that it
+    /// has missed.
+    ticks: (u64, u64),
+    /// The term, the reign, the committed index, and whether a leader is heard.
+    state: (u64, u64, u64, bool),
 }
 
 impl Slot {
-    /// Passes the end of a write to the group, and carries out its output.
-    fn run(&mut self, runtime: &Runtime, frames: &mut Vec<RouteCommand>) {
+    /// Returns the group after it has got all ticks up to a number.
+    fn at(&mut self, tick: u64) -> RefMut<'_, Group> {
         let mut group = self.group.borrow_mut();
-        let ended = Panic::catch(|| self.job.as_ref()?.take());
-        if let Some(result) =
-            ended.unwrap_or_else(|panic| Some(Err(io::Error::other(panic.to_string()))))
-        {
-            self.job = None;
-            if let (false, Err(error)) = (
-                std::mem::replace(&mut self.has_failed, result.is_err()),
-                &result,
-            ) {
-                runtime.reach(Rule::FailedLogWrite);
-                log::error!(
-                    "JetStream cannot write the log in {}: {error}",
-                    Printable(self.directory.path().as_bytes())
-                );
-            }
-            group.end_write(result.ok());
+        for _ in std::mem::replace(&mut self.ticks.0, tick)..tick {
+            group.tick();
         }
-        if let Some((mut file, part)) = group.take_output(|it| frames.push(RouteCommand::Send(it)))
-        {
-            let directory = self.directory.clone();
-            self.job = Some(runtime.spawn(move |disk| {
-                files::log::write(disk, &directory, &file.write(&part)).map(|()| file)
-            }));
-        }
+        group
     }
 }
 
 /// All groups of a member, by the tasks of their replicas.
-#[derive(Default)]
 pub(crate) struct Groups {
     slots: BTreeMap<TaskId, Slot>,
     tasks: BTreeMap<u64, TaskId>,
     /// The groups that may have output.
     touched: BTreeSet<TaskId>,
+    /// The groups that hold frames back, with the times at which these are due.
+    timers: BTreeSet<(Nanos, TaskId)>,
+    /// The ids for [`take_changed`](Self::take_changed).
+    changed: BTreeSet<u64>,
     memory: Memory,
+    logs: Logs,
+    /// Number of the last tick.
+    tick: u64,
     tick_at: Nanos,
     space_job: Option<Job<io::Result<u64>>>,
     space_check_at: Nanos,
     /// See [`Condition::missing_bytes`](crate::group::Condition::missing_bytes).
     missing_bytes: u64,
+    /// That number as the groups know it. It is at least 1 after a write has found the disk full.
+    told_bytes: u64,
 }
 
 impl Groups {
+    pub(crate) fn new() -> Self {
+        let memory = Memory::default();
+        Self {
+            slots: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            timers: BTreeSet::new(),
+            changed: BTreeSet::new(),
+            logs: Logs::new(memory.shared_log.clone()),
+            memory,
+            tick: 0,
+            tick_at: 0,
+            space_job: None,
+            space_check_at: 0,
+            missing_bytes: 0,
+            told_bytes: 0,
+        }
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
@@ -98,14 +113,16 @@ impl Groups {
             id,
             self.memory.clone(),
         )));
+        group.borrow_mut().condition().missing_bytes = self.told_bytes;
         self.tasks.insert(id, task);
         self.slots.insert(
             task,
             Slot {
                 group: group.clone(),
-                directory,
-                job: None,
-                has_failed: false,
+                id,
+                log: LogWriter::new(directory),
+                ticks: (self.tick, 0),
+                state: Default::default(),
             },
         );
         group
@@ -134,17 +151,24 @@ impl Groups {
 
     /// Changes the group with this id, if the member has it.
     pub(crate) fn change(&mut self, id: u64, change: impl FnOnce(&mut Group)) {
-        if let Some((task, group)) = self.find(id) {
-            change(&mut group.borrow_mut());
-            self.touched.insert(task);
+        if let Some(task) = self.tasks.get(&id)
+            && let Some(slot) = self.slots.get_mut(task)
+        {
+            change(&mut slot.at(self.tick));
+            self.touched.insert(*task);
         }
     }
 
     pub(crate) fn change_all(&mut self, change: impl Fn(&mut Group)) {
         self.slots
-            .values()
-            .for_each(|it| change(&mut it.group.borrow_mut()));
+            .values_mut()
+            .for_each(|it| change(&mut it.at(self.tick)));
         self.touched.extend(self.slots.keys());
+    }
+
+    /// Returns the ids of the groups with another leader or a commit since the last call.
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<u64> {
+        std::mem::take(&mut self.changed)
     }
 
     /// Returns whether the disk lacks its headroom, so that replicas take no messages.
@@ -168,7 +192,7 @@ impl Groups {
     }
 
     /// Ticks if that is due, carries out the output of the groups, and wakes the replicas that have
-    /// news. Returns the time of the next tick.
+    /// news. Returns the time of the next call.
     #[inline(never)]
     pub(crate) fn run(
         &mut self,
@@ -178,36 +202,93 @@ impl Groups {
     ) -> Nanos {
         let runtime = services.runtime();
         if self.tick_at <= runtime.now() {
-            // Missed ticks are not made up for, because the frames of that time have not been read
-            // yet.
-            self.tick_at = runtime.now() + TICK;
-            self.check_space(services);
-            let missing_bytes = self.missing_bytes.max(services.is_disk_full().into());
-            self.change_all(|group| {
-                group.condition().missing_bytes = missing_bytes;
-                group.tick();
-            });
+            self.tick(services);
         }
-        self.touched.extend(tasks.take_polled_replicas());
+        if self.logs.read_shared(runtime) {
+            self.slots.keys().for_each(|task| tasks.wake(*task));
+        }
+        let (written, cleaned) = self.logs.poll_shared(runtime);
+        self.touched
+            .extend(cleaned.iter().filter_map(|id| self.tasks.get(id)));
+        for (id, file) in written {
+            self.change(id, |it| it.end_write(file));
+        }
+        let due = self
+            .timers
+            .extract_if(..=(runtime.now(), TaskId::MAX), |_| true);
+        self.touched
+            .extend(due.map(|it| it.1).chain(tasks.take_polled_replicas()));
         while let Some(task) = self.touched.pop_first() {
-            let Some(slot) = self.slots.get_mut(&task) else {
-                continue;
-            };
             runtime.enter(task);
-            slot.run(runtime, frames);
-            if slot.job.is_some() {
-                self.space_check_at = 0;
-            }
-            let mut group = slot.group.borrow_mut();
-            if group.take_news() {
-                tasks.wake(task);
-            }
-            if tasks.set_stalled(task, group.is_stalled()) {
-                runtime.reach(Rule::Stalled);
-            }
+            self.run_slot(task, runtime, tasks, frames);
         }
         runtime.enter(0);
+        self.logs.write_shared(runtime);
         self.tick_at
+            .min(self.timers.first().map_or(NEVER, |it| it.0))
+    }
+
+    fn tick(&mut self, services: &Services) {
+        // Missed ticks are not made up for, because the frames of that time have not been read yet.
+        self.tick_at = services.runtime().now() + TICK;
+        self.tick += 1;
+        self.check_space(services);
+        let missing_bytes = self.missing_bytes.max(services.is_disk_full().into());
+        let is_new = std::mem::replace(&mut self.told_bytes, missing_bytes) != missing_bytes;
+        for (task, slot) in self
+            .slots
+            .iter()
+            .filter(|it| is_new || it.1.ticks.1 <= self.tick)
+        {
+            slot.group.borrow_mut().condition().missing_bytes = missing_bytes;
+            self.touched.insert(*task);
+        }
+        for id in self
+            .logs
+            .take_overdue(|id| self.tasks.contains_key(id), services.runtime())
+        {
+            self.change(id, Group::end_lease);
+        }
+    }
+
+    /// Passes the end of a write to a group, and carries out its output.
+    fn run_slot(
+        &mut self,
+        task: TaskId,
+        runtime: &Runtime,
+        tasks: &mut Tasks,
+        frames: &mut Vec<RouteCommand>,
+    ) {
+        let Some(slot) = self.slots.get_mut(&task) else {
+            return;
+        };
+        drop(slot.at(self.tick));
+        let mut group = slot.group.borrow_mut();
+        if let Some(file) = self.logs.poll_own(slot.id, &mut slot.log, runtime) {
+            group.end_write(file);
+        }
+        if let Some(write) = group.take_output(|it| frames.push(RouteCommand::Send(it))) {
+            self.logs.write(slot.id, &mut slot.log, write, runtime);
+            self.space_check_at = 0;
+        }
+        self.timers
+            .extend(Some((group.next_output(), task)).filter(|it| it.0 != NEVER));
+        slot.ticks.1 = self.tick + group.calm_ticks();
+        let state = (
+            group.term(),
+            group.reign(),
+            group.committed(),
+            group.heard_leader().is_some(),
+        );
+        if std::mem::replace(&mut slot.state, state) != state {
+            self.changed.insert(slot.id);
+        }
+        if group.take_news() {
+            tasks.wake(task);
+        }
+        if tasks.set_stalled(task, group.is_stalled()) {
+            runtime.reach(Rule::Stalled);
+        }
     }
 
     /// Compares the free space with the headroom, and with what the next checkpoints will need.
@@ -215,8 +296,7 @@ impl Groups {
         let runtime = services.runtime();
         if let Some(free) = self.space_job.as_ref().and_then(Job::take) {
             self.space_job = None;
-            let headroom = (runtime.scaled(HEADROOM_BYTES_MAX) as u64)
-                .min(services.options().max_storage / HEADROOM_DIVISOR);
+            let headroom = headroom_bytes(services);
             let unsaved = self.memory.unsaved_bytes();
             self.missing_bytes = free.map_or(0, |free| (headroom + unsaved).saturating_sub(free));
         }

@@ -106,6 +106,10 @@ impl Tasks {
         }
     }
 
+    pub(crate) fn mailbox(&self, id: TaskId) -> Option<&Mailbox> {
+        Some(&self.tasks.get(&id)?.mailbox)
+    }
+
     pub(crate) fn contains(&self, id: TaskId) -> bool {
         self.tasks.contains_key(&id)
     }

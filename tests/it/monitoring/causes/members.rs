@@ -3,6 +3,7 @@
 use gnatsd_support::Members;
 
 use super::*;
+use crate::jetstream::go_cluster::{DELETED, volumes_of};
 
 /// Starts a member with the settings in `more` in its `jetstream` block.
 fn start(members: &Members, at: usize, more: &str) -> Watched {
@@ -94,4 +95,29 @@ pub(super) fn stray(cause: &str) {
     drop(watched);
     fs::remove_dir_all(stray).unwrap();
     start(&members, 0, "").expect_healthy();
+}
+
+pub(super) fn import(cause: &str) {
+    let (members, _) = volumes_of("2.15.3");
+    let watched = start(&members, 0, "");
+    watched.expect_among_others(cause, Effect::StreamDown);
+    let _others = [1, 2].map(|at| start(&members, at, ""));
+    watched
+        .server
+        .wait_log(&format!("Resolved ({cause})"), TIMEOUT);
+}
+
+pub(super) fn doubt(cause: &str) {
+    let (members, _) = volumes_of("2.15.3");
+    let all = [0, 1, 2].map(|at| start(&members, at, ""));
+    all.iter().for_each(|it| it.server.wait_healthy());
+    all[1].expect_among_others(cause, Effect::None);
+    for name in DELETED {
+        request(
+            &mut login(&all[1].server, ""),
+            &format!("$JS.API.STREAM.DELETE.{name}"),
+            "",
+        );
+    }
+    all[1].expect_end(cause);
 }

@@ -242,6 +242,11 @@ fn damage_taken_as_torn_is_found() {
 }
 
 #[test]
+fn shared_loss_ignored_is_found() {
+    assert_found(Mutant::SharedLossIgnored, 1);
+}
+
+#[test]
 fn local_loss_replicated_is_found() {
     assert_found(Mutant::LocalLossReplicated, 136);
 }

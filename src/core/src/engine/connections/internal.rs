@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::{Connection, Connections, Farewell, Role};
 use crate::accounts::Account;
-use crate::client::{CloseReason, Screening};
+use crate::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::snapshot::{ShardStats, Traffic};
 use crate::engine::{Limits, NewConnection};
@@ -134,9 +134,7 @@ impl Connections {
         (client.echo, client.no_responders) = (is_link, is_link);
         // Pedantic mode disables the fast path, which does not check the kind of the publisher.
         client.pedantic = !is_link;
-        if is_link {
-            client.screening = Screening::Possible;
-        }
+
         self.internal.count += 1;
         self.internal.open.insert(key);
         self.store(cx, connection);

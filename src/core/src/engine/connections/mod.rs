@@ -18,6 +18,7 @@ mod new_logins;
 mod output;
 mod reload;
 mod rights;
+mod slow_subjects;
 mod terms;
 mod throttle;
 mod timers;
@@ -45,10 +46,11 @@ pub use moves::MovedConnection;
 pub(crate) use output::Output;
 use reload::Reload;
 pub(crate) use rights::subscription_filter;
+pub(crate) use slow_subjects::{FREE_BYTES, SLOW_SUBJECTS_MAX};
 pub(crate) use throttle::Lag;
 pub(crate) use timers::Due;
 pub(crate) use waits::Wait;
-pub(crate) use wires::{Side, Wire, Wires};
+pub(crate) use wires::{Notice, Side, Wire, Wires};
 
 /// Owner of all connections of a shard.
 #[derive(Debug)]

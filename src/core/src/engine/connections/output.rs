@@ -127,11 +127,6 @@ impl Output {
         }
     }
 
-    /// Records that a link does not get the message of a late route.
-    pub(crate) fn skip_late(&mut self) {
-        self.dropped_by_links += 1;
-    }
-
     pub(crate) fn dropped_by_links(&self) -> u64 {
         self.dropped_by_links
     }

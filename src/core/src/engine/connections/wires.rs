@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::slow_subjects::SlowSubjects;
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
 use crate::engine::refs::{ConnRef, Origin};
@@ -35,6 +36,14 @@ pub(crate) struct Marks {
     pub(crate) ahead: u64,
     /// Number of those after that PING.
     pub(crate) behind: u64,
+}
+
+/// The news for a route that a subject is slow.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Notice {
+    pub(crate) route: ConnRef,
+    /// The line without its last word.
+    pub(crate) start: Vec<u8>,
 }
 
 /// The form in which another server takes messages. It gets each of them once for all of its
@@ -81,8 +90,16 @@ pub(crate) struct Wire {
     /// Bytes in the socket that were unacknowledged after the last probe.
     pub(crate) unacknowledged_bytes: usize,
     pub(crate) marks: Marks,
-    /// Whether a message needs only its line of dialect two: no reply permit, and no wrapped
-    /// subject.
+    /// The subjects for which the other end of a route has a slow leaf connection.
+    pub(crate) slow_subjects: SlowSubjects,
+    /// What routes have been told about this leaf connection since it lags.
+    pub(crate) notices: Vec<Notice>,
+    /// Time at which these are repeated.
+    pub(crate) notices_due: Time,
+    /// Bytes from routes since the last look at their subjects.
+    pub(crate) routed_bytes: usize,
+    /// Whether a message needs only its line of dialect two: no reply permit, and no slow or
+    /// wrapped subject.
     pub(crate) is_plain: bool,
     /// Largest body that was sent in bytes, or 0 if none was larger than a line may be.
     pub(crate) largest_body: Cell<usize>,
@@ -134,6 +151,10 @@ impl Wire {
             due_input: (Time::ZERO, 0),
             unacknowledged_bytes: 0,
             marks: Marks::default(),
+            slow_subjects: SlowSubjects::default(),
+            notices: Vec::new(),
+            notices_due: Time::ZERO,
+            routed_bytes: 0,
             is_plain: true,
             largest_body: Cell::new(0),
             wrapped: WrappedReplies::default(),
@@ -183,6 +204,12 @@ impl Wires {
         if let Some(wire) = self.by_key.get_mut(key.0 as usize).and_then(Option::take) {
             self.leaves -= usize::from(wire.side != Side::Route);
         }
+    }
+
+    /// Returns whether a publisher waits for a slow subject of the route `key`.
+    pub(crate) fn holds(&self, key: ConnKey, publisher: Origin) -> bool {
+        self.get(key)
+            .is_some_and(|it| it.slow_subjects.holds(publisher))
     }
 
     /// Returns whether there are leaf connections. Otherwise the message of a server is only for

@@ -16,6 +16,7 @@ use crate::engine::schedule::policy::early_flush_bytes;
 use crate::engine::schedule::prices::TRACE_WORK;
 use crate::engine::snapshot::DropReason;
 use crate::interest::{ConnKey, Group, MatchSet, StillReceives, Sub, SubId, Subs, Target};
+use crate::link::members::LATE_MARK;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, Meter, NODE_WORK, REMOVAL_WORK, SKIP_WORK, count_steps,
 };
@@ -426,16 +427,12 @@ impl<'a> Fanout<'a> {
     }
 
     /// Returns whether a receiver is denied the subject that a stored message shows. The match has
-    /// only seen the subject of its inbox. A link is denied the messages of late routes.
+    /// only seen the subject of its inbox.
     #[inline]
     fn is_withheld(&mut self, target: &Target, message: &Envelope<'_>) -> bool {
         let connection = &self.connections[target.conn];
         if connection.client.screening == Screening::Never {
             return false;
-        }
-        if message.is_late() && connection.is_link() {
-            self.connections.output_mut().skip_late();
-            return true;
         }
         connection.checks_stored_subjects()
             && (message.line().reply.and_then(split_stream_reply)).is_some_and(|(_, subject)| {
@@ -596,6 +593,12 @@ impl<'a> Fanout<'a> {
         }
     }
 
+    /// Makes the publisher wait for a server.
+    pub(super) fn note_lag(&mut self, server: ConnRef) {
+        self.has_effects = true;
+        self.progress.lagging = Some(server);
+    }
+
     /// Makes the publisher wait for the fullest of its servers that still read.
     #[cold]
     fn handle_lagging_server(&mut self, key: ConnKey) {
@@ -686,8 +689,9 @@ fn push_encoded(
 ) -> usize {
     let has_headers = message.headers_len > 0 && connection.client.headers;
     // Without its first letter, the start of an HMSG line is that of a MSG line.
-    let (outbox, from, mut skipped) = (&mut connection.outbox, usize::from(!has_headers), 0);
+    let (from, mut skipped) = (usize::from(!has_headers), 0);
     if !message.is_from_stream && (has_headers || message.headers_len == 0) {
+        let outbox = &mut connection.outbox;
         if start.is_empty() {
             outbox.push(pool, &prefix[from..], message.tail);
         } else {
@@ -718,16 +722,21 @@ fn push_encoded(
         for part in start {
             line.extend_from_slice(part);
         }
+        if message.is_late() && connection.is_link() {
+            line.insert(line.len() - 1, LATE_MARK);
+        }
         if let Some(reply) = stream.map(|(reply, _)| reply).or(words.reply) {
             line.extend_from_slice(reply);
             line.push(b' ');
         }
         skipped = message.write_sizes(line, &words, has_headers);
         let body = message.tail.get(message.line_len() + skipped..);
-        outbox.push(pool, &line[from..], body.unwrap_or_default());
+        connection
+            .outbox
+            .push(pool, &line[from..], body.unwrap_or_default());
     }
     if let Some(body) = message.shared_body {
-        outbox.push_shared(pool, body, skipped);
+        connection.outbox.push_shared(pool, body, skipped);
     }
     message.body_len - skipped
 }

@@ -7,7 +7,7 @@ use super::Reach;
 use super::copy::{Ending, Progress, Scratch};
 use super::forward::forward;
 use crate::engine::connections::Connections;
-use crate::engine::output::slow_down;
+use crate::engine::output::{name_slow_subject, slow_down};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, Envelope, Permit, Requests, Unanswered};
 use crate::engine::refs::Origin;
@@ -122,6 +122,7 @@ fn throttle(parts: &mut Parts, message: &Envelope<'_>, progress: &Progress) {
         .and_then(|reader| parts.connections.find_open(reader));
     match (progress.reach, reader.map(|reader| reader.id().key())) {
         (_, Some(reader)) if parts.cx.is_cluster_shard && message.forwarded.is_none() => {
+            name_slow_subject(parts, reader, message);
             slow_down(parts, origin, reader, len)
         }
         (Reach::AllShards, reader) if origin.shard == parts.cx.shard => {

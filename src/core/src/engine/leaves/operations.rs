@@ -57,7 +57,7 @@ impl Leaves {
                 ping.handle_pong(parts.cx.now);
             }
             (RouteOp::Error(text), _) => self.handle_error(parts, key, text),
-            (RouteOp::Okay, _) => note_receipt(parts, key),
+            (RouteOp::Okay | RouteOp::SlowSubject { .. }, _) => note_receipt(parts, key),
             (RouteOp::Ignored, _) => {}
             (&RouteOp::AddInterest { subject, queue, .. }, Stage::Established) => {
                 let (queue, weight) = queue.unwrap_or((b"", 1));

@@ -12,11 +12,13 @@
 use std::io::IoSlice;
 use std::mem;
 
+use super::slow_leaves::end_notices;
 use crate::client::CloseReason;
 use crate::client::outbox::SLICES_MAX;
 use crate::engine::connections::{Connection, Farewell, Lag};
 use crate::engine::context::Context;
 use crate::engine::parts::{Parts, send_batches};
+use crate::engine::refs::Origin;
 use crate::engine::schedule::policy::{self, FLUSH_BYTES_MAX, POSTPONED_TIME_MAX};
 use crate::engine::schedule::prices::FLUSH_WORK;
 use crate::engine::{Edge, Mutant, Sent, Transmit};
@@ -283,22 +285,34 @@ fn record_write(
 
 /// Resumes the publishers on all shards that wait for a subscriber, if it has caught up or has
 /// ended.
+///
+/// # Cost
+/// Each publisher is charged.
 pub(crate) fn resume_publishers(parts: &mut Parts, key: ConnKey) {
+    for publisher in parts.connections.take_resumed(&parts.cx, key) {
+        resume_publisher(parts, key, publisher);
+    }
+}
+
+#[cold]
+fn resume_publisher(parts: &mut Parts, key: ConnKey, publisher: Origin) {
+    end_notices(parts, key);
     let Parts {
         cx,
         connections,
         peers,
         ..
     } = parts;
-    for publisher in connections.take_resumed(cx, key) {
-        if let Some(wire) = connections.wires_mut().get_mut(key) {
-            wire.lagging_bytes.remove(&publisher);
-        }
-        cx.quota.charge(RECEIVER_WORK);
-        match publisher.shard == cx.shard {
-            true => connections.resume(cx, publisher.conn),
-            false => peers.notify_publisher(publisher, Lag::Ended),
-        }
+    cx.quota.charge(RECEIVER_WORK);
+    if connections[key].is_open() && connections.wires().holds(key, publisher) {
+        return connections[key].add_waiting_publisher(publisher);
+    }
+    if let Some(wire) = connections.wires_mut().get_mut(key) {
+        wire.lagging_bytes.remove(&publisher);
+    }
+    match publisher.shard == cx.shard {
+        true => connections.resume(cx, publisher.conn),
+        false => peers.notify_publisher(publisher, Lag::Ended),
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::flush;
 use super::senders::{check_sender, hold_sender};
-use crate::engine::connections::Lag;
+use super::slow_leaves::check_notices;
+use crate::engine::connections::{FREE_BYTES, Lag};
 use crate::engine::parts::Parts;
 use crate::engine::refs::Origin;
 use crate::engine::schedule::prices::FLUSH_WORK;
@@ -17,9 +18,6 @@ use crate::meter::RECEIVER_WORK;
 /// room only when a third of its buffer is free, which can take minutes on a slow line.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Bytes that a publisher may send to a server that lags, before it is held. A service or a
-/// consumer that sends little there keeps serving its other clients.
-const FREE_BYTES: usize = 64 * 1024;
 /// Time for which publishers wait before the log tells it, and between two such lines.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -41,7 +39,7 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
             let sent = wire.lagging_bytes.entry(publisher).or_default();
             is_new = *sent < FREE_BYTES;
-            *sent = if has_room || is_leaf {
+            *sent = if (has_room || is_leaf) && !wire.slow_subjects.holds(publisher) {
                 FREE_BYTES.min(*sent + len)
             } else {
                 FREE_BYTES
@@ -74,6 +72,7 @@ fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
 /// stuck.
 pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
     check_sender(parts, key);
+    check_notices(parts, key);
     let (connection, now) = (&mut parts.connections[key], parts.cx.now);
     let lags =
         connection.is_server() && connection.is_open() && connection.has_waiting_publishers();

@@ -5,6 +5,7 @@ mod flush;
 mod holds;
 mod receipts;
 mod senders;
+mod slow_leaves;
 
 pub(crate) use deadline::check_write_deadline;
 pub(crate) use flush::{
@@ -12,3 +13,4 @@ pub(crate) use flush::{
 };
 pub(crate) use holds::{check_holds, slow_down};
 pub(crate) use receipts::{confirm_input, mark_backlog, mark_writes, note_receipt, take_mark};
+pub(crate) use slow_leaves::{name_slow_subject, note_slow_subject};

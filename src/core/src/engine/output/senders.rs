@@ -2,11 +2,13 @@
 //!
 //! This *sender* carries many publishers, so it waits only while the receiver has all of
 //! `max_pending`. A route never waits: its PINGs and the whole cluster would wait, too.
+//! `slow_leaves.rs` holds its publishers instead.
 
 use std::time::Duration;
 
 use super::receipts::{confirm_hold, position};
 use crate::engine::parts::Parts;
+use crate::engine::refs::Origin;
 use crate::interest::ConnKey;
 
 /// Time between two looks at the receiver of a held sender.
@@ -24,10 +26,15 @@ const DOUBT_AFTER: Duration = Duration::from_secs(1);
 
 fn must_wait(parts: &Parts, sender: ConnKey, receiver: ConnKey) -> bool {
     let (limits, now) = (&parts.cx.config.limits, parts.cx.now);
+    let origin = Origin {
+        shard: parts.cx.shard,
+        conn: parts.connections[sender].id(),
+    };
+    let has_slow_subject = parts.connections.wires().holds(receiver, origin);
     let (sender, receiver) = (&parts.connections[sender], &parts.connections[receiver]);
     let is_in_doubt = sender.is_stuck && now.since(sender.last_progress) > DOUBT_AFTER;
     limits.slow_fast_publishers
-        && receiver.outbox.pending_bytes() >= limits.pending_bytes_max
+        && (receiver.outbox.pending_bytes() >= limits.pending_bytes_max || has_slow_subject)
         && receiver.is_reading(now)
         && !is_in_doubt
 }

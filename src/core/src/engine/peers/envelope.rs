@@ -136,10 +136,11 @@ impl<'a> Envelope<'a> {
         out
     }
 
-    /// Marks the message of a route that is late with the PONG of a fence. No link gets it.
+    /// Marks the message of a route that is late with the PONG of a fence. Links see that in their
+    /// sid.
     ///
     /// A flag of its own would cost every message. So it takes the path of stored messages, which
-    /// checks each receiver, and names a publisher with the unused id 0.
+    /// writes each line anew, and names a publisher with the unused id 0.
     #[inline(always)]
     pub(crate) fn mark_late(&mut self) {
         self.is_from_stream = true;

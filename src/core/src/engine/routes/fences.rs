@@ -27,7 +27,8 @@ pub(super) struct Fences(VecDeque<Fence>);
 #[derive(Debug)]
 struct Fence {
     number: u64,
-    drops_late_messages: bool,
+    marks_late_messages: bool,
+    has_late_route: bool,
     until: Time,
     /// The routes that have not answered, with the number of their PING once that is sent. `None`
     /// until the fence begins.
@@ -35,15 +36,16 @@ struct Fence {
 }
 
 impl Fences {
-    pub(super) fn add(&mut self, number: u64, drops_late_messages: bool, now: Time) {
+    pub(super) fn add(&mut self, number: u64, marks_late_messages: bool, now: Time) {
         match self.0.back_mut().filter(|it| it.awaited.is_none()) {
             Some(last) => {
                 last.number = number;
-                last.drops_late_messages |= drops_late_messages;
+                last.marks_late_messages |= marks_late_messages;
             }
             None => self.0.push_back(Fence {
                 number,
-                drops_late_messages,
+                marks_late_messages,
+                has_late_route: false,
                 until: now + WAIT_MAX,
                 awaited: None,
             }),
@@ -63,7 +65,10 @@ impl Fences {
     /// Ends all fences, because no route is read any more.
     pub(super) fn end_all(&mut self) -> Option<RouteEvent> {
         let last = self.0.drain(..).next_back();
-        last.map(|it| RouteEvent::Fenced(it.number))
+        last.map(|it| RouteEvent::Fenced {
+            number: it.number,
+            has_late_route: true,
+        })
     }
 }
 
@@ -83,7 +88,10 @@ impl Routes {
             });
             awaited.retain_mut(|(key, ping)| self.awaits(parts, fence, *key, ping));
             if awaited.is_empty() && at == 0 {
-                self.events.push(RouteEvent::Fenced(fence.number));
+                self.events.push(RouteEvent::Fenced {
+                    number: fence.number,
+                    has_late_route: fence.has_late_route,
+                });
                 fences.pop_front();
             } else {
                 fence.awaited = Some(awaited);
@@ -101,7 +109,7 @@ impl Routes {
     fn awaits(
         &mut self,
         parts: &mut Parts,
-        fence: &Fence,
+        fence: &mut Fence,
         key: ConnKey,
         ping: &mut Option<u64>,
     ) -> bool {
@@ -119,10 +127,11 @@ impl Routes {
             *ping = Some(parts.connections.send_ping(&mut parts.cx, key));
         }
         if is_late {
+            fence.has_late_route = true;
             // If each fence prolonged this, a route might never be awaited again.
             session.late_until = session.late_until.or(*ping);
-            if fence.drops_late_messages {
-                session.withheld_until = session.withheld_until.max(*ping);
+            if fence.marks_late_messages {
+                session.marked_until = session.marked_until.max(*ping);
                 session.choose_path();
             }
         }
@@ -135,7 +144,7 @@ impl Routes {
             wire.pongs = wire.pings.min(wire.pongs + 1);
             let session = self.session(key);
             session.late_until.take_if(|ping| *ping <= wire.pongs);
-            session.withheld_until.take_if(|ping| *ping <= wire.pongs);
+            session.marked_until.take_if(|ping| *ping <= wire.pongs);
             session.choose_path();
         }
     }

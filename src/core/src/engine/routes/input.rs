@@ -9,7 +9,7 @@ use crate::accounts::AccountId;
 use crate::auth::traced_body;
 use crate::client::CloseReason;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome};
-use crate::engine::output::note_receipt;
+use crate::engine::output::{note_receipt, note_slow_subject, resume_publishers};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::{Edge, Level, Limits};
@@ -163,7 +163,7 @@ impl Routes {
             RouteOp::Message(ref routed) => {
                 match self.find_account(&cx.config.accounts, key, routed.account()) {
                     Some(account) => {
-                        let from = (key, account, self.session(key).withheld_until.is_some());
+                        let from = (key, account, self.session(key).marked_until.is_some());
                         self.handle_message(deliveries, parts, edge, from, routed, bytes)?;
                     }
                     None => cx.quota.charge(bytes.len()),
@@ -187,7 +187,24 @@ impl Routes {
         }
     }
 
-    /// Handles an operation that adds or removes interest.
+    fn handle_slow_subject(
+        &mut self,
+        parts: &mut Parts,
+        key: ConnKey,
+        account: &[u8],
+        subject: &[u8],
+        is_slow: bool,
+    ) {
+        note_receipt(parts, key);
+        if let Some(account) = self.find_account(&parts.cx.config.accounts, key, account) {
+            note_slow_subject(parts, key, account, subject, is_slow);
+            if !is_slow {
+                resume_publishers(parts, key);
+            }
+        }
+    }
+
+    /// Handles an operation that adds, removes or slows interest.
     fn change_interest(
         &mut self,
         parts: &mut Parts,
@@ -209,6 +226,14 @@ impl Routes {
                 sid,
             } => {
                 return add_interest(parts, edge, key, AccountId::DEFAULT, subject, queue, sid);
+            }
+            RouteOp::SlowSubject {
+                account,
+                subject,
+                is_slow,
+            } => {
+                self.handle_slow_subject(parts, key, account, subject, is_slow);
+                return Ok(());
             }
             RouteOp::Unsubscribe { sid } => {
                 remove_interest(parts, key, sid);

@@ -64,15 +64,16 @@ impl Routes {
             (
                 RouteCommand::Fence {
                     number,
-                    drops_late_messages,
+                    marks_late_messages,
                 },
                 Some(_),
             ) => {
-                self.fences.add(number, drops_late_messages, now);
+                self.fences.add(number, marks_late_messages, now);
             }
-            (RouteCommand::Fence { number, .. }, None) => {
-                self.events.push(RouteEvent::Fenced(number))
-            }
+            (RouteCommand::Fence { number, .. }, None) => self.events.push(RouteEvent::Fenced {
+                number,
+                has_late_route: false,
+            }),
             (RouteCommand::Stand(standing), Some(own)) => {
                 self.members.has_streams = standing.has_streams;
                 if mem::replace(&mut own.cluster, standing.cluster) != standing.cluster {

@@ -65,8 +65,8 @@ pub(super) struct Session {
     pub(super) has_fast_path: bool,
     /// Number of the PING that the route is late with.
     pub(super) late_until: Option<u64>,
-    /// Number of the PING before whose PONG the links get no message of the route.
-    pub(super) withheld_until: Option<u64>,
+    /// Number of the PING before whose PONG the messages of the route are marked as late.
+    pub(super) marked_until: Option<u64>,
     /// `last_input` and the number of unhandled bytes at the last tick of a member.
     pub(super) input_at_tick: (Time, usize),
     /// Number of ticks since that has changed.
@@ -129,8 +129,7 @@ pub(crate) fn shown(text: &[u8]) -> Printable<'_> {
 impl Session {
     /// Brings `has_fast_path` up to date on a registered route.
     pub(super) fn choose_path(&mut self) {
-        self.has_fast_path =
-            self.progress.dialect() == Dialect::Two && self.withheld_until.is_none();
+        self.has_fast_path = self.progress.dialect() == Dialect::Two && self.marked_until.is_none();
     }
 
     /// Returns the error that explains why the connection ends at `now`, if there is one.
@@ -167,7 +166,7 @@ impl Routes {
                 .map(Box::new),
             has_fast_path: false,
             late_until: None,
-            withheld_until: None,
+            marked_until: None,
             input_at_tick: (Time::NEVER, 0),
             silent_ticks: 0,
             refusal: None,

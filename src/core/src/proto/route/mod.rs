@@ -117,6 +117,16 @@ pub enum RouteOp<'a> {
     Message(RoutedMessage<'a>),
     /// `+OK`, which shows that the peer reads.
     Okay,
+    /// `+OK <account> <subject> <1 or 0>`: the peer has a slow leaf connection for a subject, or no
+    /// longer has.
+    SlowSubject {
+        /// Account of the subject. It is also named on a pinned connection.
+        account: &'a [u8],
+        /// Subject or wildcard pattern.
+        subject: &'a [u8],
+        /// Whether its publishers should wait.
+        is_slow: bool,
+    },
     /// Operation that has no effect, such as `A+`.
     Ignored,
 }
@@ -220,7 +230,14 @@ pub(super) fn parse<'a>(
     let op = match verb {
         Verb::Ping => RouteOp::Ping,
         Verb::Pong => RouteOp::Pong,
-        Verb::Okay => RouteOp::Okay,
+        Verb::Okay => match [words.next(), words.next(), words.next()] {
+            [Some(account), Some(subject), Some(state)] => RouteOp::SlowSubject {
+                account,
+                subject,
+                is_slow: state == b"1",
+            },
+            _ => RouteOp::Okay,
+        },
         Verb::Account => RouteOp::Ignored,
         Verb::Connect => RouteOp::Connect(words.rest()),
         Verb::Info => RouteOp::Info(words.rest()),

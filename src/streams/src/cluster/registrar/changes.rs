@@ -69,7 +69,9 @@ fn find_server(desk: &Desk, wanted: &Entry) -> Option<Result<Member, ApiError>> 
         return Some(Err(ApiError::TEMPORARILY_UNAVAILABLE));
     };
     let roster = desk.cluster().roster();
-    if entry.stage == Stage::Planned {
+    if let Some(reason) = entry.doubt_with_remedy() {
+        return Some(Err(ApiError::stream_offline(reason)));
+    } else if entry.stage == Stage::Planned {
         return roster
             .holdings(&entry)
             .find_map(|it| Some(Err(ApiError::stream_create(it.1.failure.as_ref()?))));
@@ -164,7 +166,9 @@ fn plan(desk: &Desk, config: StreamConfig, bytes: u64) -> Result<Entry, ApiError
 
 pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
     let info = match await_rival(desk, &mut request).await? {
-        Some(old) if *old.config != request.config => return Err(ApiError::STREAM_NAME_IN_USE),
+        Some(old) if *old.config != request.config && old.doubt.is_none() => {
+            return Err(ApiError::STREAM_NAME_IN_USE);
+        }
         Some(old) => await_info(desk, &old, None).await?,
         None => {
             let entry = plan(desk, request.config, 0)?;
@@ -217,13 +221,13 @@ pub(super) async fn restore(
         .map_or(0, |it| it.profile.run);
     let [subject, reply, client] = [&caller.subject, &caller.reply, &caller.client]
         .map(|it| String::from_utf8_lossy(it).into_owned());
-    entry.restore = Some(RestoreCall {
+    entry.restore = Some(Box::new(RestoreCall {
         run,
         subject,
         reply,
         client,
         bytes,
-    });
+    }));
     desk.commit(entry).await;
     Ok(())
 }
@@ -234,6 +238,7 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
     let mut allowed = None;
     loop {
         let old = await_live(desk, &request.config.name).await?;
+        refuse_doubt(desk, &old.config.name)?;
         let mut config = request.config.clone();
         config.check_update(&old.config)?;
         desk.account().check_room(&config)?;
@@ -264,6 +269,29 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
             .map(|it| json!(it))
             .map_err(|_| ApiError::TEMPORARILY_UNAVAILABLE);
     }
+}
+
+/// Fails if a stream is in doubt.
+pub(super) fn refuse_doubt(desk: &Desk, name: &str) -> Result<(), ApiError> {
+    desk.find(name)
+        .filter(|it| it.stage == Stage::Live)
+        .and_then(|it| it.doubt_with_remedy())
+        .map_or(Ok(()), |it| Err(ApiError::stream_offline(it)))
+}
+
+/// Lets a stream in doubt serve.
+pub(super) async fn accept(desk: &Desk, name: &str) -> Result<Value, ApiError> {
+    let mut entry = Entry::clone(&*await_live(desk, name).await?);
+    if entry.doubt.take().is_some() {
+        desk.account().check_overlap(&entry.config)?;
+        let holders = entry.wanted();
+        entry.spread_import(&holders);
+        // With too few members, the stream serves with one replica until it can grow.
+        let count = entry.config.replicas();
+        let _ = Placer::new(desk.cluster()).extend(&mut entry, holders, count);
+        desk.commit(entry).await;
+    }
+    Ok(json!({ "success": true }))
 }
 
 pub(super) async fn delete(desk: &Desk, name: &str) -> Result<Value, ApiError> {

@@ -35,6 +35,9 @@ pub(super) async fn infos(desk: &Desk, request: &ListRequest) -> Value {
                 },
             )) => drop(offline.insert(&entry.config.name, reason.clone())),
             Some((member, _)) => served.push((entry, member.clone())),
+            None if entry.doubt.is_some() => {
+                offline.extend(entry.doubt_with_remedy().map(|it| (&entry.config.name, it)))
+            }
             None if entry.holders.len() == 1 => {
                 offline.insert(
                     &entry.config.name,

@@ -164,7 +164,9 @@ async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Option<Result
         Request::AccountInfo => Ok(lists::usage(desk).await),
         Request::Stream(name, _) => changes::await_end(desk, &name)
             .await
+            .and(changes::refuse_doubt(desk, &name))
             .and(Err(ApiError::STREAM_NOT_FOUND)),
+        Request::StreamAccept(name) => changes::accept(desk, &name).await,
         Request::StepDown(_) => Err(ApiError::STREAM_NOT_FOUND),
         Request::StreamRestore(request) => {
             Err(changes::restore(desk, caller, *request).await.err()?)

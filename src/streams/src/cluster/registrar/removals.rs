@@ -23,6 +23,7 @@ pub(super) async fn remove_replica(
     peer: &str,
 ) -> Result<Value, ApiError> {
     let mut entry = Entry::clone(&*await_live(desk, stream).await?);
+    super::changes::refuse_doubt(desk, stream)?;
     let (removed, kept): (Vec<_>, Vec<_>) = entry
         .wanted()
         .into_iter()

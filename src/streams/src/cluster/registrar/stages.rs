@@ -172,6 +172,7 @@ fn follow_stream(cluster: &Cluster, old: &Entry, new: &mut Entry) {
             new.holders = wanted;
             new.dropped.append(&mut new.leaving);
             new.is_moving = false;
+            new.is_importing = false;
             new.rescuer = None;
         }
     }

@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::server::{MILLISECOND, SECOND, Settings};
 
 /// All faults that can be planted in a group.
-pub const GROUP_MUTANTS: [Mutant; 22] = [
+pub const GROUP_MUTANTS: [Mutant; 23] = [
     Mutant::ReleaseAfterLocalSync,
     Mutant::ReadWithoutRound,
     Mutant::ReadJoinsRound,
@@ -38,6 +38,7 @@ pub const GROUP_MUTANTS: [Mutant; 22] = [
     Mutant::LogBeforeJournal,
     Mutant::OlderCheckpointBelieved,
     Mutant::DamageTakenAsTorn,
+    Mutant::SharedLossIgnored,
     Mutant::LocalLossReplicated,
     Mutant::SnapshotBeforeRecords,
     Mutant::CatchUpMissesErasure,

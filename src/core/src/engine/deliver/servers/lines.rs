@@ -93,21 +93,22 @@ impl Fanout<'_> {
         message: &Envelope<'_>,
         origin: Option<&[u8]>,
     ) {
-        self.send_inlined(receivers, message, origin);
+        self.send_inlined::<false>(receivers, message, origin);
     }
 
     /// Works like [`send`](Self::send) for the usual case, in which the compiler removes the loops.
     #[inline(never)]
     pub(super) fn send_to_one(&mut self, receiver: Receiver, message: &Envelope<'_>) {
-        self.send_inlined(&[receiver], message, None);
+        self.send_inlined::<false>(&[receiver], message, None);
     }
 
-    /// Implements [`send`](Self::send).
+    /// Implements [`send`](Self::send). `IS_COUNTED` says that the slow subjects have seen the
+    /// message.
     ///
     /// # Cost
     /// Each copy is charged.
     #[inline(always)]
-    fn send_inlined(
+    fn send_inlined<const IS_COUNTED: bool>(
         &mut self,
         receivers: &[Receiver],
         message: &Envelope<'_>,
@@ -127,9 +128,12 @@ impl Fanout<'_> {
             is_counted: !wires.is_uncounted(wire, message.account),
             body_bytes_max: (wire.side != Side::Route).then_some(wire.body_bytes_max),
         };
-        if !wire.is_plain {
+        if !wire.is_plain && !IS_COUNTED {
             return match wire.dialect {
                 Dialect::One => self.send_to_each(receivers, message, form),
+                Dialect::Two if wire.side == Side::Route => {
+                    self.send_with_slow_subjects(receivers, message, origin)
+                }
                 Dialect::Two => self.send_with_replies(receivers, message, form),
             };
         }
@@ -160,6 +164,34 @@ impl Fanout<'_> {
                 .unwrap_or(message.subject),
         );
         self.finish_line(key, receivers, message, form);
+    }
+
+    /// Sends a message on a route that has slow subjects. The route lags for their publishers.
+    #[cold]
+    fn send_with_slow_subjects(
+        &mut self,
+        receivers: &[Receiver],
+        message: &Envelope<'_>,
+        origin: Option<&[u8]>,
+    ) {
+        self.send_inlined::<true>(receivers, message, origin);
+        if let Some(wire) = self
+            .connections
+            .wires_mut()
+            .get_mut(receivers[0].target.conn)
+        {
+            let subject = message.subject;
+            self.meter
+                .charge(wire.slow_subjects.count() * subject.len());
+            if wire.slow_subjects.add(
+                message.origin,
+                message.account,
+                subject,
+                subject.len() + message.body_len,
+            ) {
+                self.note_lag(receivers[0].conn);
+            }
+        }
     }
 
     /// Sends a message on a leaf connection that has reply permits or wrapped reply subjects.

@@ -171,3 +171,64 @@ fn only_a_nats_server_gets_pings_between_small_writes() {
         assert_eq!(server.0.received(hub).matches("PING").count(), pings);
     }
 }
+
+/// Returns a member with a small `max_pending`, and its route to another gnatsd that has sent
+/// `text`.
+fn member(text: &str) -> (Server, Conn) {
+    let mut config = clusters::in_cluster(config());
+    config.limits.pending_bytes_max = 200_000;
+    let mut server = Server::with(config, []);
+    let route = clusters::route(&mut server, r#""via":true,"imports":true"#, text);
+    (server, route)
+}
+
+#[test]
+fn route_learns_the_subject_of_a_slow_leaf_until_that_has_room_or_is_stuck() {
+    for (subscription, is_stuck) in [("LS+ a.*\r\n", false), ("LS+ a.* q 1\r\n", true)] {
+        let (mut server, route) = member("");
+        let leaf = server.leaf("a", "", subscription);
+        server.0.set_room(leaf, 0);
+        server.send(route, &burst("$G a.1 | q").replace("LMSG", "RMSG"));
+        for _ in 0..3 {
+            assert!(server.0.received(route).contains("+OK $G a.* 1\r\n"));
+            server.pass_seconds(1, leaf, "+OK\r\n");
+        }
+        if is_stuck {
+            server.pass_seconds(3, leaf, "");
+        } else {
+            server.0.set_room(leaf, usize::MAX);
+            server.pass_seconds(1, leaf, "+OK\r\n");
+        }
+        assert!(server.0.received(route).contains("+OK $G a.* 0\r\n"));
+    }
+}
+
+#[test]
+fn slow_subject_holds_only_its_publishers_until_it_ends() {
+    let notice = "+OK $G a.* 1\r\n";
+    for (end, seconds) in [("+OK $G a.* 0\r\n", 0), ("", 3), ("malformed\r\n", 0)] {
+        let (mut server, route) = member(&format!("RS+ $G >\r\n{notice}"));
+        let [held, other] = ["a.1", "b"].map(|subject| {
+            let client = server.client(0, "");
+            for _ in 0..8 {
+                server.send(
+                    client,
+                    &format!("PUB {subject} 20000\r\n{}\r\n", "x".repeat(20_000)),
+                );
+            }
+            server.send(client, "PING\r\n");
+            client
+        });
+        let leaf = server.leaf("a", "", "");
+        server.send(leaf, &burst("a.2"));
+        assert!(server.read_from(leaf) < 10);
+        server.pass_seconds(4, route, notice);
+        assert_eq!(
+            [held, other].map(|it| server.0.received(it).contains("PONG")),
+            [false, true]
+        );
+        server.send(route, end);
+        (0..seconds).for_each(|_| server.pass_second());
+        assert!(server.0.received(held).contains("PONG"), "{end}");
+    }
+}

@@ -80,7 +80,7 @@ fn fence(c: &mut Cluster, number: u64) {
         0,
         RouteCommand::Fence {
             number,
-            drops_late_messages: true,
+            marks_late_messages: true,
         },
     );
     c.run();
@@ -88,7 +88,7 @@ fn fence(c: &mut Cluster, number: u64) {
 
 fn fenced(c: &mut Cluster) -> Option<u64> {
     events(c, 0).iter().rev().find_map(|event| match event {
-        RouteEvent::Fenced(number) => Some(*number),
+        RouteEvent::Fenced { number, .. } => Some(*number),
         _ => None,
     })
 }
@@ -264,7 +264,7 @@ fn nats_server_with_jetstream_is_refused_beside_streams() {
 }
 
 #[test]
-fn late_route_reaches_no_link_until_its_pong() {
+fn messages_of_a_late_route_are_marked_for_links_until_its_pong() {
     let mut c = start(&[("a", "")]);
     fence(&mut c, 1);
     assert_eq!(fenced(&mut c), Some(1));
@@ -294,8 +294,10 @@ fn late_route_reaches_no_link_until_its_pong() {
     assert!(!c.cluster_shard(0).received(third).contains("MSG"));
     let message = "MSG a 1 re 1\r\nx\r\n";
     assert_eq!(c.received(client), message.repeat(3));
-    assert_eq!(c.received((0, (0, link))), message);
-    assert_eq!(c.servers[0].test_shard(0).engine.dropped_by_links(), 2);
+    assert_eq!(
+        c.received((0, (0, link))),
+        message.replace("1 re", "1! re").repeat(2) + message
+    );
 }
 
 #[test]

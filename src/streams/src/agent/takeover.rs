@@ -1,0 +1,237 @@
+//! The takeover of the volumes of a cluster of nats-servers. It precedes the founding, so it has
+//! all members and no clients.
+//!
+//! Each member describes its volume to the others, and imports the streams whose best copy it has.
+//! Only then does it agree to the founding, and offers them to the catalogue.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::api::SECOND;
+use crate::cluster::{Cluster, Founding, Inventory, Message};
+use crate::files::{self, Trust};
+use crate::go_format::{self, GoStore, ImportProgress, Volume};
+use crate::interface::{Disk, Member, Nanos};
+use crate::runtime::{Job, Panic};
+use crate::tasks::headroom_bytes;
+
+/// Time before a failed job is repeated, and before the own volume is sent again.
+const RETRY_DELAY: Nanos = 2 * SECOND;
+
+/// A member with the id of its process. Its volume can change between two processes.
+type Process = (Member, u64);
+
+/// What a job has done.
+enum Done {
+    Read(Volume),
+    Imported(Vec<Process>, Inventory),
+}
+
+/// The part of this member in a takeover.
+pub(super) struct Takeover {
+    cluster: Rc<Cluster>,
+    store: GoStore,
+    own: Option<Arc<Volume>>,
+    /// The volumes that have arrived, each with the id of its sender's process.
+    volumes: BTreeMap<Member, (u64, Arc<Volume>)>,
+    /// The processes whose volumes the finished imports follow from.
+    compared: Vec<Process>,
+    job: Option<Job<io::Result<Done>>>,
+    progress: Arc<ImportProgress>,
+    /// The error of the last job.
+    error: Option<String>,
+    retry_at: Nanos,
+    send_at: Nanos,
+}
+
+impl Takeover {
+    pub(super) fn new(cluster: Rc<Cluster>, store: GoStore) -> Self {
+        Self {
+            cluster,
+            store,
+            own: None,
+            volumes: BTreeMap::new(),
+            compared: Vec::new(),
+            job: None,
+            progress: Arc::default(),
+            error: None,
+            retry_at: 0,
+            send_at: 0,
+        }
+    }
+
+    fn processes(&self) -> Vec<Process> {
+        let roster = self.cluster.roster();
+        let run = |member: &Member| roster.pulse(member).map_or(0, |it| it.profile.run);
+        roster
+            .connected()
+            .iter()
+            .map(|it| (it.clone(), run(it)))
+            .collect()
+    }
+
+    fn volume(&self, (member, run): &Process) -> Option<Arc<Volume>> {
+        self.volumes
+            .get(member)
+            .filter(|it| it.0 == *run)
+            .map(|it| it.1.clone())
+    }
+
+    /// Returns the members whose volumes this one waits for.
+    pub(super) fn awaited(&self) -> Vec<Member> {
+        if self.store.streams.is_empty() {
+            return Vec::new();
+        }
+        self.processes()
+            .into_iter()
+            .filter(|it| self.volume(it).is_none())
+            .map(|it| it.0)
+            .collect()
+    }
+
+    pub(super) fn note_volume(&mut self, member: Member, run: u64, volume: Arc<Volume>) {
+        if !self.store.streams.is_empty() {
+            self.volumes.insert(member, (run, volume));
+        }
+    }
+
+    pub(super) fn is_working(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Returns whether this member may agree to a founding with the connected members.
+    pub(super) fn may_found(&self) -> bool {
+        self.may_join() && (self.store.streams.is_empty() || self.compared == self.processes())
+    }
+
+    /// Returns whether a catalogue that exists has got all that it needs from this volume.
+    pub(super) fn may_join(&self) -> bool {
+        self.store.uncompared.is_none() && !self.is_working()
+    }
+
+    fn is_founded(&self) -> bool {
+        self.cluster.roster().pulses().any(|it| it.cluster != 0)
+    }
+
+    /// Returns what the takeover does or waits for, unless it is over.
+    pub(super) fn status(&self) -> Option<String> {
+        let foreign = self
+            .cluster
+            .roster()
+            .view()
+            .map(|it| it.foreign.join(", "))
+            .unwrap_or_default();
+        Some(match (&self.error, Founding::proposal(&self.cluster)) {
+            _ if self.may_found() => return None,
+            _ if !foreign.is_empty() => format!(
+                "nats-server still runs on {foreign}, and a rolling replacement cannot work"
+            ),
+            _ if self.is_founded() => format!(
+                "the cluster was founded without {:?}. To join it, move the streams of \
+                 nats-server out of this store, and restart",
+                self.store.uncompared.as_ref()?
+            ),
+            (Some(error), _) if !self.progress.has_begun() || !self.is_working() => error.clone(),
+            _ if self.is_working() => format!("it {}", self.progress.text()),
+            (_, Err(missing)) => format!("it waits for {missing}"),
+            _ => format!(
+                "it waits for the volume of {}",
+                self.awaited().first().unwrap_or(self.cluster.own())
+            ),
+        })
+    }
+
+    /// Takes the next step in the process `run`. Returns the new content of the store after an
+    /// import.
+    pub(super) fn tick(&mut self, run: u64) -> Option<Inventory> {
+        let now = self.cluster.now();
+        let own = self.cluster.own().clone();
+        let asking = Vec::from_iter(
+            self.cluster
+                .roster()
+                .pulses()
+                .filter(|it| it.awaited_volumes.contains(&own))
+                .map(|it| it.profile.name.clone()),
+        );
+        let is_asked = !asking.is_empty();
+        if let Some(volume) = self.own.clone().filter(|_| is_asked && self.send_at <= now) {
+            self.send_at = now + RETRY_DELAY;
+            self.cluster.send(asking, &Message::Volume(run, volume));
+        }
+        if self.is_working() {
+            return self.poll();
+        } else if now < self.retry_at
+            || self.is_founded()
+            || Founding::proposal(&self.cluster).is_err()
+        {
+            return None;
+        }
+        if self.own.is_none() && is_asked {
+            let system = self.cluster.services().options().system_account.clone();
+            let streams = self.store.streams.clone();
+            self.spawn(move |disk, progress| {
+                Volume::read(disk, system, &streams, progress).map(Done::Read)
+            });
+        } else if !self.may_found() {
+            let processes = self.processes();
+            let volumes: Vec<_> = processes
+                .iter()
+                .map(|it| Some((it.0.clone(), self.volume(it)?)))
+                .collect::<Option<_>>()?;
+            let spare_bytes = headroom_bytes(self.cluster.services());
+            self.compared.clear();
+            self.spawn(move |disk, progress| {
+                let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1)));
+                go_format::take_over(disk, &own, &volumes, spare_bytes, progress)?;
+                let inventory =
+                    Inventory::take(disk, &own, files::find_streams(disk, Trust::AfterSync)?)?;
+                match &inventory.go_store.uncompared {
+                    Some(path) => Err(io::Error::other(format!(
+                        "{path:?} has changed. Stop nats-server, and restart"
+                    ))),
+                    None => Ok(Done::Imported(processes, inventory)),
+                }
+            });
+        }
+        None
+    }
+
+    fn spawn(
+        &mut self,
+        work: impl FnOnce(&dyn Disk, &ImportProgress) -> io::Result<Done> + Send + 'static,
+    ) {
+        self.progress = Arc::default();
+        let progress = self.progress.clone();
+        self.job = Some(
+            self.cluster
+                .runtime()
+                .spawn(move |disk| work(disk, &progress)),
+        );
+    }
+
+    fn poll(&mut self) -> Option<Inventory> {
+        let result = Panic::catch(|| self.job.as_ref()?.take())
+            .unwrap_or_else(|panic| Some(Err(io::Error::other(panic.to_string()))))?;
+        self.job = None;
+        let previous = self.error.take();
+        match result {
+            Ok(Done::Read(volume)) => self.own = Some(volume.into()),
+            Ok(Done::Imported(processes, inventory)) => {
+                log::info!("Import of this member's streams is complete");
+                self.compared = processes;
+                self.store.uncompared = None;
+                return Some(inventory);
+            }
+            Err(error) => {
+                self.retry_at = self.cluster.now() + RETRY_DELAY;
+                self.error = Some(error.to_string());
+                if self.error != previous {
+                    log::error!("Import waits, because {error}");
+                }
+            }
+        }
+        None
+    }
+}

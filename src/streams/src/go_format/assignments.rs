@@ -1,0 +1,159 @@
+//! The streams and consumers that a cluster of nats-servers had, as one of its servers knew them.
+//!
+//! The directories cannot tell that. A server that was down has kept deleted streams, and
+//! nats-server 2.12 gives each copy another creation time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufReader};
+
+use serde::{Deserialize, Serialize};
+
+use super::input::invalid;
+use super::raft::{DATA_BYTES_MAX, GoGroup, Place, expand};
+use super::s2::Decoder;
+use crate::api::Time;
+use crate::interface::{Disk, Nanos};
+
+/// Kinds of the operations in the log of the group `_meta_`.
+mod kind {
+    pub(super) const ADD_STREAM: u8 = 0;
+    pub(super) const ADD_CONSUMER: u8 = 1;
+    pub(super) const REMOVE_STREAM: u8 = 2;
+    pub(super) const REMOVE_CONSUMER: u8 = 3;
+    pub(super) const ADD_COMPRESSED_CONSUMER: u8 = 9;
+    pub(super) const UPDATE_STREAM: u8 = 11;
+}
+
+/// The state of the group `_meta_` on one server.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Assignments {
+    pub(super) place: Place,
+    /// Number of the servers with JetStream.
+    pub(super) servers: usize,
+    /// The streams by their [keys](super::GoStream::key).
+    pub(super) streams: BTreeMap<String, Assignment>,
+    /// The keys whose removal the server may not have carried out before it was killed.
+    pub(super) recently_removed: BTreeSet<String>,
+}
+
+/// One stream of the cluster.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Assignment {
+    /// Random text that tells the stream from an earlier one with its name.
+    pub(super) identity: String,
+    pub(super) created: Nanos,
+    pub(super) group: Group,
+    /// The creation time of each consumer.
+    pub(super) consumers: BTreeMap<String, Nanos>,
+}
+
+/// The Raft group of a stream.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Group {
+    pub(super) name: String,
+    peers: Option<BTreeSet<String>>,
+    /// `file` or `memory`.
+    pub(super) store: String,
+}
+
+/// The JSON of a stream, in which `S` is its configuration, or of a consumer.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Item<S> {
+    client: Client,
+    created: Time,
+    name: String,
+    stream: S,
+    group: Option<Group>,
+    sync: String,
+    #[serde(rename = "Consumers")]
+    consumers: Option<Vec<Named>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Client {
+    acc: String,
+    /// The account whose API the client has imported.
+    svc: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Named {
+    name: String,
+    created: Time,
+}
+
+impl Client {
+    fn key(&self, stream: &str) -> String {
+        format!("{}/{stream}", self.svc.as_ref().unwrap_or(&self.acc))
+    }
+}
+
+impl Assignments {
+    /// Reads the snapshot and the log. Returns `None` if the server has never been in a cluster.
+    pub(super) fn read(disk: &dyn Disk, system: &str) -> io::Result<Option<Self>> {
+        let group = GoGroup::new(disk, system, "_meta_")?;
+        let mut all = Self {
+            servers: group.size(),
+            ..Self::default()
+        };
+        let (place, data) = group.snapshot()?;
+        if !data.is_empty() {
+            let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
+            streams.into_iter().for_each(|it| all.put(it));
+        }
+        all.place = group.replay(place, |kind, data| all.apply(kind, data).map_err(invalid))?;
+        Ok((all.place.1 > 0).then_some(all))
+    }
+
+    fn put(&mut self, item: Item<Named>) {
+        let stream = self
+            .streams
+            .entry(item.client.key(&item.stream.name))
+            .or_default();
+        stream.identity = item.sync;
+        stream.created = item.created.0;
+        stream.group = item.group.unwrap_or_default();
+        stream.consumers.extend(
+            item.consumers
+                .into_iter()
+                .flatten()
+                .map(|it| (it.name, it.created.0)),
+        );
+    }
+
+    fn apply(&mut self, kind: u8, data: &[u8]) -> io::Result<()> {
+        let consumer: Item<String> = match kind {
+            kind::ADD_STREAM | kind::UPDATE_STREAM | kind::REMOVE_STREAM => {
+                let item: Item<Named> = serde_json::from_slice(data)?;
+                let key = item.client.key(&item.stream.name);
+                if kind == kind::REMOVE_STREAM {
+                    self.streams.remove(&key);
+                    self.recently_removed.insert(key);
+                } else if kind == kind::ADD_STREAM || self.streams.contains_key(&key) {
+                    self.put(item);
+                }
+                return Ok(());
+            }
+            kind::ADD_CONSUMER | kind::REMOVE_CONSUMER => serde_json::from_slice(data)?,
+            kind::ADD_COMPRESSED_CONSUMER => {
+                match serde_json::from_reader(BufReader::new(Decoder::new(data, DATA_BYTES_MAX))) {
+                    Ok(item) => item,
+                    // Older servers write one block without a frame.
+                    Err(_) => serde_json::from_slice(&expand(data)?)?,
+                }
+            }
+            _ => return Err(invalid("unknown operation")),
+        };
+        if let Some(stream) = self.streams.get_mut(&consumer.client.key(&consumer.stream)) {
+            match kind {
+                kind::REMOVE_CONSUMER => stream.consumers.remove(&consumer.name),
+                _ => stream.consumers.insert(consumer.name, consumer.created.0),
+            };
+        }
+        Ok(())
+    }
+}

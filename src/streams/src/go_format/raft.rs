@@ -1,0 +1,124 @@
+//! The files of one Raft group of nats-server: a snapshot, and a log of *operations*.
+
+use std::io::{self, Read};
+
+use highway::HighwayHash;
+
+use super::block::Block;
+use super::content::NUMBER_MAX;
+use super::input::{Input, ensure, hasher, invalid, open};
+use super::s2;
+use super::tree::{list, walk_directory};
+use crate::api::is_valid_name;
+use crate::interface::Disk;
+
+/// Most bytes of a snapshot or an operation, also after its decompression.
+pub(super) const DATA_BYTES_MAX: u64 = 256 << 20;
+
+/// The term and the index of an entry.
+pub(super) type Place = (u64, u64);
+
+/// The directory of a group.
+pub(super) struct GoGroup<'a> {
+    disk: &'a dyn Disk,
+    name: &'a str,
+    path: String,
+}
+
+/// Takes bytes that follow their little-endian length of `N` bytes.
+pub(super) fn take_sized<'a, const N: usize>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
+    let length = input
+        .array::<N>()?
+        .iter()
+        .rfold(0, |sum, byte| sum << 8 | usize::from(*byte));
+    input
+        .split_off(..length)
+        .ok_or_else(|| invalid("an entry is cut off"))
+}
+
+/// Decompresses one block of S2.
+pub(super) fn expand(data: &[u8]) -> io::Result<Vec<u8>> {
+    let mut plain = Vec::new();
+    s2::expand_up_to(DATA_BYTES_MAX, data, &mut plain)
+        .ok_or_else(|| invalid("an entry is damaged"))?;
+    Ok(plain)
+}
+
+impl<'a> GoGroup<'a> {
+    /// Returns a group of the server with this system account.
+    pub(super) fn new(disk: &'a dyn Disk, system: &str, name: &'a str) -> io::Result<Self> {
+        ensure(is_valid_name(name), "a group has an invalid name")?;
+        Ok(Self {
+            disk,
+            name,
+            path: format!("jetstream/{system}/_js_/{name}"),
+        })
+    }
+
+    /// Returns the number of servers in the group, or 0 if that is unknown.
+    pub(super) fn size(&self) -> usize {
+        let size = open(self.disk, &format!("{}/peers.idx", self.path)).array();
+        size.map_or(0, u32::from_le_bytes) as usize
+    }
+
+    /// Returns the place and the data of the newest snapshot. Without one, both are empty.
+    pub(super) fn snapshot(&self) -> io::Result<(Place, Vec<u8>)> {
+        let place_of = |name: &String| -> Option<Place> {
+            let (term, index) = name.strip_prefix("snap.")?.split_once('.')?;
+            term.parse().ok().zip(index.parse().ok())
+        };
+        let folder = format!("{}/snapshots", self.path);
+        let Some((term, index)) = list(self.disk, &folder)?.iter().filter_map(place_of).max()
+        else {
+            return Ok(Default::default());
+        };
+        let mut file = Vec::new();
+        open(self.disk, &format!("{folder}/snap.{term}.{index}"))
+            .take(DATA_BYTES_MAX)
+            .read_to_end(&mut file)?;
+        let (mut rest, _) = file
+            .split_last_chunk()
+            .filter(|(rest, hash)| hasher(self.name).hash64(rest).to_le_bytes() == **hash)
+            .ok_or_else(|| invalid("a snapshot is damaged"))?;
+        // The place and the peers come before the data.
+        rest.pass(16)?;
+        take_sized::<4>(&mut rest)?;
+        Ok(((term, index), rest.to_vec()))
+    }
+
+    /// Visits the kind and the data of each operation after a `place`. Returns the place of the
+    /// last entry, which need not be committed.
+    pub(super) fn replay(
+        &self,
+        mut place: Place,
+        mut visit: impl FnMut(u8, &[u8]) -> io::Result<()>,
+    ) -> io::Result<Place> {
+        walk_directory(self.disk, &self.path, &mut |path, file, length| {
+            let Some(number) = super::survey::number_of(path, ".blk") else {
+                return Ok(());
+            };
+            Block::read(self.name, number, file, length)?
+                .scan(true, |record, _| {
+                    if record.sequence <= place.1 || record.sequence > NUMBER_MAX {
+                        return Ok(());
+                    }
+                    ensure(record.sequence == place.1 + 1, "a log lacks entries")?;
+                    // The head has the leader, the term, the committed index, and the previous
+                    // place.
+                    let mut rest = record.payload;
+                    rest.pass(8)?;
+                    place = (u64::from_le_bytes(rest.array()?), record.sequence);
+                    rest.pass(24)?;
+                    for _ in 0..u16::from_le_bytes(rest.array()?) {
+                        // The other types concern only Raft.
+                        if let [0, kind, data @ ..] = take_sized::<4>(&mut rest)? {
+                            visit(*kind, data)?;
+                        }
+                    }
+                    Ok(())
+                })
+                .map(drop)
+        })?;
+        Ok(place)
+    }
+}

@@ -1,0 +1,235 @@
+//! The files of one member in the takeover of a cluster of nats-servers.
+//!
+//! The member first syncs its [`Takings`], then imports them, and at last writes a receipt for each
+//! stream on its volume. The id of an import follows from its content, so an attempt after a crash
+//! keeps the finished ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::build::build;
+use super::choice::{Choice, Volumes};
+use super::content::Content;
+use super::go_stream::{GoStream, STREAM_BYTES, Status};
+use super::import::unreadable;
+use super::progress::ImportProgress;
+use super::tail::Tail;
+use super::volume::Volume;
+use crate::files::{self, Directory, Trust};
+use crate::interface::{Disk, Member};
+
+/// Name of the file with the [`Takings`].
+const FILE: &str = "takeover";
+
+/// What this member takes from its volume.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Takings {
+    /// The keys of all streams on the volume, except those that a single server has imported.
+    keys: BTreeSet<String>,
+    /// The streams that this member imports, by their ids.
+    pub(crate) imports: BTreeMap<u64, Import>,
+}
+
+/// What the catalogue must know about an imported stream.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Import {
+    pub(crate) holders: Vec<Member>,
+    pub(crate) doubt: Option<String>,
+}
+
+/// The streams of nats-server in the store of a member.
+#[derive(Clone, Default)]
+pub(crate) struct GoStore {
+    pub(crate) streams: Vec<GoStream>,
+    /// The path of one that has not been compared with the other volumes as it is now.
+    pub(crate) uncompared: Option<String>,
+}
+
+impl Takings {
+    pub(crate) fn read(disk: &dyn Disk) -> io::Result<Self> {
+        Ok(files::rescue::read(disk, FILE)?.unwrap_or_default())
+    }
+
+    /// Lists the streams that belong to the takeover.
+    pub(crate) fn find(&self, disk: &dyn Disk) -> io::Result<GoStore> {
+        let mut store = GoStore::default();
+        for stream in GoStream::find(disk).map_err(unreadable)? {
+            let is_new = stream.status(disk).map_err(unreadable)? != Status::Unchanged;
+            if (is_new || self.keys.contains(&stream.key()))
+                && !stream.is_remnant(disk).map_err(unreadable)?
+            {
+                store.uncompared = store.uncompared.or(is_new.then(|| stream.path()));
+                store.streams.push(stream);
+            }
+        }
+        Ok(store)
+    }
+}
+
+fn directory_of(choice: &Choice) -> Directory {
+    let digest = Sha256::digest(serde_json::to_vec(choice).expect("all keys are strings"));
+    let id = u64::from_le_bytes(digest.as_chunks().0[0]).max(1);
+    Directory::new(
+        &choice.definition.account,
+        &choice.definition.config.name,
+        id,
+    )
+}
+
+/// Compares the `volumes`, and imports the streams whose best copy is on that of the member `own`.
+/// The disk must keep `spare_bytes` free.
+///
+/// # Errors
+/// The call can be repeated. The message names the remedy.
+pub(crate) fn take_over(
+    disk: &dyn Disk,
+    own: &Member,
+    volumes: &[(Member, &Volume)],
+    spare_bytes: u64,
+    progress: &ImportProgress,
+) -> io::Result<()> {
+    let volume = volumes
+        .iter()
+        .find(|it| it.0 == *own)
+        .expect("the own volume")
+        .1;
+    let volumes = Volumes::new(volumes).map_err(io::Error::other)?;
+    let choices = volumes.choose_all();
+    let mut wanted = Vec::from_iter(
+        choices
+            .iter()
+            .filter(|it| it.holders.first() == Some(own))
+            .map(|it| (directory_of(it), it)),
+    );
+    let takings = Takings {
+        keys: volume.copies.keys().cloned().collect(),
+        imports: wanted
+            .iter()
+            .map(|(directory, it)| {
+                (
+                    directory.id(),
+                    Import {
+                        holders: it.holders.clone(),
+                        doubt: it.doubt.clone(),
+                    },
+                )
+            })
+            .collect(),
+    };
+    let finished = keep_finished(disk, &takings, &choices)?;
+    wanted.retain(|it| !finished.contains(&it.0.id()));
+
+    let imports = wanted.iter().filter_map(|it| Some(it.1.copy?.stored_bytes));
+    let replicas = choices
+        .iter()
+        .filter(|it| it.doubt.is_none() && it.holders.iter().skip(1).any(|it| it == own));
+    let replicas = replicas.filter_map(|it| it.copy.map(|it| it.plain_bytes.max(it.stored_bytes)));
+    let needed = imports.chain(replicas).fold(spare_bytes, |sum, bytes| {
+        sum.saturating_add(bytes).saturating_add(STREAM_BYTES)
+    });
+    if let missing @ 1.. = needed.saturating_sub(disk.free_bytes()?) {
+        return Err(io::Error::other(format!(
+            "the disk lacks {} MiB for the copies of the streams. Add space",
+            missing.div_ceil(1 << 20)
+        )));
+    }
+
+    files::rescue::write(disk, FILE, Some(&takings))?;
+    for (at, (directory, choice)) in wanted.iter().enumerate() {
+        let path = GoStream::of_key(choice.key).path();
+        let size = choice.copy.map_or(0, |it| it.plain_bytes >> 20);
+        progress.begin(format!(
+            "copies {path:?} with {size} MiB ({} of {})",
+            at + 1,
+            wanted.len()
+        ));
+        let content = import(disk, directory, choice, volume, progress)
+            .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;
+        for warning in content
+            .warnings
+            .iter()
+            .chain(&choice.warnings)
+            .chain(&choice.doubt)
+        {
+            log::warn!("Import of {path:?}: {warning}");
+        }
+    }
+    for key in volumes.assigned("memory") {
+        log::warn!("Import leaves out the stream {key:?}, which was in memory");
+    }
+    volume.copies.iter().try_for_each(|(key, copy)| {
+        let file = GoStream::of_key(key).receipt_file();
+        match copy {
+            Ok(copy) => file.write(disk, &copy.receipt),
+            Err(_) => file.write_final(disk),
+        }
+    })
+}
+
+/// Returns the ids of the imports that an earlier attempt has finished. Sets those aside whose
+/// volumes have changed since.
+fn keep_finished(
+    disk: &dyn Disk,
+    takings: &Takings,
+    choices: &[Choice],
+) -> io::Result<BTreeSet<u64>> {
+    let earlier = Takings::read(disk)?;
+    let names =
+        BTreeSet::from_iter(choices.iter().map(|it| {
+            Directory::new(&it.definition.account, &it.definition.config.name, 0).names()
+        }));
+    let mut finished = BTreeSet::new();
+    for directory in files::find_streams(disk, Trust::AfterSync)? {
+        if takings.imports.contains_key(&directory.id()) {
+            finished.insert(directory.id());
+        } else if earlier.imports.contains_key(&directory.id()) {
+            let path = files::set_directory_aside(disk, &directory)?;
+            log::warn!("Import sets an outdated copy aside as {path:?}");
+        } else if names.contains(&directory.names()) {
+            return Err(io::Error::other(format!(
+                "nats-server has a stream with the name of {:?}. Move one of them out of the store, and restart",
+                directory.path()
+            )));
+        }
+    }
+    Ok(finished)
+}
+
+fn import(
+    disk: &dyn Disk,
+    directory: &Directory,
+    choice: &Choice,
+    volume: &Volume,
+    progress: &ImportProgress,
+) -> io::Result<Content> {
+    build(disk, directory, &choice.definition, |sink| {
+        let Some(copy) = choice.copy else {
+            return Ok(Content::default());
+        };
+        let (mut content, receipt) =
+            GoStream::of_key(choice.key)
+                .open(disk)?
+                .read(&mut |record| {
+                    progress.add(&record);
+                    sink(record)
+                })?;
+        if receipt.stamp != copy.receipt.stamp {
+            return Err(io::Error::other(
+                "its files have changed. Stop nats-server, and restart",
+            ));
+        }
+        if let Some(group) = volume.group(disk, choice.key).filter(|_| choice.takes_tail) {
+            let tail = Tail::read(&group, &copy.definition.config, &content, sink)?;
+            content.warnings.push(format!(
+                "the messages {} to {} come from the Raft log",
+                copy.last + 1,
+                tail.last
+            ));
+        }
+        content.consumers = choice.consumers.clone();
+        Ok(content)
+    })
+}

@@ -1,0 +1,142 @@
+//! A *volume*: what one server of a cluster of nats-servers has left. The members exchange these
+//! descriptions, whose size does not follow the messages.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+use serde::{Deserialize, Serialize};
+
+use super::assignments::{Assignment, Assignments};
+use super::content::SavedConsumer;
+use super::go_stream::GoStream;
+use super::progress::ImportProgress;
+use super::raft::GoGroup;
+use super::receipt::Receipt;
+use super::tail::Tail;
+use crate::files::{SizeEstimate, StreamDefinition};
+use crate::interface::{Disk, Nanos};
+
+/// The description of a volume.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Volume {
+    /// Name of the system account, whose directory has the Raft groups.
+    pub(super) system: String,
+    /// `None` if they are missing or damaged.
+    pub(super) assignments: Option<Assignments>,
+    /// The streams by their [keys](GoStream::key). An error says why one cannot be imported.
+    pub(super) copies: BTreeMap<String, Result<GoCopy, String>>,
+}
+
+/// A stream on one volume.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct GoCopy {
+    pub(super) definition: StreamDefinition,
+    pub(super) last: u64,
+    pub(super) last_time: Nanos,
+    pub(super) messages: u64,
+    /// The first message that is damaged or missing.
+    pub(super) first_lost: Option<u64>,
+    /// Whether the index has all records, as after an orderly stop.
+    pub(super) is_clean: bool,
+    /// Bytes of the records without compression, as a catch-up stores them.
+    pub(super) plain_bytes: u64,
+    /// Bytes that an import writes.
+    pub(super) stored_bytes: u64,
+    pub(super) tail: Tail,
+    pub(super) consumers: BTreeMap<String, SavedConsumer>,
+    pub(super) receipt: Receipt,
+}
+
+/// Logs damage, which no further attempt mends, and makes it the inner error.
+fn tolerate<T>(what: &str, result: io::Result<T>) -> io::Result<Result<T, String>> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            log::warn!("Import cannot use {what}: {error}");
+            Ok(Err(error.to_string()))
+        }
+        Err(error) => Err(io::Error::other(format!("it cannot read {what}: {error}"))),
+    }
+}
+
+impl Volume {
+    /// Reads all messages of the `streams`.
+    pub(crate) fn read(
+        disk: &dyn Disk,
+        system: String,
+        streams: &[GoStream],
+        progress: &ImportProgress,
+    ) -> io::Result<Self> {
+        let assignments = tolerate(
+            "the list of streams of nats-server",
+            Assignments::read(disk, &system),
+        )?;
+        let mut volume = Self {
+            system,
+            assignments: assignments.ok().flatten(),
+            copies: BTreeMap::new(),
+        };
+        for (at, stream) in streams.iter().enumerate() {
+            progress.begin(format!(
+                "reads {:?} ({} of {})",
+                stream.path(),
+                at + 1,
+                streams.len()
+            ));
+            let copy = tolerate(
+                &format!("{:?}", stream.path()),
+                volume.describe(disk, stream, progress),
+            )?;
+            volume.copies.insert(stream.key(), copy);
+        }
+        Ok(volume)
+    }
+
+    /// Returns what the server of this volume knew about a stream.
+    pub(super) fn assignment(&self, key: &str) -> Option<&Assignment> {
+        self.assignments.as_ref()?.streams.get(key)
+    }
+
+    /// Returns the Raft group of a stream.
+    pub(super) fn group<'a>(&'a self, disk: &'a dyn Disk, key: &str) -> Option<GoGroup<'a>> {
+        GoGroup::new(disk, &self.system, &self.assignment(key)?.group.name).ok()
+    }
+
+    fn describe(
+        &self,
+        disk: &dyn Disk,
+        stream: &GoStream,
+        progress: &ImportProgress,
+    ) -> io::Result<GoCopy> {
+        let reader = stream.open(disk)?;
+        let config = &reader.definition().config;
+        let mut estimate = SizeEstimate::new(config.compression);
+        let mut plain_bytes = 0;
+        let (content, receipt) = reader.read(&mut |record| {
+            plain_bytes += record.length() as u64;
+            progress.add(&record);
+            estimate.add_message(record)
+        })?;
+        // A mirror fetches its tail again.
+        let group = self
+            .group(disk, &stream.key())
+            .filter(|_| config.mirror.is_none());
+        let tail = group
+            .map(|it| Tail::read(&it, config, &content, &mut |_| Ok(())))
+            .transpose();
+        let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?;
+        Ok(GoCopy {
+            definition: reader.definition().clone(),
+            last: content.last_sequence,
+            last_time: content.last_time,
+            messages: content.copied.count(),
+            first_lost: content.lost.iter().next().map(|it| it.start),
+            is_clean: reader.is_clean(),
+            plain_bytes,
+            stored_bytes: estimate.total()?,
+            tail: tail.ok().flatten().unwrap_or_default(),
+            consumers: content.consumers,
+            receipt,
+        })
+    }
+}

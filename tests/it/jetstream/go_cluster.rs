@@ -1,0 +1,250 @@
+//! Taking over the volumes that clusters of real nats-servers have written.
+//!
+//! `scripts/record_go_cluster.py` has made the archives in `go-clusters`, and tells their history.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use gnatsd_support::{Members, TIMEOUT, wait_until};
+
+use super::*;
+
+/// The streams that nats-server has deleted while `n0` was down.
+pub(crate) const DELETED: [&str; 2] = ["DELETED", "DELETED_SINGLE"];
+
+fn tar(version: &str, action: &str) -> Command {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join(format!("tests/it/jetstream/go-clusters/{version}.tar.gz"));
+    let mut tar = Command::new("tar");
+    tar.arg(action).arg("-zf").arg(archive);
+    tar
+}
+
+/// Returns three members on the volumes of a version, and the last answers of nats-server by
+/// stream.
+pub(crate) fn volumes_of(version: &str) -> (Members, Value) {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    for at in 0..3 {
+        let status = tar(version, "-x")
+            .args(["--strip-components=1", "-C"])
+            .arg(members.store(at))
+            .arg(format!("n{at}"))
+            .status();
+        assert!(status.unwrap().success());
+    }
+    let expected = tar(version, "-xO").arg("expected.json").output().unwrap();
+    (members, serde_json::from_slice(&expected.stdout).unwrap())
+}
+
+fn go_stream(members: &Members, at: usize, name: &str) -> PathBuf {
+    members.store(at).join("jetstream/$G/streams").join(name)
+}
+
+/// Returns the files of nats-server below a path with their contents.
+fn go_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut files = match path.read_dir() {
+        _ if path.ends_with("streams-gnatsd") => Vec::new(),
+        Ok(entries) => entries
+            .flat_map(|it| go_files(&it.unwrap().path()))
+            .collect(),
+        Err(_) => vec![(path.to_owned(), fs::read(path).unwrap())],
+    };
+    files.sort();
+    files
+}
+
+/// Compares each message and each consumer of a stream with what nats-server has told.
+fn expect_stream(server: &Server, name: &str, expected: &Value) {
+    let expected = &expected[name];
+    let info = server.wait_stream(name, |_| true);
+    for field in [
+        "/created",
+        "/config/num_replicas",
+        "/config/description",
+        "/state/messages",
+        "/state/last_seq",
+    ] {
+        assert_eq!(
+            info.pointer(field),
+            expected["info"].pointer(field),
+            "{name} {field}"
+        );
+    }
+    let client = &mut login(server, "");
+    for (sequence, message) in (1..).zip(expected["messages"].as_array().unwrap()) {
+        let found = request(
+            client,
+            &format!("$JS.API.STREAM.MSG.GET.{name}"),
+            &json!({"seq": sequence}).to_string(),
+        );
+        assert_eq!(found["message"], *message, "{name} {sequence}");
+    }
+    let consumers = expected["consumers"].as_array().unwrap();
+    assert_eq!(info["state"]["consumer_count"], consumers.len(), "{name}");
+    for consumer in consumers {
+        let subject = format!(
+            "$JS.API.CONSUMER.INFO.{name}.{}",
+            consumer["name"].as_str().unwrap()
+        );
+        let found = request(client, &subject, "");
+        for field in [
+            "/delivered/stream_seq",
+            "/delivered/consumer_seq",
+            "/ack_floor/stream_seq",
+            "/num_ack_pending",
+            "/num_pending",
+        ] {
+            assert_eq!(
+                found.pointer(field),
+                consumer.pointer(field),
+                "{subject} {field}"
+            );
+        }
+    }
+}
+
+#[track_caller]
+fn expect_doubt(server: &Server, name: &str, reason: &str) {
+    for (call, body) in [("INFO", json!({})), ("CREATE", json!({"name": name}))] {
+        let answer = request(
+            &mut login(server, ""),
+            &format!("$JS.API.STREAM.{call}.{name}"),
+            &body.to_string(),
+        );
+        let text = answer["error"]["description"].as_str().unwrap_or_default();
+        assert!(text.contains(reason) && text.contains("ACCEPT"), "{answer}");
+    }
+}
+
+fn take_over(version: &str) {
+    let (members, expected) = volumes_of(version);
+    let before = [0, 1, 2].map(|at| go_files(members.store(at)));
+    let all = members.start();
+    for name in expected.as_object().unwrap().keys() {
+        expect_stream(&all[0], name, &expected);
+    }
+    // This member had missed the end of these streams.
+    for name in ["BEHIND", "PURGED", "RENEWED", "JOBS"] {
+        all[0].move_leader(name, 0);
+        expect_stream(&all[0], name, &expected);
+    }
+    DELETED
+        .iter()
+        .for_each(|name| expect_doubt(&all[1], name, "had deleted it"));
+    let client = &mut login(&all[1], "");
+    for call in ["ACCEPT.DELETED", "DELETE.DELETED_SINGLE", "DELETE.PURGED"] {
+        assert_eq!(
+            request(client, &format!("$JS.API.STREAM.{call}"), "")["success"],
+            true
+        );
+    }
+    all[1].move_leader("DELETED", 1);
+    assert_eq!(request(client, "DELETED.0", "")["seq"], 11);
+
+    drop(all);
+    let all = members.start();
+    assert_eq!(
+        all[2].wait_stream("DELETED", |_| true)["state"]["messages"],
+        11
+    );
+    for name in ["DELETED_SINGLE", "PURGED"] {
+        let answer = request(
+            &mut login(&all[2], ""),
+            &format!("$JS.API.STREAM.INFO.{name}"),
+            "",
+        );
+        assert_eq!(answer["error"]["err_code"], 10059);
+    }
+    assert!(before == [0, 1, 2].map(|at| go_files(members.store(at))));
+}
+
+#[test]
+fn differing_volumes_of_2_12_give_the_last_state() {
+    take_over("2.12.4");
+}
+
+#[test]
+fn differing_volumes_of_2_15_give_the_last_state() {
+    take_over("2.15.3");
+}
+
+#[test]
+fn import_goes_on_after_kills_and_notices_a_return_to_nats_server() {
+    let (members, expected) = volumes_of("2.15.3");
+    for line in [
+        "Import reads",
+        "Import copies",
+        "streams is complete",
+        "founds the cluster",
+    ] {
+        let all = [0, 1, 2].map(|at| members.member(at).start());
+        all[0].wait_log(line, TIMEOUT);
+    }
+    let mut all = members.start();
+    for name in expected.as_object().unwrap().keys() {
+        expect_stream(&all[0], name, &expected);
+    }
+    all.pop();
+    fs::remove_dir_all(go_stream(&members, 2, "JOBS/obs/worker")).unwrap();
+    let changed = members.member(2).start();
+    wait_until(TIMEOUT, "the refusal", || {
+        changed
+            .http("/healthz")
+            .text()
+            .contains("after the cluster was founded")
+    });
+}
+
+#[test]
+fn damaged_copies_give_way_or_leave_their_stream_in_doubt() {
+    let (members, expected) = volumes_of("2.15.3");
+    for (at, name) in [(1, "RENEWED"), (1, "BEHIND"), (2, "BEHIND")] {
+        let path = go_stream(&members, at, name).join("msgs/1.blk");
+        let mut block = fs::read(&path).unwrap();
+        block[35] ^= 1;
+        fs::write(path, block).unwrap();
+    }
+    fs::write(go_stream(&members, 2, "SINGLE/meta.key"), "").unwrap();
+    for at in [1, 2] {
+        fs::remove_dir_all(go_stream(&members, at, "PURGED")).unwrap();
+    }
+    let all = members.start();
+    expect_stream(&all[0], "RENEWED", &expected);
+    expect_doubt(&all[0], "BEHIND", "is damaged");
+    expect_doubt(&all[0], "SINGLE", "encrypted");
+    expect_doubt(&all[0], "PURGED", "only on n0");
+}
+
+/// Each member gets the volume of the killed server, without the end of a block.
+#[test]
+fn messages_that_only_the_raft_logs_have_are_imported() {
+    for version in ["2.12.4", "2.15.3"] {
+        let (killed, expected) = volumes_of(version);
+        let block = fs::File::options()
+            .write(true)
+            .open(go_stream(&killed, 0, "UPDATED/msgs/1.blk"))
+            .unwrap();
+        block.set_len(block.metadata().unwrap().len() / 2).unwrap();
+        let members = Members::new(Driver::Epoll, 1, 3);
+        for at in 0..3 {
+            let status = Command::new("cp")
+                .arg("-r")
+                .arg(killed.store(0).join("jetstream"))
+                .arg(members.store(at))
+                .status();
+            assert!(status.unwrap().success());
+        }
+        let all = members.start();
+        assert_eq!(
+            all[0].wait_stream("UPDATED", |_| true)["state"]["messages"],
+            10
+        );
+        let last = request(
+            &mut login(&all[0], ""),
+            "$JS.API.STREAM.MSG.GET.UPDATED",
+            r#"{"seq":10}"#,
+        );
+        assert_eq!(last["message"], expected["UPDATED"]["messages"][9]);
+    }
+}
