@@ -25,7 +25,7 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
         time.sleep(0.02)
 
 
-def page(server: Server, path: str) -> Any:
+def page(server: Server, path: str) -> dict[str, Any]:
     """Returns a monitoring page, which is empty unless its status is 200."""
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.http_port, timeout=TIMEOUT)) as connection:
         connection.request("GET", path)
@@ -69,13 +69,13 @@ def request(server: Server, subject: str, body: str = "", seconds: float = 2) ->
 
 
 def api(server: Server, call: str, body: object = None,
-        until: Callable[[Any], bool] = lambda it: "error" not in it) -> Any:
+        until: Callable[[Any], bool] = lambda it: "error" not in it) -> dict[str, Any]:
     """Repeats a request to the API until its answer is the wanted one."""
     deadline = time.monotonic() + TIMEOUT
     while time.monotonic() < deadline:
         with contextlib.suppress(TimeoutError):
             if until(answer := json.loads(request(server, f"$JS.API.{call}", json.dumps(body) if body else "")[1])):
-                return answer
+                return dict(answer)
         time.sleep(0.1)
     raise TimeoutError(call)
 

@@ -27,8 +27,8 @@ def define(server: Server, verb: str, name: str, **config: object) -> None:
     api(server, f"STREAM.{verb}.{name}", {"name": name, "subjects": [f"{name}.*"], "num_replicas": 3, **config})
 
 
-def add_consumer(server: Server, stream: str, name: str, replicas: int = 0) -> None:
-    config = {"durable_name": name, "ack_policy": "explicit", "num_replicas": replicas}
+def add_consumer(server: Server, stream: str, name: str, **more: object) -> None:
+    config = {"durable_name": name, "ack_policy": "explicit", **more}
     api(server, f"CONSUMER.CREATE.{stream}.{name}", {"stream_name": stream, "config": config})
 
 
@@ -52,9 +52,16 @@ def with_all_members(server: Server) -> None:
     for stream, name in [("BEHIND", "moved"), ("BEHIND", "deleted"), ("BEHIND", "renewed"), ("JOBS", "worker")]:
         add_consumer(server, stream, name)
         work(server, f"{stream}.{name}", True, True, True)
+    define(server, "CREATE", "INTEREST", retention="interest")
+    add_consumer(server, "INTEREST", "memory", mem_storage=True)
+    publish(server, "INTEREST", 3)
+    define(server, "CREATE", "EMPTIED", retention="workqueue", sources=[{"name": "SPREAD"}])
+    api(server, "STREAM.INFO.EMPTIED", until=lambda it: it.get("state", {}).get("messages") == 10)
+    add_consumer(server, "EMPTIED", "worker")
+    work(server, "EMPTIED.worker", *[True] * 10)
     # nats-server keeps each of these consumers on one random member.
     for number in range(6):
-        add_consumer(server, "SPREAD", f"single{number}", replicas=1)
+        add_consumer(server, "SPREAD", f"single{number}", num_replicas=1)
         work(server, f"SPREAD.single{number}", *[True] * number, False)
 
 
@@ -74,7 +81,7 @@ def without_n0(server: Server) -> None:
         work(server, consumer, True, False, True)
 
 
-def describe(server: Server, name: str) -> Any:
+def describe(server: Server, name: str) -> dict[str, Any]:
     info = api(server, f"STREAM.INFO.{name}")
     answers = [api(server, f"STREAM.MSG.GET.{name}", {"seq": it + 1}, bool) for it in range(info["state"]["last_seq"])]
     names = api(server, f"CONSUMER.NAMES.{name}")["consumers"]

@@ -177,7 +177,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         gravity: Gravity::CatalogueDown,
         title: "the settings or stores of members conflict",
         remedy: "Give each member its own server_name and store, and all the same domain. Then \
-                 restart those that you have changed.",
+                 restart those that you have changed. A change between nats-server and gnatsd \
+                 needs a stop of all members.",
         section: "routes",
         log_after: Duration::ZERO,
         alert: Some(("GnatsdClusterConflict", "1m")),
@@ -194,10 +195,10 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "import_pending",
         gravity: Gravity::CatalogueDown,
         title: "the streams of nats-server are not imported yet",
-        remedy: "Stop all nats-servers of the cluster, start gnatsd on each of their stores, and \
-                 wait. The files of nats-server stay unchanged.",
+        remedy: "If nats-servers still run, stop them all, and start gnatsd on each of their stores. \
+                 Otherwise wait. The files of nats-server stay unchanged.",
         section: "routes",
-        log_after: Duration::ZERO,
+        log_after: Duration::from_secs(2),
         alert: Some(("GnatsdImportPending", "15m")),
         find: |facts, found| {
             if let Some(reason) = facts
@@ -226,7 +227,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         log_after: A_WHILE,
         alert: Some(("GnatsdClusterFounding", "5m")),
         find: |facts, found| {
-            if let Some(reason) = &facts.cluster.founding {
+            if let (Some(reason), None) = (&facts.cluster.founding, &facts.cluster.takeover) {
                 let reason = format!("it waits for {reason}");
                 found.add("", sentence("The cluster is not founded yet", &reason));
             }
@@ -458,7 +459,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     },
     Kind {
         name: "stream_in_doubt",
-        gravity: Gravity::Critical,
+        gravity: Gravity::Warning,
         title: "an imported stream waits for a decision",
         remedy: "As a user of its account, delete it with \"nats stream rm NAME\", or serve it as \
                  it is with \"nats request '$JS.API.STREAM.ACCEPT.NAME' ''\". The files of \
@@ -725,6 +726,7 @@ fn member_without_streams(facts: &Facts<'_>, found: &mut Found) {
         _ if options.jetstream.iter().any(|it| it.ends_at_restart) => return,
         (Some(UnservedStreams::Nameless(key)), _) => &format!("it lacks {key}"),
         (Some(UnservedStreams::NeedsRestart), _) => "it has started without them",
+        (_, Some(it)) if it.takeover.is_some() => return,
         (_, Some(it)) if it.is_guest => "a connected nats-server has JetStream",
         (_, Some(it)) if !it.has_company && !has_routes => "it has no routes, and is alone",
         _ => return,

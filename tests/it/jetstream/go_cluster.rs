@@ -139,6 +139,13 @@ fn take_over(version: &str) {
             true
         );
     }
+    assert_eq!(request(client, "SPREAD.0", "new")["seq"], 11);
+    all[1].wait_stream("EMPTIED", |it| it["state"]["last_seq"] != 10);
+    let copied = request(client, "$JS.API.STREAM.MSG.GET.EMPTIED", r#"{"seq":11}"#);
+    assert_eq!(
+        copied["message"]["data"], "bmV3",
+        "finished jobs do not return"
+    );
     all[1].move_leader("DELETED", 1);
     assert_eq!(request(client, "DELETED.0", "")["seq"], 11);
 
@@ -209,8 +216,10 @@ fn damaged_copies_give_way_or_leave_their_stream_in_doubt() {
     for at in [1, 2] {
         fs::remove_dir_all(go_stream(&members, at, "PURGED")).unwrap();
     }
+    fs::remove_dir_all(go_stream(&members, 1, "JOBS")).unwrap();
     let all = members.start();
     expect_stream(&all[0], "RENEWED", &expected);
+    expect_stream(&all[0], "JOBS", &expected);
     expect_doubt(&all[0], "BEHIND", "is damaged");
     expect_doubt(&all[0], "SINGLE", "encrypted");
     expect_doubt(&all[0], "PURGED", "only on n0");

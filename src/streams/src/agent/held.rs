@@ -243,14 +243,7 @@ impl Held {
             }
             State::Idle | State::Gone if !is_listed => return false,
             State::Idle if !is_holder && seat.is_fresh() => {
-                let all = [
-                    self.files.clone(),
-                    self.entry.plain_directory(),
-                    self.entry.has_group.then(|| self.entry.replica_directory()),
-                ];
-                let mut all = Vec::from_iter(all.into_iter().flatten());
-                all.dedup_by(|a, b| a.path() == b.path());
-                self.work(move |disk| all.iter().try_for_each(|it| it.delete(disk)).map(|()| None));
+                self.delete_files();
             }
             _ => {}
         }
@@ -271,6 +264,17 @@ impl Held {
         }
         self.finish_restore();
         true
+    }
+
+    fn delete_files(&mut self) {
+        let all = [
+            self.files.clone(),
+            self.entry.plain_directory(),
+            self.entry.has_group.then(|| self.entry.replica_directory()),
+        ];
+        let mut all = Vec::from_iter(all.into_iter().flatten());
+        all.dedup_by(|a, b| a.path() == b.path());
+        self.work(move |disk| all.iter().try_for_each(|it| it.delete(disk)).map(|()| None));
     }
 
     fn fail(&mut self, reason: String) {

@@ -256,6 +256,12 @@ impl Agent {
         let holding = self.holdings.observe(entry.id, groups)?;
         let is_served = matches!(holding.progress, Progress::Serving(_));
         let reason = match groups.get(entry.id) {
+            _ if entry.is_importing
+                && self.cluster.roster().absent(entry).is_empty()
+                && !is_served =>
+            {
+                "its import is being replicated"
+            }
             Some(group)
                 if !is_served
                     && (group.heard_leader().is_none() || !self.cluster.roster().is_led(entry)) =>

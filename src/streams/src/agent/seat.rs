@@ -445,6 +445,7 @@ impl Seat {
             is_current: groups.get(self.id).is_some_and(|it| it.lag().is_none()),
             rescue: self.rescue.consent().cloned(),
             awaited_volumes: self.takeover.awaited(),
+            is_importing: !self.takeover.may_found(),
         }
     }
 

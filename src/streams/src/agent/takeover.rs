@@ -12,13 +12,16 @@ use std::sync::Arc;
 use crate::api::SECOND;
 use crate::cluster::{Cluster, Founding, Inventory, Message};
 use crate::files::{self, Trust};
-use crate::go_format::{self, GoStore, ImportProgress, Volume};
+use crate::go_format::{self, GoStore, ImportProgress, Terms, Volume};
 use crate::interface::{Disk, Member, Nanos};
 use crate::runtime::{Job, Panic};
 use crate::tasks::headroom_bytes;
 
 /// Time before a failed job is repeated, and before the own volume is sent again.
 const RETRY_DELAY: Nanos = 2 * SECOND;
+
+/// Time for which an import waits for servers that no route names and no stream needs.
+const PATIENCE: Nanos = 60 * SECOND;
 
 /// A member with the id of its process. Its volume can change between two processes.
 type Process = (Member, u64);
@@ -44,6 +47,8 @@ pub(super) struct Takeover {
     error: Option<String>,
     retry_at: Nanos,
     send_at: Nanos,
+    /// Time at which the last volume has arrived.
+    last_arrival: Nanos,
 }
 
 impl Takeover {
@@ -59,6 +64,7 @@ impl Takeover {
             error: None,
             retry_at: 0,
             send_at: 0,
+            last_arrival: 0,
         }
     }
 
@@ -81,7 +87,7 @@ impl Takeover {
 
     /// Returns the members whose volumes this one waits for.
     pub(super) fn awaited(&self) -> Vec<Member> {
-        if self.store.streams.is_empty() {
+        if !self.store.is_used {
             return Vec::new();
         }
         self.processes()
@@ -92,7 +98,8 @@ impl Takeover {
     }
 
     pub(super) fn note_volume(&mut self, member: Member, run: u64, volume: Arc<Volume>) {
-        if !self.store.streams.is_empty() {
+        if self.store.is_used {
+            self.last_arrival = self.cluster.now();
             self.volumes.insert(member, (run, volume));
         }
     }
@@ -103,7 +110,7 @@ impl Takeover {
 
     /// Returns whether this member may agree to a founding with the connected members.
     pub(super) fn may_found(&self) -> bool {
-        self.may_join() && (self.store.streams.is_empty() || self.compared == self.processes())
+        self.may_join() && (!self.store.is_used || self.compared == self.processes())
     }
 
     /// Returns whether a catalogue that exists has got all that it needs from this volume.
@@ -124,12 +131,21 @@ impl Takeover {
             .map(|it| it.foreign.join(", "))
             .unwrap_or_default();
         Some(match (&self.error, Founding::proposal(&self.cluster)) {
-            _ if self.may_found() => return None,
+            _ if self.may_found() => {
+                let roster = self.cluster.roster();
+                let other = roster
+                    .pulses()
+                    .find(|it| it.is_importing && it.profile.name != *self.cluster.own());
+                format!(
+                    "it waits for the import on {}",
+                    other.filter(|_| !self.is_founded())?.profile.name
+                )
+            }
             _ if !foreign.is_empty() => format!(
                 "nats-server still runs on {foreign}, and a rolling replacement cannot work"
             ),
             _ if self.is_founded() => format!(
-                "the cluster was founded without {:?}. To join it, move the streams of \
+                "the cluster was founded without {:?}. To join it, move the files of \
                  nats-server out of this store, and restart",
                 self.store.uncompared.as_ref()?
             ),
@@ -168,8 +184,8 @@ impl Takeover {
         {
             return None;
         }
+        let system = self.cluster.services().options().system_account.clone();
         if self.own.is_none() && is_asked {
-            let system = self.cluster.services().options().system_account.clone();
             let streams = self.store.streams.clone();
             self.spawn(move |disk, progress| {
                 Volume::read(disk, system, &streams, progress).map(Done::Read)
@@ -180,13 +196,20 @@ impl Takeover {
                 .iter()
                 .map(|it| Some((it.0.clone(), self.volume(it)?)))
                 .collect::<Option<_>>()?;
-            let spare_bytes = headroom_bytes(self.cluster.services());
+            let terms = Terms {
+                spare_bytes: headroom_bytes(self.cluster.services()),
+                are_others_overdue: self.last_arrival + PATIENCE <= now,
+            };
             self.compared.clear();
             self.spawn(move |disk, progress| {
                 let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1)));
-                go_format::take_over(disk, &own, &volumes, spare_bytes, progress)?;
-                let inventory =
-                    Inventory::take(disk, &own, files::find_streams(disk, Trust::AfterSync)?)?;
+                go_format::take_over(disk, &own, &volumes, terms, progress)?;
+                let inventory = Inventory::take(
+                    disk,
+                    &own,
+                    &system,
+                    files::find_streams(disk, Trust::AfterSync)?,
+                )?;
                 match &inventory.go_store.uncompared {
                     Some(path) => Err(io::Error::other(format!(
                         "{path:?} has changed. Stop nats-server, and restart"

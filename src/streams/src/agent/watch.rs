@@ -44,10 +44,10 @@ impl Watch {
         let catalogue = cluster.catalogue();
         self.streams.retain(|id, _| catalogue.get(*id).is_some());
         let mut remote = BTreeMap::<&str, RemoteBytes>::new();
-        for entry in catalogue
-            .entries()
-            .filter(|it| it.stage <= Stage::Live && it.doubt.is_none())
-        {
+        // A copy in doubt counts as an outage, so that its origin keeps the messages for it.
+        for entry in catalogue.entries().filter(|it| {
+            it.stage <= Stage::Live && (it.doubt.is_none() || it.config.origins().next().is_some())
+        }) {
             let seen = self.streams.entry(entry.id).or_default();
             seen.ticks = if roster.is_led(entry) {
                 0

@@ -27,6 +27,7 @@ mod request;
 mod response;
 mod schedule;
 mod source_checks;
+pub(crate) mod source_keys;
 pub(crate) mod status;
 mod stream;
 mod stream_checks;

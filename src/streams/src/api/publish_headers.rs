@@ -147,15 +147,21 @@ impl<'a> PublishHeaders<'a> {
     ///
     /// The field has the name of the source, the sequence, the filters, the destinations and the
     /// original subject. The key is the name with the filters and destinations. A destination can
-    /// have blanks, and older releases of nats-server leave out the last parts.
+    /// have blanks within its braces. nats-server 2.15 adds a word, and older releases leave out
+    /// the last parts.
     pub(crate) fn origin(&self) -> Option<(String, u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
         let name = words.next()?;
         let sequence = protocol::number(words.next()?)?;
         let mut parts = Vec::from_iter([name].into_iter().chain(words));
-        if parts.len() > 3 {
-            parts.pop();
-        }
+        let mut open = 0;
+        let ends_destinations = |word: &&[u8]| {
+            let count = |pair: &[u8]| word.windows(2).filter(|it| *it == pair).count();
+            open = (open + count(b"{{")).saturating_sub(count(b"}}"));
+            open == 0
+        };
+        let more = parts.iter().skip(2).position(ends_destinations);
+        parts.truncate(more.map_or(parts.len() - 1, |it| 3 + it).max(3));
         let key = parts.join(&b' ');
         Some((String::from_utf8(key).ok()?, sequence))
             .filter(|_| sequence <= crate::format::SEQUENCE_MAX)

@@ -120,11 +120,14 @@ pub(crate) fn delivery_numbers(reply: &[u8]) -> Option<[u64; 5]> {
 #[inline]
 pub(crate) fn first_numbers<const N: usize>(is_long: bool, reply: &[u8]) -> Option<[u64; N]> {
     let names = if is_long { 4 } else { 2 };
-    let rest = reply.strip_prefix(ACK.as_bytes())?;
-    let mut tokens = rest.split(|byte| *byte == b'.').skip(names);
+    let mut rest = reply.strip_prefix(ACK.as_bytes())?.iter();
+    for _ in 0..names {
+        rest.find(|byte| **byte == b'.')?;
+    }
     let mut numbers = [0; N];
     for place in &mut numbers {
-        *place = number(tokens.next()?)?;
+        let start = rest.as_slice();
+        *place = number(&start[..rest.position(|byte| *byte == b'.').unwrap_or(start.len())])?;
     }
     Some(numbers)
 }

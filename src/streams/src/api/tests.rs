@@ -261,3 +261,20 @@ fn marker_is_recognized_with_and_without_a_blank() {
         assert_eq!(is_marker, expected, "{field}");
     }
 }
+
+#[test]
+fn key_of_a_source_ends_with_its_destinations() {
+    for (field, key) in [
+        ("O 7", "O"),
+        ("O 7 > >", "O > >"),
+        ("O 7 > > a", "O > >"),
+        ("O 7 > > a YpauIvls", "O > >"),
+        ("O 7 * {{ wildcard(1) }} a", "O * {{ wildcard(1) }}"),
+    ] {
+        let headers = format!("NATS/1.0\r\nNats-Stream-Source: {field}\r\n\r\n");
+        assert_eq!(
+            PublishHeaders::parse(headers.as_bytes()).origin(),
+            Some((key.to_owned(), 7))
+        );
+    }
+}

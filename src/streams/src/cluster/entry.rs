@@ -208,6 +208,8 @@ impl Entry {
         if self.doubt.is_some() {
             config = Rc::new(StreamConfig {
                 name: config.name.clone(),
+                mirror: config.mirror.clone(),
+                sources: config.sources.clone(),
                 ..StreamConfig::default()
             });
         } else if !self.old_subjects.is_empty() {

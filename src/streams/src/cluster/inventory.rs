@@ -24,11 +24,17 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    /// Adds the replicas to the other `streams` of a store. This blocks.
+    /// Adds the replicas to the other `streams` of a store. `system` is the system account. This
+    /// blocks.
     ///
     /// # Errors
     /// The server must run without streams. The message names the remedy.
-    pub(crate) fn take(disk: &dyn Disk, member: &str, streams: Vec<Directory>) -> io::Result<Self> {
+    pub(crate) fn take(
+        disk: &dyn Disk,
+        member: &str,
+        system: &str,
+        streams: Vec<Directory>,
+    ) -> io::Result<Self> {
         let mut directories = files::replica::find(disk)?;
         let catalogues = Vec::from_iter(directories.extract_if(.., |it| it.is_catalogue()));
         let cluster = catalogues.first().map_or(0, Directory::id);
@@ -42,7 +48,7 @@ impl Inventory {
             )));
         }
         let takings = Takings::read(disk)?;
-        let go_store = takings.find(disk)?;
+        let go_store = takings.find(disk, system)?;
         if let Some(path) = go_store.uncompared.as_ref().filter(|_| cluster != 0) {
             return Err(io::Error::other(format!(
                 "nats-server has written {path:?} after the cluster was founded. To keep the streams of \

@@ -77,6 +77,9 @@ pub(crate) struct Pulse {
     /// The members whose volumes it needs for a takeover.
     #[serde(default)]
     pub(crate) awaited_volumes: Vec<Member>,
+    /// Whether its takeover keeps it from founding.
+    #[serde(default)]
+    pub(crate) is_importing: bool,
 }
 
 /// A rescue as its requesting member has proposed it.

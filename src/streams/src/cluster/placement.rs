@@ -257,7 +257,9 @@ impl<'a> Placer<'a> {
             causes.insert(match check_match(self.cluster, it, &config.placement) {
                 Err(cause) => cause,
                 _ if has_tag(it, EXCLUDED) => "exclude tag set".to_owned(),
-                _ if bytes.max(config.max_bytes.max(1) as u64) > free(it) => {
+                _ if bytes.max(config.max_bytes.max(0) as u64) > free(it)
+                    || load(it).used[storage] >= it.limits[storage] =>
+                {
                     "insufficient storage".to_owned()
                 }
                 _ if count > 1 && it.max_groups.is_some_and(is_reached) => {

@@ -2,27 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::{Source, StreamConfig, short_hash};
+use crate::api::source_keys::{resumption_key, source_key};
+use crate::api::{Source, StreamConfig};
 use crate::format::{Batch, SEQUENCE_MAX};
 use crate::interface::Nanos;
 
 /// Most sources whose positions are kept after their removal.
 const FORMER_MAX: usize = 64;
-
-/// Returns the *key* of a source: its name with its filters and destinations.
-///
-/// The key equals that of nats-server, so an imported stream goes on where it was.
-pub(crate) fn source_key(source: &Source) -> String {
-    let mut key = source.name.clone();
-    if let Some(external) = &source.external {
-        key.push(':');
-        key.push_str(&short_hash(&external.api));
-    }
-    format!(
-        "{key} {}",
-        source.identity().splitn(3, ' ').last().unwrap_or_default()
-    )
-}
 
 /// Returns the key under which the journal has the start of a removed source.
 fn start_key(key: &str) -> String {
@@ -121,6 +107,8 @@ pub(crate) struct SourcePosition {
     pub(crate) sequence: u64,
     /// The stream that `sequence` belongs to.
     pub(crate) origin: Origin,
+    /// See [`resumption_key`]. It is 0 for other sources.
+    pub(crate) resumes_at: Nanos,
 }
 
 impl SourcePosition {
@@ -160,6 +148,7 @@ impl Positions {
                     origin: Origin::take(&key, &mut self.former),
                     key,
                     start,
+                    resumes_at: 0,
                 }
             });
             self.current.push(SourcePosition { start, ..position });
@@ -203,6 +192,10 @@ impl Positions {
         for position in &mut self.current {
             // The copies of nats-server 2.9 name only their origin.
             let origin = position.key.split(' ').next().unwrap_or_default();
+            position.resumes_at = self
+                .former
+                .get(&resumption_key(&position.key))
+                .map_or(0, |it| it.cast_signed());
             let sequence = self.former.remove(&position.key);
             position.sequence = sequence.or_else(|| self.former.remove(origin)).unwrap_or(0);
         }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufReader};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::input::invalid;
 use super::raft::{DATA_BYTES_MAX, GoGroup, Place, expand};
@@ -43,8 +44,18 @@ pub(super) struct Assignment {
     pub(super) identity: String,
     pub(super) created: Nanos,
     pub(super) group: Group,
-    /// The creation time of each consumer.
-    pub(super) consumers: BTreeMap<String, Nanos>,
+    pub(super) consumers: BTreeMap<String, AssignedConsumer>,
+}
+
+/// One consumer of the cluster.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct AssignedConsumer {
+    name: String,
+    pub(super) created: Time,
+    pub(super) group: Option<Group>,
+    /// The configuration.
+    pub(super) consumer: Value,
 }
 
 /// The Raft group of a stream.
@@ -52,7 +63,7 @@ pub(super) struct Assignment {
 #[serde(default)]
 pub(super) struct Group {
     pub(super) name: String,
-    peers: Option<BTreeSet<String>>,
+    pub(super) peers: Option<BTreeSet<String>>,
     /// `file` or `memory`.
     pub(super) store: String,
 }
@@ -68,7 +79,8 @@ struct Item<S> {
     group: Option<Group>,
     sync: String,
     #[serde(rename = "Consumers")]
-    consumers: Option<Vec<Named>>,
+    consumers: Option<Vec<AssignedConsumer>>,
+    consumer: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -83,7 +95,6 @@ struct Client {
 #[serde(default)]
 struct Named {
     name: String,
-    created: Time,
 }
 
 impl Client {
@@ -105,8 +116,22 @@ impl Assignments {
             let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
             streams.into_iter().for_each(|it| all.put(it));
         }
-        all.place = group.replay(place, |kind, data| all.apply(kind, data).map_err(invalid))?;
+        all.place = group
+            .replay(place, |kind, data| all.apply(kind, data).map_err(invalid))?
+            .last;
         Ok((all.place.1 > 0).then_some(all))
+    }
+
+    /// Returns a checksum of the streams that exist. It is 0 if there are none.
+    pub(super) fn digest(&self) -> u32 {
+        crc32fast::hash(
+            String::from_iter(
+                self.streams
+                    .iter()
+                    .flat_map(|(key, it)| [&**key, &it.identity]),
+            )
+            .as_bytes(),
+        )
     }
 
     fn put(&mut self, item: Item<Named>) {
@@ -121,7 +146,7 @@ impl Assignments {
             item.consumers
                 .into_iter()
                 .flatten()
-                .map(|it| (it.name, it.created.0)),
+                .map(|it| (it.name.clone(), it)),
         );
     }
 
@@ -151,7 +176,15 @@ impl Assignments {
         if let Some(stream) = self.streams.get_mut(&consumer.client.key(&consumer.stream)) {
             match kind {
                 kind::REMOVE_CONSUMER => stream.consumers.remove(&consumer.name),
-                _ => stream.consumers.insert(consumer.name, consumer.created.0),
+                _ => stream.consumers.insert(
+                    consumer.name.clone(),
+                    AssignedConsumer {
+                        name: consumer.name,
+                        created: consumer.created,
+                        group: consumer.group,
+                        consumer: consumer.consumer,
+                    },
+                ),
             };
         }
         Ok(())

@@ -40,8 +40,8 @@ impl Schedules {
     }
 }
 
-/// Writes a new stream with the messages that `read` produces. The consumers with `mem_storage`
-/// remain in the result.
+/// Writes a new stream with the messages that `read` produces. In a restore, the consumers with
+/// `mem_storage` remain in the result.
 pub(super) fn build(
     disk: &dyn Disk,
     directory: &Directory,
@@ -71,10 +71,9 @@ pub(super) fn build(
             schedules.unsupported
         ));
     }
-    for (name, saved) in content
-        .consumers
-        .extract_if(.., |_, saved| !saved.definition.config.mem_storage)
-    {
+    for (name, saved) in content.consumers.extract_if(.., |_, saved| {
+        !saved.definition.config.mem_storage || !definition.is_restored
+    }) {
         builder.add_consumer(
             &name,
             &saved.definition,

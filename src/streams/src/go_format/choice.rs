@@ -1,17 +1,19 @@
 //! Which copy of each stream a cluster takes from its volumes. All members compute the same result.
 //! CLUSTER.md in this crate has the rules.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::assignments::{Assignment, Assignments};
-use super::content::SavedConsumer;
-use super::feeds::possibly_local_copy;
+use super::assignments::{AssignedConsumer, Assignment, Assignments};
+use super::content::{Content, SavedConsumer, State};
+use super::feeds::{feeds_a_copy, possibly_local_copy};
 use super::go_stream::GoStream;
+use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
-use crate::api::{SECOND, StreamConfig};
-use crate::files::StreamDefinition;
+use crate::api::{ConsumerConfig, DeliverPolicy, SECOND, StreamConfig};
+use crate::files::{ConsumerDefinition, StreamDefinition};
 use crate::interface::{Member, Nanos};
 
 /// Time by which the creation times of two copies may differ, if nothing else identifies them.
@@ -26,7 +28,8 @@ pub(super) struct Choice<'a> {
     pub(super) holders: Vec<Member>,
     /// The copy of that member. Without one, the stream is empty.
     pub(super) copy: Option<&'a GoCopy>,
-    pub(super) takes_tail: bool,
+    /// The tail of that copy, if it is imported.
+    pub(super) tail: Option<&'a Tail>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
@@ -38,6 +41,8 @@ struct Candidate<'a> {
     member: &'a Member,
     volume: &'a Volume,
     copy: &'a GoCopy,
+    /// Whether the server knew the last members of the stream. If not, it has missed what followed.
+    knows_group: bool,
 }
 
 /// The volumes of all members.
@@ -48,22 +53,31 @@ pub(super) struct Volumes<'a> {
 }
 
 impl<'a> Volumes<'a> {
-    /// Fails if the cluster had more servers. `all` must be in the order of the names.
-    pub(super) fn new(all: &'a [(Member, &'a Volume)]) -> Result<Self, String> {
+    /// Compares `all`, which must be in the order of the names. Fails if the cluster had more
+    /// servers, unless they are overdue and no stream needs them.
+    pub(super) fn new(all: &'a [(Member, &'a Volume)], are_overdue: bool) -> Result<Self, String> {
         let known = || all.iter().filter_map(|it| it.1.assignments.as_ref());
         let newest = known().max_by_key(|it| it.place);
         let servers = newest.map_or(0, |it| it.servers);
-        if all.len() < servers {
+        let newest = newest.filter(|_| 2 * known().count() > servers);
+        let has_majority = |(key, it): (&String, &Assignment)| {
+            it.group.store != "file"
+                || 2 * all
+                    .iter()
+                    .filter(|it| it.1.copies.contains_key(key))
+                    .count()
+                    > it.group.peers.iter().flatten().count()
+        };
+        if all.len() < servers
+            && !(are_overdue && newest.is_some_and(|it| it.streams.iter().all(has_majority)))
+        {
             return Err(format!(
-                "the cluster had {servers} servers, but only {} members are connected. In place of a \
-                 server that is lost, start a member with an empty store",
+                "the cluster had {servers} servers, but only {} members are connected. If this \
+                 lasts for more than a minute, start the others, with an empty store for a lost one",
                 all.len()
             ));
         }
-        Ok(Self {
-            all,
-            newest: newest.filter(|_| 2 * known().count() > servers),
-        })
+        Ok(Self { all, newest })
     }
 
     /// Returns the keys of the streams whose group has this kind of `store`.
@@ -119,20 +133,18 @@ impl<'a> Volumes<'a> {
                 member,
                 volume,
                 copy: volume.copies.get(key)?.as_ref().ok()?,
+                knows_group: volume.assignment(key).map(|it| &it.group)
+                    == assignment.map(|it| &it.group),
             })
         }));
         let mut copies = same_stream(key, &all, assignment);
-        // A server that has missed a move has also missed what followed it.
-        let knows_group = |it: &Candidate| {
-            it.volume.assignment(key).map(|it| &it.group) == assignment.map(|it| &it.group)
-        };
-        let votes = |is_equal: &dyn Fn(&GoCopy) -> bool| {
-            copies.iter().filter(|it| is_equal(it.copy)).count()
-        };
         let Some(defining) = copies.iter().max_by_key(|it| {
+            let votes = count(&copies, |other| {
+                other.definition.config == it.copy.definition.config
+            });
             (
-                knows_group(it),
-                votes(&|other| other.definition.config == it.copy.definition.config),
+                it.knows_group,
+                votes,
                 it.volume.assignments.as_ref().map(|it| it.place),
             )
         }) else {
@@ -141,58 +153,27 @@ impl<'a> Volumes<'a> {
         let mut definition = defining.copy.definition.clone();
         definition.created = assignment.map_or(definition.created, |it| it.created);
         let replicas = definition.config.replicas();
-        let mut ranked = copies.clone();
-        ranked.sort_by_key(|it| {
-            let copy = it.copy;
-            let agreeing =
-                votes(&|other| (other.last, other.messages) == (copy.last, copy.messages));
-            // The checksum spreads the imports of equal copies over the members.
-            let lot = crc32fast::hash(format!("{}{key}", it.member).as_bytes());
-            std::cmp::Reverse((
-                copy.last,
-                copy.first_lost.is_none(),
-                knows_group(it),
-                agreeing,
-                copy.is_clean,
-                copy.messages,
-                lot,
-            ))
-        });
-        copies = ranked;
+        rank(key, &mut copies);
         let tail = longest_tail(&copies, replicas);
-        let takes_tail = tail
-            .filter(|at| copies[*at].copy.tail.is_plain)
-            .inspect(|at| copies.swap(0, *at))
-            .is_some();
+        if let Some((at, _)) = tail.filter(|it| it.1.is_plain) {
+            copies.swap(0, at);
+        }
         let names = Vec::from_iter(copies.iter().map(|it| &**it.member)).join(", ");
         let doubt = if self.newest.is_some() && assignment.is_none() {
             Some(format!(
                 "nats-server had deleted it, but it was still on {names}"
             ))
-        } else if 2 * copies.len() <= replicas {
-            Some(format!(
-                "it had {replicas} replicas, but was readable only on {names}, so it may be deleted or incomplete"
-            ))
         } else if assignment.is_none() && 2 * copies.len() <= all.len() {
             Some(format!(
                 "the volumes have different streams with its name. This one is from {names}"
             ))
-        } else if tail.is_some() && !takes_tail && copies.iter().any(|it| !it.copy.is_clean) {
-            Some(
-                "it lacks its last messages, which only a restart of nats-server can store"
-                    .to_owned(),
-            )
+        } else if 2 * copies.len() <= replicas {
+            Some(format!(
+                "it had {replicas} replicas, but was readable only on {names}, so it may be \
+                 deleted or incomplete"
+            ))
         } else {
-            let lost = copies[0].copy.first_lost;
-            let other = copies[1..]
-                .iter()
-                .find(|it| lost.is_some_and(|first| first <= it.copy.last));
-            other.map(|it| {
-                format!(
-                    "its newest copy is damaged, and {} may have the missing messages",
-                    it.member
-                )
-            })
+            doubt_about_messages(&copies, tail.map(|it| it.1))
         };
         let mut choice = Choice {
             key,
@@ -203,7 +184,7 @@ impl<'a> Volumes<'a> {
                 .map(|it| it.member.clone())
                 .collect(),
             copy: Some(copies[0].copy),
-            takes_tail,
+            tail: tail.map(|it| it.1).filter(|it| it.is_plain),
             doubt,
             ..Choice::default()
         };
@@ -234,7 +215,7 @@ impl<'a> Volumes<'a> {
             holders: Vec::from_iter(
                 self.all
                     .iter()
-                    .find(|it| !it.1.copies.is_empty())
+                    .find(|it| !it.1.copies.is_empty() || it.1.digest() != 0)
                     .map(|it| it.0.clone()),
             ),
             doubt: Some(format!(
@@ -279,35 +260,133 @@ fn same_stream<'a>(
     all.iter().copied().filter(is_same).collect()
 }
 
-/// Returns the copy with the newest log, if a majority has logged messages behind the first copy.
-/// Only such messages can be acknowledged.
-fn longest_tail(copies: &[Candidate], replicas: usize) -> Option<usize> {
+fn count(copies: &[Candidate], is_counted: impl Fn(&GoCopy) -> bool) -> usize {
+    copies.iter().filter(|it| is_counted(it.copy)).count()
+}
+
+/// Puts the best copy first.
+fn rank(key: &str, copies: &mut [Candidate]) {
+    let all = copies.to_vec();
+    copies.sort_by_key(
+        |Candidate {
+             member,
+             copy,
+             knows_group,
+             ..
+         }| {
+            let is_current = 0
+                == count(&all, |it| {
+                    copy.tail
+                        .as_ref()
+                        .zip(it.tail.as_ref())
+                        .is_some_and(|(own, other)| own.extent.is_behind(&other.extent))
+                });
+            let agreeing = count(&all, |it| {
+                (it.last, it.messages) == (copy.last, copy.messages)
+            });
+            // This spreads the imports of equal copies over the members.
+            let lot = crc32fast::hash(format!("{member}{key}").as_bytes());
+            Reverse((
+                copy.last,
+                copy.first_lost.is_none(),
+                *knows_group,
+                2 * agreeing > all.len(),
+                is_current,
+                copy.is_clean,
+                copy.messages,
+                lot,
+            ))
+        },
+    );
+}
+
+/// Returns the newest tail with the place of its copy, if a majority may have logged messages
+/// behind the first copy. Only such messages can be acknowledged.
+fn longest_tail<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<(usize, &'a Tail)> {
     let stored = copies[0].copy;
-    let ahead = copies
+    let tails = copies
         .iter()
-        .map(|it| it.copy.tail)
         .enumerate()
-        .filter(|(_, it)| it.last > stored.last && it.time > stored.last_time);
-    let unknown = replicas.saturating_sub(copies.len());
-    let is_majority = 2 * (ahead.clone().count() + unknown) > replicas;
+        .filter_map(|(at, it)| Some((at, it.copy.tail.as_ref()?)));
+    let (ahead, others): (Vec<_>, Vec<_>) =
+        tails.partition(|(_, it)| it.last > stored.last && it.time > stored.last_time);
+    let possible = ahead.len().max(replicas.saturating_sub(others.len()));
     ahead
-        .max_by_key(|(_, it)| (it.term, it.last, it.is_plain))
-        .filter(|_| is_majority)
-        .map(|it| it.0)
+        .into_iter()
+        .max_by_key(|(_, it)| (it.extent.last, it.is_plain))
+        .filter(|_| 2 * possible > replicas)
+}
+
+/// Returns why the first copy may lack acknowledged messages that the volumes have.
+fn doubt_about_messages(copies: &[Candidate], tail: Option<&Tail>) -> Option<String> {
+    if tail.is_some_and(|it| !it.is_plain) {
+        return Some(
+            "it lacks its last messages, which only a restart of nats-server can store".to_owned(),
+        );
+    }
+    let first_lost = copies[0].copy.first_lost?;
+    let other = copies[1..].iter().find(|it| first_lost <= it.copy.last)?;
+    Some(format!(
+        "its newest copy is damaged, and {} may have the missing messages",
+        other.member
+    ))
+}
+
+/// Returns a consumer with the configuration that most of these copies have, and with its furthest
+/// progress. A copy that is behind does not count, because it may have missed a reset.
+fn merge(name: &str, all: &[(&Candidate, &SavedConsumer)]) -> Option<SavedConsumer> {
+    let logs = || {
+        all.iter()
+            .filter_map(|it| it.0.copy.consumer_logs.get(name))
+    };
+    let (_, furthest) = all.iter().max_by_key(|(holder, it)| {
+        let is_behind = holder
+            .copy
+            .consumer_logs
+            .get(name)
+            .is_some_and(|own| logs().any(|other| own.is_behind(other)));
+        (
+            !is_behind,
+            it.position.floor,
+            it.position.consumer_sequence,
+            Reverse(it.unacknowledged.len()),
+        )
+    })?;
+    let (_, defining) = all.iter().max_by_key(|(holder, it)| {
+        let agreeing = all
+            .iter()
+            .filter(|other| other.1.definition.config == it.definition.config);
+        (
+            agreeing.count(),
+            holder.volume.assignments.as_ref().map(|it| it.place),
+        )
+    })?;
+    Some(SavedConsumer {
+        definition: defining.definition.clone(),
+        ..(*furthest).clone()
+    })
 }
 
 impl Choice<'_> {
-    /// Takes each consumer from the copy in which it has come furthest.
+    /// Returns the last sequence of the imported stream.
+    fn last(&self) -> u64 {
+        self.tail
+            .map(|it| it.last)
+            .or(self.copy.map(|it| it.last))
+            .unwrap_or(0)
+    }
+
     fn add_consumers(&mut self, copies: &[Candidate], assignment: Option<&Assignment>) {
         let stored = copies.iter().flat_map(|it| it.copy.consumers.keys());
         for name in
             BTreeSet::from_iter(stored.chain(assignment.iter().flat_map(|it| it.consumers.keys())))
         {
-            let created = assignment.and_then(|it| it.consumers.get(name));
+            let assigned = assignment.and_then(|it| it.consumers.get(name));
+            let created = assigned.map(|it| it.created.0);
             let mut all = Vec::from_iter(
                 copies
                     .iter()
-                    .filter_map(|it| Some((it.volume, it.copy.consumers.get(name)?))),
+                    .filter_map(|it| Some((it, it.copy.consumers.get(name)?))),
             );
             let latest = all
                 .iter()
@@ -315,56 +394,56 @@ impl Choice<'_> {
                 .max()
                 .unwrap_or(0);
             all.retain(
-                |(volume, it)| match assignment.and(volume.assignment(self.key)) {
-                    Some(own) => own.consumers.get(name) == created,
+                |(holder, it)| match assignment.and(holder.volume.assignment(self.key)) {
+                    Some(own) => own.consumers.get(name).map(|it| it.created.0) == created,
                     None => it.definition.created >= latest.saturating_sub(CREATION_SPREAD),
                 },
             );
-            let furthest = all.iter().map(|it| it.1).max_by_key(|it| {
-                (
-                    it.position.floor,
-                    it.position.consumer_sequence,
-                    std::cmp::Reverse(it.unacknowledged.len()),
-                )
-            });
-            let defining = all.iter().max_by_key(|(volume, it)| {
-                (
-                    all.iter()
-                        .filter(|other| other.1.definition.config == it.definition.config)
-                        .count(),
-                    volume.assignments.as_ref().map(|it| it.place),
-                )
-            });
-            let Some((furthest, (_, defining))) = furthest.zip(defining) else {
-                let reason = if created.is_some() {
-                    "no volume has its state"
-                } else {
-                    "nats-server had deleted it"
-                };
-                self.warnings
-                    .push(format!("consumer {name:?} is left out, because {reason}"));
-                continue;
-            };
-            if assignment.is_some() && created.is_none() {
-                self.warnings.push(format!(
-                    "consumer {name:?} is left out, because nats-server had deleted it"
-                ));
-                continue;
-            } else if assignment.is_none() && 2 * all.len() <= copies.len() {
-                // Without the consumer, its stream could remove messages that it still needs.
-                self.warnings.push(format!(
-                    "consumer {name:?} is kept, although it may have been deleted"
-                ));
-            }
-            let mut definition = defining.definition.clone();
-            definition.created = *created.unwrap_or(&definition.created);
-            self.consumers.insert(
-                name.clone(),
-                SavedConsumer {
-                    definition,
-                    ..furthest.clone()
+            // Without a consumer, its stream could remove messages that it still needs.
+            let (consumer, warning) = match (merge(name, &all), assigned) {
+                (_, None) if assignment.is_some() => (None, "is left out, because it was deleted"),
+                (found, None) if 2 * all.len() <= copies.len() => (found, "may have been deleted"),
+                (None, Some(it)) => match self.restart(name, it) {
+                    None => (None, "is left out, because no volume has its state"),
+                    new => (new, "starts again, because no volume has its state"),
                 },
-            );
+                (found, _) => (found, ""),
+            };
+            self.warnings
+                .extend((!warning.is_empty()).then(|| format!("consumer {name:?} {warning}")));
+            if let Some(mut consumer) = consumer {
+                consumer.definition.created = created.unwrap_or(consumer.definition.created);
+                // A stream without a group cannot load a consumer that is only in memory.
+                consumer.definition.config.mem_storage &= self.definition.config.replicas() > 1;
+                consumer.end_at(self.last());
+                self.consumers.insert(name.clone(), consumer);
+            }
         }
+    }
+
+    /// Returns a durable consumer as nats-server would create it again at its start.
+    fn restart(&self, name: &str, assigned: &AssignedConsumer) -> Option<SavedConsumer> {
+        let is_feed = feeds_a_copy(assigned.consumer.to_string().as_bytes());
+        let config = ConsumerConfig::deserialize(&assigned.consumer)
+            .ok()
+            .filter(|it| it.is_durable() && !is_feed)?;
+        let start = match config.deliver_policy {
+            DeliverPolicy::New => self.last(),
+            DeliverPolicy::Last if config.filters().is_empty() => self.last().saturating_sub(1),
+            _ => 0,
+        };
+        let mut content = Content {
+            last_sequence: self.last(),
+            ..Content::default()
+        };
+        content
+            .add_consumer(
+                name,
+                ConsumerDefinition { created: 0, config },
+                &State::behind(start),
+                &self.definition.config,
+            )
+            .ok()?;
+        content.consumers.remove(name)
     }
 }

@@ -50,6 +50,18 @@ pub(crate) struct SavedConsumer {
     pub(crate) deaths: BTreeMap<u64, Death>,
 }
 
+impl SavedConsumer {
+    /// Forgets the deliveries after the `last` message of the stream.
+    pub(super) fn end_at(&mut self, last: u64) {
+        if self.position.consumer_sequence > 0 {
+            self.position.stream_sequence = self.position.stream_sequence.min(last);
+            self.position.floor = self.position.floor.min(last);
+            self.unacknowledged.retain(|sequence, _| *sequence <= last);
+        }
+        self.position.only_last_until = self.position.only_last_until.min(last);
+    }
+}
+
 /// Checks that a message can be stored, and that its subject is safe in a protocol line.
 pub(super) fn check_message(record: &Record) -> io::Result<()> {
     // An empty token is allowed, because a wildcard of a stream matches it.
@@ -99,6 +111,14 @@ fn wait(config: &ConsumerConfig, deliveries: u64) -> Nanos {
 }
 
 impl State {
+    /// Returns the state of a new consumer that starts behind a sequence.
+    pub(super) fn behind(sequence: u64) -> Self {
+        let mut state = Self::default();
+        state.delivered.stream_seq = sequence;
+        state.ack_floor.stream_seq = sequence;
+        state
+    }
+
     /// Decodes a file `o.dat`. It is empty until the consumer has a position.
     pub(super) fn decode(mut file: &[u8]) -> io::Result<Self> {
         let mut state = Self::default();

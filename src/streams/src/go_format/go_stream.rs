@@ -1,10 +1,11 @@
 //! One stream in the store of a nats-server, whose files are only read.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
 use super::build::build;
-use super::content::{Content, Sink};
+use super::content::{Content, SavedConsumer, Sink};
 use super::feeds::possibly_local_copy;
 use super::input::{Input, invalid};
 use super::progress::ImportProgress;
@@ -49,6 +50,20 @@ pub(super) struct Reader<'a> {
 impl Reader<'_> {
     pub(super) fn definition(&self) -> &StreamDefinition {
         &self.definition
+    }
+
+    /// Returns the consumers as they are in a stream that ends with this sequence.
+    pub(super) fn consumers(
+        &self,
+        last_sequence: u64,
+    ) -> io::Result<BTreeMap<String, SavedConsumer>> {
+        let mut content = Content {
+            last_sequence,
+            ..Content::default()
+        };
+        self.survey
+            .add_consumers(&self.definition.config, &mut content)?;
+        Ok(content.consumers)
     }
 
     /// See [`Survey::has_current_index`].
@@ -257,6 +272,9 @@ impl GoStream {
                 progress.add(&record);
                 sink(record)
             })?;
+            content
+                .consumers
+                .retain(|_, it| !it.definition.config.mem_storage);
             self.drop_local_feeds(disk, &mut content)?;
             self.receipt_file().prepare(disk, &receipt)?;
             Ok(content)

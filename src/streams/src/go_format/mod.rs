@@ -48,5 +48,5 @@ pub(crate) use go_stream::GoStream;
 pub(crate) use import::import_all;
 pub(crate) use progress::ImportProgress;
 pub(crate) use restore::{Unpacked, Upload};
-pub(crate) use takeover::{GoStore, Takings, take_over};
+pub(crate) use takeover::{GoStore, Takings, Terms, take_over};
 pub(crate) use volume::Volume;

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 
 use highway::HighwayHash;
+use serde::{Deserialize, Serialize};
 
 use super::block::Block;
 use super::content::NUMBER_MAX;
@@ -17,6 +18,23 @@ pub(super) const DATA_BYTES_MAX: u64 = 256 << 20;
 
 /// The term and the index of an entry.
 pub(super) type Place = (u64, u64);
+
+/// How far the log of a group has come on one server.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Extent {
+    group: String,
+    /// The last entry, which need not be committed.
+    pub(super) last: Place,
+    /// An index that is committed.
+    committed: u64,
+}
+
+impl Extent {
+    /// Returns whether this log lacks entries that the `other` one has committed.
+    pub(super) fn is_behind(&self, other: &Self) -> bool {
+        self.group == other.group && (1..other.committed).contains(&self.last.1)
+    }
+}
 
 /// The directory of a group.
 pub(super) struct GoGroup<'a> {
@@ -86,13 +104,13 @@ impl<'a> GoGroup<'a> {
         Ok(((term, index), rest.to_vec()))
     }
 
-    /// Visits the kind and the data of each operation after a `place`. Returns the place of the
-    /// last entry, which need not be committed.
+    /// Visits the kind and the data of each operation after a `place`.
     pub(super) fn replay(
         &self,
         mut place: Place,
         mut visit: impl FnMut(u8, &[u8]) -> io::Result<()>,
-    ) -> io::Result<Place> {
+    ) -> io::Result<Extent> {
+        let mut committed = place.1;
         walk_directory(self.disk, &self.path, &mut |path, file, length| {
             let Some(number) = super::survey::number_of(path, ".blk") else {
                 return Ok(());
@@ -108,7 +126,8 @@ impl<'a> GoGroup<'a> {
                     let mut rest = record.payload;
                     rest.pass(8)?;
                     place = (u64::from_le_bytes(rest.array()?), record.sequence);
-                    rest.pass(24)?;
+                    committed = committed.max(u64::from_le_bytes(rest.array()?).min(place.1));
+                    rest.pass(16)?;
                     for _ in 0..u16::from_le_bytes(rest.array()?) {
                         // The other types concern only Raft.
                         if let [0, kind, data @ ..] = take_sized::<4>(&mut rest)? {
@@ -119,6 +138,14 @@ impl<'a> GoGroup<'a> {
                 })
                 .map(drop)
         })?;
-        Ok(place)
+        Ok(Extent {
+            group: self.name.to_owned(),
+            last: place,
+            committed,
+        })
+    }
+
+    pub(super) fn extent(&self) -> io::Result<Extent> {
+        self.replay(self.snapshot()?.0, |_, _| Ok(()))
     }
 }

@@ -20,6 +20,7 @@ use super::input::{Input, ensure, hasher, invalid};
 use super::loss::{Suspects, unexplained};
 use super::starts::Starts;
 use super::tree::Visitor;
+use crate::api::source_keys::{resumption_key, source_key};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::interface::Nanos;
@@ -282,7 +283,26 @@ impl Survey {
         })?;
         starts.finish();
         self.add_losses(&mut content, refused);
+        self.add_resumptions(config, &mut content);
         Ok(content)
+    }
+
+    /// Lets a source whose copies may all be removed go on at the time of the last message, as
+    /// nats-server 2.12 does. It would otherwise copy finished jobs again.
+    fn add_resumptions(&self, config: &StreamConfig, content: &mut Content) {
+        if self.origin == Origin::Store
+            && self.sources.is_empty()
+            && content.last_sequence >= config.first_seq.max(1)
+            && !content.copied.overlaps(0..config.first_seq.max(1) + 1)
+        {
+            let keys = config
+                .sources
+                .iter()
+                .map(|it| resumption_key(&source_key(it)));
+            content
+                .sources
+                .extend(keys.map(|it| (it, content.last_time.cast_unsigned())));
+        }
     }
 
     /// Notes what the copy lacks. `wanted` has the messages that were invalid.
@@ -319,7 +339,11 @@ impl Survey {
     }
 
     /// Adds the consumers. In a store, one that is damaged or refused is left out.
-    fn add_consumers(&self, stream: &StreamConfig, content: &mut Content) -> io::Result<()> {
+    pub(super) fn add_consumers(
+        &self,
+        stream: &StreamConfig,
+        content: &mut Content,
+    ) -> io::Result<()> {
         for (name, meta) in &self.consumers {
             let is_absent = meta.json.is_empty() && self.origin == Origin::Archive;
             let holds_messages = self.origin == Origin::Store

@@ -4,59 +4,76 @@
 //! After a kill of all servers, the tail can therefore have acknowledged messages.
 
 use std::io;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use super::content::{Content, Sink, check_message};
-use super::input::Input;
-use super::raft::{GoGroup, expand, take_sized};
-use crate::api::{Discard, StreamConfig};
+use super::input::{Input, invalid};
+use super::raft::{Extent, GoGroup, expand, take_sized};
+use crate::api::{Discard, PurgeRequest, StreamConfig};
 use crate::format::Record;
 use crate::interface::Nanos;
-use crate::links::protocol::nats_fields;
+use crate::links::protocol::{nats_fields, number};
 
 /// Kinds of the operations in the log of a stream.
 mod kind {
     pub(super) const MESSAGE: u8 = 4;
+    pub(super) const PURGE: u8 = 5;
+    pub(super) const DELETE: u8 = 6;
     pub(super) const COMPRESSED_MESSAGE: u8 = 14;
     pub(super) const IN_BATCH: u8 = 16;
     pub(super) const END_OF_BATCH: u8 = 17;
 }
 
 /// The end of a tail.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Tail {
-    pub(super) term: u64,
+    pub(super) extent: Extent,
     /// Sequence of the last message, or 0 if the tail is empty.
     pub(super) last: u64,
     pub(super) time: Nanos,
-    /// Whether nats-server would store each message as it is, and do nothing else.
+    /// Whether nats-server would store each message as it is, and remove only `removed`.
     pub(super) is_plain: bool,
+    /// The sequences that the log deletes or purges after the last stored message.
+    pub(super) removed: Vec<Range<u64>>,
 }
 
-fn decode(mut data: &[u8]) -> io::Result<Record<'_>> {
+/// The JSON of a deletion or a purge.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Removal {
+    seq: u64,
+    last_seq: u64,
+    request: Option<PurgeRequest>,
+}
+
+/// Returns a message, unless its server stores before it acknowledges. Such a server also logs the
+/// messages that it refuses, and writes no flags behind them.
+fn decode(mut data: &[u8]) -> io::Result<Option<Record<'_>>> {
     let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
     let time = i64::from_le_bytes(data.array()?);
     let subject = take_sized::<2>(&mut data)?;
     let _reply = take_sized::<2>(&mut data)?;
     let headers = take_sized::<2>(&mut data)?;
     let payload = take_sized::<4>(&mut data)?;
-    Ok(Record {
+    Ok((!data.is_empty()).then_some(Record {
         sequence,
         time,
         subject,
         headers,
         payload,
         ..Record::default()
-    })
+    }))
 }
 
-/// Returns whether a message can be refused, or affects others.
+/// Returns whether a logged message can still be refused, or affects others.
 fn has_conditions(record: &Record) -> bool {
-    nats_fields(record.headers).any(|(name, _)| {
-        ["Expected-", "Rollup", "Schedule", "Batch-"]
+    nats_fields(record.headers).any(|(name, value)| match name {
+        b"Expected-Last-Sequence" => number(value) != Some(record.sequence - 1),
+        _ => ["Expected-Last-Msg", "Rollup", "Schedule", "Batch-"]
             .iter()
-            .any(|it| name.starts_with(it.as_bytes()))
+            .any(|it| name.starts_with(it.as_bytes())),
     })
 }
 
@@ -70,37 +87,61 @@ impl Tail {
     ) -> io::Result<Self> {
         let may_refuse = config.discard == Discard::New
             && (config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject);
-        let mut tail = Self {
+        let empty = || Self {
             is_plain: !may_refuse && config.subject_transform.is_none(),
             ..Self::default()
         };
-        (tail.term, _) = group.replay(group.snapshot()?.0, |mut kind, mut data| {
+        let mut tail = empty();
+        tail.extent = group.replay(group.snapshot()?.0, |mut kind, mut data| {
             let is_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
             if is_batch {
-                let _id_and_number = (take_sized::<2>(&mut data)?, data.unsigned()?);
+                let _id = take_sized::<2>(&mut data)?;
+                let _number = data.unsigned()?;
                 [kind] = data.array()?;
             }
             let data = match kind {
                 kind::MESSAGE => data,
                 kind::COMPRESSED_MESSAGE => &expand(data)?,
-                _ => {
-                    tail.is_plain &= tail.last == 0;
-                    return Ok(());
-                }
+                _ => return tail.add_other(kind, data),
             };
-            let record = decode(data)?;
-            if tail.last == 0
-                && (record.sequence <= stored.last_sequence || record.time <= stored.last_time)
-            {
+            let Some(record) = decode(data)?.filter(|it| {
+                tail.last > 0 || (it.sequence > stored.last_sequence && it.time > stored.last_time)
+            }) else {
+                tail = empty();
                 return Ok(());
-            }
+            };
             tail.is_plain &= record.sequence - 1 == tail.last.max(stored.last_sequence)
                 && !is_batch
                 && !has_conditions(&record)
                 && check_message(&record).is_ok();
-            (tail.last, tail.time) = (record.sequence, record.time);
+            tail.last = record.sequence;
+            tail.time = record.time;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
+        if tail.last == 0 {
+            tail.removed = Vec::new();
+        }
         Ok(tail)
+    }
+
+    /// Notes an operation that is no message.
+    fn add_other(&mut self, kind: u8, data: &[u8]) -> io::Result<()> {
+        if !matches!(kind, kind::DELETE | kind::PURGE) {
+            self.is_plain = false;
+            return Ok(());
+        }
+        let Removal {
+            seq,
+            last_seq,
+            request,
+        } = serde_json::from_slice(data).map_err(invalid)?;
+        let purge = request.unwrap_or_default();
+        self.is_plain &= purge.filter.is_empty() && purge.keep == 0;
+        self.removed.push(match kind {
+            kind::DELETE => seq..seq.saturating_add(1),
+            _ if (1..=last_seq).contains(&purge.seq) => 0..purge.seq,
+            _ => 0..last_seq.saturating_add(1),
+        });
+        Ok(())
     }
 }

@@ -10,6 +10,7 @@ use std::io;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::assignments::Assignments;
 use super::build::build;
 use super::choice::{Choice, Volumes};
 use super::content::Content;
@@ -19,6 +20,7 @@ use super::progress::ImportProgress;
 use super::tail::Tail;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
+use crate::format::{Record, Runs};
 use crate::interface::{Disk, Member};
 
 /// Name of the file with the [`Takings`].
@@ -29,6 +31,8 @@ const FILE: &str = "takeover";
 pub(crate) struct Takings {
     /// The keys of all streams on the volume, except those that a single server has imported.
     keys: BTreeSet<String>,
+    /// The [digest](Assignments::digest) of the volume, once all is imported.
+    digest: u32,
     /// The streams that this member imports, by their ids.
     pub(crate) imports: BTreeMap<u64, Import>,
 }
@@ -43,9 +47,19 @@ pub(crate) struct Import {
 /// The streams of nats-server in the store of a member.
 #[derive(Clone, Default)]
 pub(crate) struct GoStore {
+    /// Whether the store or its cluster had any streams.
+    pub(crate) is_used: bool,
     pub(crate) streams: Vec<GoStream>,
     /// The path of one that has not been compared with the other volumes as it is now.
     pub(crate) uncompared: Option<String>,
+}
+
+/// The circumstances of an import.
+pub(crate) struct Terms {
+    /// Bytes that the disk must keep free.
+    pub(crate) spare_bytes: u64,
+    /// Whether the servers that have not come as members may be taken for lost.
+    pub(crate) are_others_overdue: bool,
 }
 
 impl Takings {
@@ -53,8 +67,8 @@ impl Takings {
         Ok(files::rescue::read(disk, FILE)?.unwrap_or_default())
     }
 
-    /// Lists the streams that belong to the takeover.
-    pub(crate) fn find(&self, disk: &dyn Disk) -> io::Result<GoStore> {
+    /// Lists the streams that belong to the takeover. `system` is the system account.
+    pub(crate) fn find(&self, disk: &dyn Disk, system: &str) -> io::Result<GoStore> {
         let mut store = GoStore::default();
         for stream in GoStream::find(disk).map_err(unreadable)? {
             let is_new = stream.status(disk).map_err(unreadable)? != Status::Unchanged;
@@ -65,6 +79,17 @@ impl Takings {
                 store.streams.push(stream);
             }
         }
+        // A server also knows of the streams that only others have, and of deletions.
+        let digest = Assignments::read(disk, system)
+            .ok()
+            .flatten()
+            .map(|it| it.digest());
+        if digest.is_some_and(|it| it != self.digest) {
+            store
+                .uncompared
+                .get_or_insert(format!("jetstream/{system}/_js_"));
+        }
+        store.is_used = !store.streams.is_empty() || store.uncompared.is_some() || digest > Some(0);
         Ok(store)
     }
 }
@@ -80,7 +105,6 @@ fn directory_of(choice: &Choice) -> Directory {
 }
 
 /// Compares the `volumes`, and imports the streams whose best copy is on that of the member `own`.
-/// The disk must keep `spare_bytes` free.
 ///
 /// # Errors
 /// The call can be repeated. The message names the remedy.
@@ -88,7 +112,7 @@ pub(crate) fn take_over(
     disk: &dyn Disk,
     own: &Member,
     volumes: &[(Member, &Volume)],
-    spare_bytes: u64,
+    terms: Terms,
     progress: &ImportProgress,
 ) -> io::Result<()> {
     let volume = volumes
@@ -96,7 +120,7 @@ pub(crate) fn take_over(
         .find(|it| it.0 == *own)
         .expect("the own volume")
         .1;
-    let volumes = Volumes::new(volumes).map_err(io::Error::other)?;
+    let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
     let choices = volumes.choose_all();
     let mut wanted = Vec::from_iter(
         choices
@@ -104,7 +128,8 @@ pub(crate) fn take_over(
             .filter(|it| it.holders.first() == Some(own))
             .map(|it| (directory_of(it), it)),
     );
-    let takings = Takings {
+    let mut takings = Takings {
+        digest: 0,
         keys: volume.copies.keys().cloned().collect(),
         imports: wanted
             .iter()
@@ -122,21 +147,7 @@ pub(crate) fn take_over(
     let finished = keep_finished(disk, &takings, &choices)?;
     wanted.retain(|it| !finished.contains(&it.0.id()));
 
-    let imports = wanted.iter().filter_map(|it| Some(it.1.copy?.stored_bytes));
-    let replicas = choices
-        .iter()
-        .filter(|it| it.doubt.is_none() && it.holders.iter().skip(1).any(|it| it == own));
-    let replicas = replicas.filter_map(|it| it.copy.map(|it| it.plain_bytes.max(it.stored_bytes)));
-    let needed = imports.chain(replicas).fold(spare_bytes, |sum, bytes| {
-        sum.saturating_add(bytes).saturating_add(STREAM_BYTES)
-    });
-    if let missing @ 1.. = needed.saturating_sub(disk.free_bytes()?) {
-        return Err(io::Error::other(format!(
-            "the disk lacks {} MiB for the copies of the streams. Add space",
-            missing.div_ceil(1 << 20)
-        )));
-    }
-
+    check_space(disk, own, &choices, &wanted, terms.spare_bytes)?;
     files::rescue::write(disk, FILE, Some(&takings))?;
     for (at, (directory, choice)) in wanted.iter().enumerate() {
         let path = GoStream::of_key(choice.key).path();
@@ -166,7 +177,36 @@ pub(crate) fn take_over(
             Ok(copy) => file.write(disk, &copy.receipt),
             Err(_) => file.write_final(disk),
         }
-    })
+    })?;
+    takings.digest = volume.digest();
+    files::rescue::write(disk, FILE, Some(&takings))
+}
+
+/// Checks that the disk has room for the `wanted` imports, and for the further replicas of the
+/// member `own`.
+fn check_space(
+    disk: &dyn Disk,
+    own: &Member,
+    choices: &[Choice],
+    wanted: &[(Directory, &Choice)],
+    spare_bytes: u64,
+) -> io::Result<()> {
+    let imports = wanted.iter().filter_map(|it| Some(it.1.copy?.stored_bytes));
+    let replicas = choices
+        .iter()
+        .filter(|it| it.doubt.is_none() && it.holders.iter().skip(1).any(|it| it == own));
+    let replicas = replicas.filter_map(|it| it.copy.map(|it| it.plain_bytes.max(it.stored_bytes)));
+    let needed = imports.chain(replicas).fold(spare_bytes, |sum, bytes| {
+        sum.saturating_add(bytes).saturating_add(STREAM_BYTES)
+    });
+    if let missing @ 1.. = needed.saturating_sub(disk.free_bytes()?) {
+        return Err(io::Error::other(format!(
+            "the disk lacks {} MiB for the copies of the streams. Add space",
+            missing.div_ceil(1 << 20)
+        )));
+    }
+
+    Ok(())
 }
 
 /// Returns the ids of the imports that an earlier attempt has finished. Sets those aside whose
@@ -209,20 +249,30 @@ fn import(
         let Some(copy) = choice.copy else {
             return Ok(Content::default());
         };
-        let (mut content, receipt) =
-            GoStream::of_key(choice.key)
-                .open(disk)?
-                .read(&mut |record| {
-                    progress.add(&record);
-                    sink(record)
-                })?;
+        let removed =
+            Runs::from_unordered(choice.tail.map(|it| it.removed.clone()).unwrap_or_default());
+        let mut is_removed = removed.tester();
+        let mut keep = |record: Record| {
+            progress.add(&record);
+            if is_removed(record.sequence) {
+                Ok(())
+            } else {
+                sink(record)
+            }
+        };
+        let (mut content, receipt) = GoStream::of_key(choice.key).open(disk)?.read(&mut keep)?;
         if receipt.stamp != copy.receipt.stamp {
             return Err(io::Error::other(
                 "its files have changed. Stop nats-server, and restart",
             ));
         }
-        if let Some(group) = volume.group(disk, choice.key).filter(|_| choice.takes_tail) {
-            let tail = Tail::read(&group, &copy.definition.config, &content, sink)?;
+        if let Some(group) = volume
+            .group(disk, choice.key)
+            .filter(|_| choice.tail.is_some())
+        {
+            let tail = Tail::read(&group, &copy.definition.config, &content, &mut keep)?;
+            content.last_sequence = tail.last;
+            content.last_time = tail.time;
             content.warnings.push(format!(
                 "the messages {} to {} come from the Raft log",
                 copy.last + 1,

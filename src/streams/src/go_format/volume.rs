@@ -10,7 +10,7 @@ use super::assignments::{Assignment, Assignments};
 use super::content::SavedConsumer;
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
-use super::raft::GoGroup;
+use super::raft::{Extent, GoGroup};
 use super::receipt::Receipt;
 use super::tail::Tail;
 use crate::files::{SizeEstimate, StreamDefinition};
@@ -42,7 +42,10 @@ pub(super) struct GoCopy {
     pub(super) plain_bytes: u64,
     /// Bytes that an import writes.
     pub(super) stored_bytes: u64,
-    pub(super) tail: Tail,
+    /// `None` if the Raft log is unknown or damaged.
+    pub(super) tail: Option<Tail>,
+    /// The Raft logs of the consumers.
+    pub(super) consumer_logs: BTreeMap<String, Extent>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     pub(super) receipt: Receipt,
 }
@@ -92,6 +95,11 @@ impl Volume {
         Ok(volume)
     }
 
+    /// See [`Assignments::digest`].
+    pub(super) fn digest(&self) -> u32 {
+        self.assignments.as_ref().map_or(0, Assignments::digest)
+    }
+
     /// Returns what the server of this volume knew about a stream.
     pub(super) fn assignment(&self, key: &str) -> Option<&Assignment> {
         self.assignments.as_ref()?.streams.get(key)
@@ -124,7 +132,17 @@ impl Volume {
         let tail = group
             .map(|it| Tail::read(&it, config, &content, &mut |_| Ok(())))
             .transpose();
-        let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?;
+        let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?
+            .ok()
+            .flatten();
+        let consumers = self
+            .assignment(&stream.key())
+            .into_iter()
+            .flat_map(|it| &it.consumers);
+        let consumer_logs = consumers.filter_map(|(name, it)| {
+            let group = GoGroup::new(disk, &self.system, &it.group.as_ref()?.name).ok()?;
+            Some((name.clone(), group.extent().ok()?))
+        });
         Ok(GoCopy {
             definition: reader.definition().clone(),
             last: content.last_sequence,
@@ -134,8 +152,12 @@ impl Volume {
             is_clean: reader.is_clean(),
             plain_bytes,
             stored_bytes: estimate.total()?,
-            tail: tail.ok().flatten().unwrap_or_default(),
-            consumers: content.consumers,
+            consumers: match &tail {
+                Some(it) if it.last > 0 => reader.consumers(it.last)?,
+                _ => content.consumers,
+            },
+            tail,
+            consumer_logs: consumer_logs.collect(),
             receipt,
         })
     }

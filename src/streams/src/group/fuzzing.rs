@@ -115,6 +115,10 @@ impl Puppet {
 
     /// Starts a reign if the replica may, and in it a round.
     pub(super) fn begin_round(&mut self, effects: Option<&[u8]>) {
+        // Rounds that are this far apart reach all followers at once.
+        self.group
+            .runtime
+            .set_now(self.group.runtime.now() + super::reserve::PERIOD);
         if let Some(reign) = self.group.begin_reign(self.group.committed()) {
             self.group.begin_round(reign, effects.map(Into::into));
         }

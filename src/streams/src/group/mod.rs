@@ -399,6 +399,16 @@ impl Group {
         });
     }
 
+    /// Returns whether the replica may write to the shared log. Its group must survive the loss of
+    /// that file.
+    pub(crate) fn may_share_log(&self) -> bool {
+        !self.condition.is_draining
+            && self
+                .node
+                .as_ref()
+                .is_some_and(|it| it.members().voters().count() > 2)
+    }
+
     /// Lets the replica write to its own log, which ends its lease.
     pub(crate) fn end_lease(&mut self) {
         self.change_node(|node, _| node.demand_write());
@@ -640,7 +650,13 @@ impl Group {
     ) -> io::Result<()> {
         assert!(!self.is_writing, "the old log is at rest");
         let runtime = self.runtime.clone();
-        let mut found = file.recover(content, &runtime)?.and_then(|it| {
+        let own = file.recover(content, &runtime)?;
+        if own.as_ref().is_some_and(|it| it.lease().is_some())
+            && !self.memory.shared_log.borrow().is_read()
+        {
+            return Err(io::Error::other("it needs the unreadable file shared/log"));
+        }
+        let mut found = own.and_then(|it| {
             self.memory
                 .shared_log
                 .borrow()
@@ -678,9 +694,10 @@ impl Group {
         Ok(())
     }
 
-    /// Returns whether [`open`](Self::open) may be called, because the shared log has been read.
+    /// Returns whether [`open`](Self::open) may be called, because the read of the shared log has
+    /// ended.
     pub(crate) fn may_open(&self) -> bool {
-        self.memory.shared_log.borrow().is_read()
+        self.memory.shared_log.borrow().is_tried()
     }
 
     /// Stops the replica as a crash would.

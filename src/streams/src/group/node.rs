@@ -330,11 +330,9 @@ impl Node {
         }
     }
 
-    /// Demands a write without new entries, unless one is on its way.
+    /// Demands a write without new entries.
     pub(super) fn demand_write(&mut self) {
-        if self.writes.is_idle() {
-            self.writes.demand(None);
-        }
+        self.writes.demand(None);
     }
 
     /// Returns whether a leader knows that a replica takes its appends.

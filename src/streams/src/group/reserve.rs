@@ -11,7 +11,7 @@ use crate::interface::{Frame, Nanos};
 use crate::runtime::NEVER;
 
 /// Shortest time between two deliveries to the reserve.
-const PERIOD: Nanos = 10 * MILLISECOND;
+pub(super) const PERIOD: Nanos = 10 * MILLISECOND;
 /// Most frames that wait. The library sends twice as many without an answer.
 const FRAMES_MAX: usize = 32;
 

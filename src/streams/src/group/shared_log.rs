@@ -10,6 +10,7 @@ use std::io;
 use raft::eraftpb::Entry;
 
 use super::log::{Lease, Log, LogFile};
+use super::outlook::group_name;
 use crate::api::SECOND;
 use crate::format::{PAGE_BYTES, Reader, put_all, unknown};
 use crate::interface::{Mutant, Nanos, Rule};
@@ -52,6 +53,7 @@ pub(crate) struct SharedLog {
     /// The end of the file and its number of entries, once this process has written it without an
     /// error.
     end: Option<(LogFile, u64)>,
+    has_read_error: bool,
     shares: BTreeMap<u64, Share>,
     bytes: usize,
     /// The groups with stale writes in the file.
@@ -73,6 +75,16 @@ fn entry(group: u64, lease: u64, part: &Log) -> Entry {
 }
 
 impl SharedLog {
+    /// Notes that the file cannot be read. Logs without a lease can do without it.
+    pub(crate) fn note_read_error(&mut self) {
+        self.has_read_error = true;
+    }
+
+    /// Returns whether an attempt to read the file has ended.
+    pub(super) fn is_tried(&self) -> bool {
+        self.is_read() || self.has_read_error
+    }
+
     pub(crate) fn is_read(&self) -> bool {
         self.id != 0
     }
@@ -96,6 +108,9 @@ impl SharedLog {
             share.lease = lease;
             share.writes.get_or_insert_default().join(part);
         }
+        if log.is_none() && !content.is_empty() {
+            log::error!("JetStream replaces its damaged file shared/log");
+        }
         self.id = log.map_or_else(|| runtime.random().max(1), |it| it.replica);
         // This mends what recovery has tolerated.
         self.replace_at = (!content.is_empty()).then_some(0);
@@ -109,6 +124,10 @@ impl SharedLog {
         };
         if lease.file != self.id && !runtime.has_mutant(Mutant::SharedLossIgnored) {
             runtime.reach(Rule::RetireForSharedLog);
+            log::warn!(
+                "The group {} has lost its last writes with the file shared/log",
+                group_name(group)
+            );
             return None;
         }
         if let Some(writes) = self
@@ -124,26 +143,29 @@ impl SharedLog {
     }
 
     /// Takes the write of a group, or returns the part for its own `file`. `own_writes` other logs
-    /// are being written.
+    /// are being written. It is `None` if the group must not depend on this file.
     pub(crate) fn offer(
         &mut self,
         group: u64,
         file: &LogFile,
         mut part: Log,
-        own_writes: usize,
+        own_writes: Option<usize>,
         runtime: &Runtime,
     ) -> Option<Log> {
         let bytes = part.bytes();
         let [lease_max, all_max] =
             [LEASE_BYTES_MAX, BYTES_MAX].map(|it| runtime.scaled(it).max(PAGE_BYTES));
         let writes = 1
-            + own_writes
+            + own_writes.unwrap_or(0)
             + self.next.parts.len()
             + self.running.as_ref().map_or(0, |it| it.0.parts.len());
-        let wants_lease =
-            writes >= runtime.scaled(CROWD) && !part.entries.is_empty() && bytes <= lease_max / 2;
+        let wants_lease = own_writes.is_some()
+            && writes >= runtime.scaled(CROWD)
+            && !part.entries.is_empty()
+            && bytes <= lease_max / 2;
         if let Some(share) = self.shares.get_mut(&group).filter(|_| !file.is_new()) {
-            if self.end.is_some()
+            if own_writes.is_some()
+                && self.end.is_some()
                 && runtime.now() < share.until
                 && share.bytes + bytes <= lease_max
                 && self.bytes + bytes <= all_max
@@ -162,7 +184,7 @@ impl SharedLog {
                 file: self.id,
                 id: runtime.random(),
             });
-        } else if wants_lease && self.running.is_none() {
+        } else if wants_lease && self.running.is_none() && self.is_read() {
             self.replace_at.get_or_insert(0);
         }
         Some(part)

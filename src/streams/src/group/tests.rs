@@ -397,7 +397,8 @@ fn reserve_takes_the_place_of_a_follower_that_stalls() {
     let mut trio = Trio::led();
     trio.0[0].begin_round(Some(b"first"));
     trio.settle();
-    trio.0[0].begin_round(Some(b"second"));
+    let reign = trio.0[0].group.reign();
+    trio.0[0].group.begin_round(reign, Some(b"second".into()));
     let lost = trio.0[0].output();
     assert_eq!(lost.len(), 1);
     trio.settle();
@@ -406,6 +407,6 @@ fn reserve_takes_the_place_of_a_follower_that_stalls() {
     leader.runtime.set_now(leader.next_output());
     trio.settle();
     assert!(trio.0[0].group.is_round_over());
-    trio.0[0].begin_round(Some(b"third"));
+    trio.0[0].group.begin_round(reign, Some(b"third".into()));
     assert_ne!(trio.0[0].output()[0].member, lost[0].member);
 }

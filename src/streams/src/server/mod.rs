@@ -259,8 +259,7 @@ impl Streams {
     }
 
     fn leave(&mut self) {
-        self.groups
-            .change_all(|it| it.condition().is_draining = true);
+        self.groups.drain();
         self.with_agent(|agent, _| agent.leave());
     }
 

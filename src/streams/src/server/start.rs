@@ -49,9 +49,10 @@ impl Start {
         let mutant = services.runtime().mutant();
         if services.is_clustered() {
             let member = services.runtime().server_name().to_owned();
+            let system = services.options().system_account.clone();
             return Self::Joining(services.runtime().spawn(move |disk| {
                 (
-                    find_as_member(disk, &member),
+                    find_as_member(disk, &member, &system),
                     files::restore_reserve(disk, bytes),
                 )
             }));
@@ -80,13 +81,13 @@ impl Start {
     }
 }
 
-fn find_as_member(disk: &dyn Disk, member: &str) -> io::Result<cluster::Inventory> {
+fn find_as_member(disk: &dyn Disk, member: &str, system: &str) -> io::Result<cluster::Inventory> {
     let mut streams = files::find_streams(disk, Trust::AfterSync)?;
     // Once there is a catalogue, it tells which directory is the right one.
     if files::replica::check_single(disk).is_ok() {
         set_duplicates_aside(disk, &mut streams);
     }
-    cluster::Inventory::take(disk, member, streams)
+    cluster::Inventory::take(disk, member, system, streams)
 }
 
 /// Leaves one directory for each stream. The others are renamed before any client is served, so

@@ -86,11 +86,10 @@ pub(super) async fn get(
 
 /// Returns whether a mirror has got a direct get for an origin that is in the same account.
 pub(super) fn is_for_origin(account: &Account, config: &StreamConfig, message: Message) -> bool {
-    let name = message.subject.split(|byte| *byte == b'.').nth(4);
     config.mirror.as_ref().is_some_and(|mirror| {
         mirror.external.is_none()
             && mirror.name != config.name
-            && name == Some(mirror.name.as_bytes())
+            && message.subject.split(|byte| *byte == b'.').nth(4) == Some(mirror.name.as_bytes())
             && account.definitions().contains_key(&mirror.name)
     })
 }
@@ -140,7 +139,14 @@ impl<'a> DirectGet<'a> {
         buffer: &mut Vec<u8>,
     ) -> Result<(), Fault> {
         let message = self.message;
-        let subject = message.subject.splitn(6, |byte| *byte == b'.').nth(5);
+        let names = message
+            .subject
+            .get("$JS.API.DIRECT.GET.".len()..)
+            .unwrap_or_default();
+        let subject = names
+            .iter()
+            .position(|byte| *byte == b'.')
+            .map(|end| &names[end + 1..]);
         let level = protocol::nats_field(message.headers, "Required-Api-Level");
         let status = match GetRequest::parse_direct(message.payload, subject.is_some()) {
             _ if !level.is_none_or(api::is_level_supported) => status::REQUIRED_API_LEVEL,

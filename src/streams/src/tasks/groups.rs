@@ -171,6 +171,16 @@ impl Groups {
         std::mem::take(&mut self.changed)
     }
 
+    /// Lets all leaders hand over, and all replicas bring their own logs up to date, because the
+    /// server stops.
+    pub(crate) fn drain(&mut self) {
+        self.change_all(|it| it.condition().is_draining = true);
+        let with_lease = self.memory.shared_log.borrow().overdue(NEVER);
+        with_lease
+            .into_iter()
+            .for_each(|id| self.change(id, Group::end_lease));
+    }
+
     /// Returns whether the disk lacks its headroom, so that replicas take no messages.
     pub(crate) fn lack_room(&self) -> bool {
         self.missing_bytes > 0
@@ -268,7 +278,13 @@ impl Groups {
             group.end_write(file);
         }
         if let Some(write) = group.take_output(|it| frames.push(RouteCommand::Send(it))) {
-            self.logs.write(slot.id, &mut slot.log, write, runtime);
+            self.logs.write(
+                slot.id,
+                &mut slot.log,
+                write,
+                group.may_share_log(),
+                runtime,
+            );
             self.space_check_at = 0;
         }
         self.timers

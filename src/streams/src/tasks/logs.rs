@@ -102,16 +102,15 @@ impl Logs {
         group: u64,
         own: &mut LogWriter,
         (file, part): (LogFile, Log),
+        may_share: bool,
         runtime: &Runtime,
     ) {
         // A rescue changes the id of the catalogue, under which its writes would be listed.
-        let part = match own.directory.is_catalogue() {
-            true => Some(part),
-            false => self
-                .shared
-                .borrow_mut()
-                .offer(group, &file, part, self.own_writes, runtime),
-        };
+        let own_writes = (may_share && !own.directory.is_catalogue()).then_some(self.own_writes);
+        let part = self
+            .shared
+            .borrow_mut()
+            .offer(group, &file, part, own_writes, runtime);
         if let Some(part) = part {
             self.own_writes += 1;
             own.start(file, part, runtime);
@@ -165,15 +164,18 @@ impl Logs {
         }
     }
 
-    /// Reads the shared log, for which all replicas wait at a start. Returns `true` once, when that
-    /// is done.
+    /// Reads the shared log, for which all replicas wait at a start. Returns whether an attempt has
+    /// ended.
     pub(super) fn read_shared(&mut self, runtime: &Runtime) -> bool {
         if self.shared.borrow().is_read() {
             return false;
         } else if let Some(content) = finish(&mut self.reading) {
             let file = LogFile::new(self.writer.directory.salt(), runtime);
             let result = content.and_then(|it| self.shared.borrow_mut().read(file, &it, runtime));
-            return self.writer.check("read", result).is_some();
+            if self.writer.check("read", result).is_none() {
+                self.shared.borrow_mut().note_read_error();
+            }
+            return true;
         } else if self.reading.is_none() && self.repeat_at <= runtime.now() {
             self.repeat_at = runtime.now() + SECOND;
             self.reading =

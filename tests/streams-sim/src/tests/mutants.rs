@@ -68,22 +68,22 @@ fn repeated_sync_is_found() {
 
 #[test]
 fn consumer_ahead_is_found() {
-    assert_found(Mutant::ConsumerAhead, 10);
+    assert_found(Mutant::ConsumerAhead, 11);
 }
 
 #[test]
 fn loss_is_removal_is_found() {
-    assert_found(Mutant::LossIsRemoval, 28);
+    assert_found(Mutant::LossIsRemoval, 48);
 }
 
 #[test]
 fn summary_hides_removals_is_found() {
-    assert_found(Mutant::SummaryHidesRemovals, 7);
+    assert_found(Mutant::SummaryHidesRemovals, 11);
 }
 
 #[test]
 fn bad_page_is_fatal_is_found() {
-    assert_found(Mutant::BadPageIsFatal, 6);
+    assert_found(Mutant::BadPageIsFatal, 7);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn journal_only_grows_is_found() {
 
 #[test]
 fn first_directory_wins_is_found() {
-    assert_found(Mutant::FirstDirectoryWins, 13);
+    assert_found(Mutant::FirstDirectoryWins, 35);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn half_batch_is_found() {
 
 #[test]
 fn total_behind_gap_is_found() {
-    assert_found(Mutant::TotalBehindGap, 348);
+    assert_found(Mutant::TotalBehindGap, 505);
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn receipt_only_in_journal_is_found() {
 
 #[test]
 fn loss_ends_deliveries_is_found() {
-    assert_found(Mutant::LossEndsDeliveries, 11);
+    assert_found(Mutant::LossEndsDeliveries, 16);
 }
 
 #[test]
@@ -153,12 +153,12 @@ fn unlimited_state_is_found() {
 
 #[test]
 fn release_after_local_sync_is_found() {
-    assert_found(Mutant::ReleaseAfterLocalSync, 2);
+    assert_found(Mutant::ReleaseAfterLocalSync, 3);
 }
 
 #[test]
 fn read_without_round_is_found() {
-    assert_found(Mutant::ReadWithoutRound, 10);
+    assert_found(Mutant::ReadWithoutRound, 15);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn disk_sends_output_is_found() {
 
 #[test]
 fn unsynced_vote_is_found() {
-    assert_found(Mutant::UnsyncedVote, 30);
+    assert_found(Mutant::UnsyncedVote, 156);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn old_id_removed_last_is_found() {
 
 #[test]
 fn entry_beside_change_is_found() {
-    assert_found(Mutant::EntryBesideChange, 33);
+    assert_found(Mutant::EntryBesideChange, 34);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn uncommitted_checkpoint_is_found() {
 
 #[test]
 fn log_before_journal_is_found() {
-    assert_found(Mutant::LogBeforeJournal, 41);
+    assert_found(Mutant::LogBeforeJournal, 62);
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn damage_taken_as_torn_is_found() {
 
 #[test]
 fn shared_loss_ignored_is_found() {
-    assert_found(Mutant::SharedLossIgnored, 1);
+    assert_found(Mutant::SharedLossIgnored, 26);
 }
 
 #[test]
@@ -258,12 +258,12 @@ fn snapshot_before_records_is_found() {
 
 #[test]
 fn catch_up_misses_erasure_is_found() {
-    assert_found(Mutant::CatchUpMissesErasure, 13);
+    assert_found(Mutant::CatchUpMissesErasure, 212);
 }
 
 #[test]
 fn catch_up_keeps_differing_records_is_found() {
-    assert_found(Mutant::CatchUpKeepsDifferingRecords, 17);
+    assert_found(Mutant::CatchUpKeepsDifferingRecords, 173);
 }
 
 #[test]

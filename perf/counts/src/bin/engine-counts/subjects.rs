@@ -10,7 +10,7 @@ use gnatsd_counts::{Case, Measured};
 use crate::test_server::{Client, TestServer};
 use crate::turns::{FLOOD_BYTES, FLOODS, WARM_UP, flood, flooded, message};
 
-pub(crate) const CASES: [Case; 12] = [
+pub(crate) const CASES: [Case; 13] = [
     flood("turn/subjects/1k", "delivery", |n| devices(n, 100)),
     flood("turn/subjects/10k", "delivery", |n| devices(n, 1000)),
     flood("turn/subjects/million", "delivery", million),
@@ -19,6 +19,7 @@ pub(crate) const CASES: [Case; 12] = [
     flood("turn/subjects/queue", "delivery", queue_group),
     flood("turn/subjects/fanout10", "delivery", fan_out),
     flood("turn/subjects/crossing", "delivery", crossing),
+    flood("turn/stored", "delivery", stored),
     flood("turn/route/out", "delivery", |n| {
         let interest = (0..10).map(|site| format!("RS+ $G site.{site}.>\r\n"));
         to_route(n, &interest.collect::<String>(), |random| {
@@ -105,6 +106,18 @@ fn from_route(
     subscribe(&mut test_server, 0, counts, arguments);
     publish(test_server, route, repeats, |random| {
         next(random).replacen("PUB", "RMSG $G", 1)
+    })
+}
+
+/// Measures the deliveries of a consumer on their way from its link to its client.
+fn stored(repeats: u32) -> Measured {
+    const INBOX: &str = "_INBOX.NUID00000000000047110815";
+    let mut test_server = TestServer::new(1);
+    test_server.connect(0, &format!("SUB {INBOX} 1\r\n"));
+    let link = test_server.open_link();
+    let start = format!("PUB {INBOX} $JS.ACK.S.C.1.47110.47110.1800000000000000000.815@");
+    publish(test_server, link, repeats, |random| {
+        reading(random, 1000).replacen("PUB ", &start, 1)
     })
 }
 

@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use gnatsd_core::accounts::{AccountSpec, Accounts, AccountsSpec};
 use gnatsd_core::auth::{AuthRules, Login, User};
-use gnatsd_core::engine::{ClusterConfig, Engine, EngineConfig, NewConnection, Next, Ready, Setup};
+use gnatsd_core::engine::{
+    ClusterConfig, Edge, Engine, EngineConfig, NewConnection, Next, Ready, Setup,
+};
 use gnatsd_core::interest::ConnKey;
+use gnatsd_core::link::Pacing;
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::route::RouteInfo;
@@ -141,6 +144,15 @@ impl TestServer {
         let connect = r#"CONNECT {"name":"B","cluster":"c","headers":true}"#;
         let info = r#"INFO {"server_id":"B","cluster":"c","proto":2,"headers":true,"via":true}"#;
         self.open(1, format!("{connect}\r\n{info}\r\n{hello}PING\r\n"))
+    }
+
+    /// Opens the link of a consumer on shard 0.
+    pub(crate) fn open_link(&mut self) -> Client {
+        let Shard { engine, edge } = &mut self.shards[0];
+        let key = edge.open();
+        assert!(engine.open_link(key, "$G", Pacing::Always, Time(self.now)));
+        edge.arm_read(key);
+        Client { shard: 0, key }
     }
 
     fn open(&mut self, shard: usize, text: String) -> Client {

@@ -17,6 +17,8 @@ use crate::time::Time;
 pub(crate) const FREE_BYTES: usize = 64 * 1024;
 /// Most slow subjects of one route, and most that one leaf connection names.
 pub(crate) const SLOW_SUBJECTS_MAX: usize = 256;
+/// Number of counted publishers from which those that do not wait are forgotten. Many have ended.
+const PUBLISHERS_MAX: usize = 4096;
 /// Time for which a notice holds. It is repeated several times meanwhile.
 const NOTICE_TIME: Duration = Duration::from_secs(2);
 
@@ -24,6 +26,7 @@ const NOTICE_TIME: Duration = Duration::from_secs(2);
 struct SlowSubject {
     account: AccountId,
     pattern: Box<[u8]>,
+    leaf: Box<[u8]>,
     until: Time,
 }
 
@@ -40,22 +43,30 @@ impl SlowSubjects {
         self.subjects.len()
     }
 
-    /// Notes that a subject is slow, or no longer is. [`expire`](Self::expire) must follow.
+    /// Notes that a subject is slow for a leaf connection, or no longer is.
+    /// [`expire`](Self::expire) must follow.
     ///
     /// # Cost
     /// Linear in the number of subjects.
-    pub(crate) fn note(&mut self, account: AccountId, pattern: &[u8], is_slow: bool, now: Time) {
+    pub(crate) fn note(
+        &mut self,
+        account: AccountId,
+        [pattern, leaf]: [&[u8]; 2],
+        is_slow: bool,
+        now: Time,
+    ) {
         let until = if is_slow { now + NOTICE_TIME } else { now };
         let has_room = self.count() < SLOW_SUBJECTS_MAX;
         match self
             .subjects
             .iter_mut()
-            .find(|it| it.account == account && *it.pattern == *pattern)
+            .find(|it| it.account == account && *it.pattern == *pattern && *it.leaf == *leaf)
         {
             Some(known) => known.until = until,
             None if is_slow && has_room => self.subjects.push(SlowSubject {
                 account,
                 pattern: pattern.into(),
+                leaf: leaf.into(),
                 until,
             }),
             None => {}
@@ -68,6 +79,9 @@ impl SlowSubjects {
     /// # Cost
     /// Linear in the number of subjects and publishers.
     pub(crate) fn expire(&mut self, now: Time) {
+        if self.sent.len() > PUBLISHERS_MAX {
+            self.sent.retain(|_, bytes| *bytes >= FREE_BYTES);
+        }
         if self.subjects.extract_if(.., |it| it.until <= now).count() > 0 {
             self.sent.retain(|_, bytes| {
                 let was_held = std::mem::replace(bytes, FREE_BYTES - 1) >= FREE_BYTES;

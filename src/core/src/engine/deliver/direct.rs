@@ -3,12 +3,14 @@
 
 use super::{Feed, Reach};
 use crate::engine::Edge;
-use crate::engine::connections::{Connection, Wires};
+use crate::engine::connections::{Connection, Output, Wires};
+use crate::engine::context::Context;
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, Permit};
 use crate::engine::schedule::policy::early_flush_bytes;
 use crate::interest::{MatchRef, Receivers, Sub};
 use crate::meter::DELIVERY_WORK;
+use crate::proto::route::split_stream_reply;
 use crate::proto::route::write::LineStart;
 use crate::shard_set::ShardSet;
 
@@ -162,6 +164,18 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         }
         work_max = work_max.min(cx.quota.left());
     };
+    count_copies(cx, (connection, output), sub, (copies, payload_bytes, work));
+    is_done
+}
+
+/// Counts the direct copies for a subscription, with their bytes and their work.
+#[inline(always)]
+fn count_copies(
+    cx: &mut Context,
+    (connection, output): (&mut Connection, &mut Output),
+    sub: &mut Sub,
+    (copies, payload_bytes, mut work): (u64, u64, usize),
+) {
     if copies > 0 {
         sub.delivered += copies;
         connection.traffic.out_msgs += copies;
@@ -174,7 +188,6 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         cx.stats.out_bytes += payload_bytes;
         cx.quota.charge(work);
     }
-    is_done
 }
 
 /// What stands before and after the subject in the line for a receiver. The tail follows.
@@ -301,4 +314,67 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         send_batches(parts, edge);
     }
     true
+}
+
+/// Works like [`copy_to_only_receiver`] for the deliveries of a consumer to one client, whose lines
+/// show their stored subjects.
+///
+/// # Cost
+/// Each copy is charged.
+#[inline(never)]
+pub(super) fn copy_stored<'a, F: Feed<'a>>(
+    parts: &mut Parts,
+    receivers: Receivers,
+    message: &mut Envelope<'a>,
+    feed: &mut F,
+) -> bool {
+    let (cx, connections, interest) = (&mut parts.cx, &mut parts.connections, &mut parts.interest);
+    let is_simple = !cx.is_cluster_shard
+        && !connections.is_reloading()
+        && is_only_copied(&Envelope {
+            is_from_stream: false,
+            ..*message
+        });
+    let Some(sub) = interest
+        .only_receiver(receivers)
+        .filter(|it| is_simple && it.max == 0)
+    else {
+        return false;
+    };
+    let (connection, output) = connections.with_output(sub.conn());
+    if !connection.is_open()
+        || !connection.is_client()
+        || connection.is_watched()
+        || connection.checks_stored_subjects()
+    {
+        return false;
+    }
+    let work_max = early_flush_bytes(&cx.config.limits)
+        .saturating_sub(connection.outbox.pending_bytes())
+        .min(cx.quota.left());
+    let (mut copies, mut payload_bytes, mut work) = (0, 0, 0);
+    let is_done = loop {
+        let next = work + sub.sid().len() + message.tail.len() + DELIVERY_WORK;
+        let both = message.line().reply.unwrap_or_default();
+        let (Some((reply, subject)), Some(line), true) = (
+            split_stream_reply(both),
+            client_line(message, connection, sub),
+            next < work_max,
+        ) else {
+            break false;
+        };
+        connection
+            .outbox
+            .push_message(output.pool(), line.start, subject, line.sid, reply);
+        connection
+            .outbox
+            .push(output.pool(), &[], &message.tail[both.len()..]);
+        (copies, payload_bytes, work) = (copies + 1, payload_bytes + message.body_len as u64, next);
+        feed.consume(message);
+        if !feed.next(message) {
+            break true;
+        }
+    };
+    count_copies(cx, (connection, output), sub, (copies, payload_bytes, work));
+    is_done
 }

@@ -30,7 +30,7 @@ pub(crate) struct Relayed<'a> {
     pub(crate) is_imported: bool,
     /// Whether the sender could not name the queue groups, because the subject was mapped here.
     pub(crate) is_for_all_groups: bool,
-    /// Whether the links must not get the message, because its route is late.
+    /// Whether the route of the message is late for a fence.
     pub(crate) is_late: bool,
     /// Shard that waits for the message because of an imported request. Its lane has room.
     pub(crate) requester: Option<(u16, Detour)>,

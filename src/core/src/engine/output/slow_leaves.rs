@@ -1,8 +1,8 @@
 //! Sends and receives the notices about slow subjects, which `connections/slow_subjects.rs`
 //! explains.
 //!
-//! A notice is a receipt with arguments, which an older gnatsd ignores: `+OK <account> <subject> <1
-//! or 0>`.
+//! A notice is a receipt with arguments, which an older gnatsd ignores: `+OK <account> <subject>
+//! <leaf> <1 or 0>`.
 
 use std::time::Duration;
 
@@ -11,10 +11,15 @@ use crate::engine::connections::{FREE_BYTES, Notice, SLOW_SUBJECTS_MAX, Side};
 use crate::engine::parts::Parts;
 use crate::engine::peers::Envelope;
 use crate::interest::ConnKey;
+use crate::permissions::Permissions;
 use crate::proto::route::Dialect;
+use crate::subject::tokens;
 
 /// Time between two repetitions of the notices, and between two looks for those that have expired.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Most patterns that are tried before a notice names a literal subject.
+const NARROWINGS_MAX: usize = 8;
 
 /// Counts a message for the leaf connection `key`, which lags. If a route brings much for it, this
 /// names the subscription.
@@ -53,10 +58,16 @@ pub(crate) fn name_slow_subject(parts: &mut Parts, key: ConnKey, message: &Envel
         message.subject,
         cx.quota.search_work(),
     );
+    let pattern = narrow(
+        pattern.unwrap_or(message.subject),
+        message.subject,
+        wire.outbound.as_deref(),
+    );
     let start = [
         b"+OK",
         connections.wires().account_name(message.account),
-        pattern.unwrap_or(message.subject),
+        &pattern,
+        key.0.to_string().as_bytes(),
     ]
     .join(&b' ');
     cx.charge_interest(interest);
@@ -73,6 +84,26 @@ pub(crate) fn name_slow_subject(parts: &mut Parts, key: ConnKey, message: &Envel
     }
 }
 
+/// Puts tokens of a `subject` into its `pattern`, until the leaf connection gets all that matches.
+///
+/// # Cost
+/// Up to [`NARROWINGS_MAX`] checks of the permissions, once for [`FREE_BYTES`].
+fn narrow(pattern: &[u8], subject: &[u8], allowed: Option<&Permissions>) -> Vec<u8> {
+    let wanted = Vec::from_iter(tokens(pattern));
+    let mut patterns = (0..tokens(subject).count().min(NARROWINGS_MAX)).map(|count| {
+        let rest = wanted[count.min(wanted.len() - 1)..].iter().copied();
+        Vec::from_iter(tokens(subject).take(count).chain(rest)).join(&b'.')
+    });
+    let is_open = |it: &Vec<u8>| {
+        allowed.is_none_or(|allowed| {
+            allowed.may_subscribe(it, None) && allowed.filter_for(it, None).is_none()
+        })
+    };
+    patterns.find(is_open).unwrap_or_else(|| subject.to_vec())
+}
+
+/// Sends the notices that their subjects are slow, or no longer are.
+///
 /// # Cost
 /// Each line is charged.
 fn send(parts: &mut Parts, notices: &[Notice], is_slow: bool) {
@@ -124,7 +155,7 @@ pub(crate) fn note_slow_subject(
     parts: &mut Parts,
     key: ConnKey,
     account: AccountId,
-    pattern: &[u8],
+    [pattern, leaf]: [&[u8]; 2],
     is_slow: bool,
 ) {
     if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
@@ -133,7 +164,36 @@ pub(crate) fn note_slow_subject(
             .quota
             .charge(wire.slow_subjects.count() * pattern.len());
         wire.slow_subjects
-            .note(account, pattern, is_slow, parts.cx.now);
+            .note(account, [pattern, leaf], is_slow, parts.cx.now);
         check_notices(parts, key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leaf::{entry, outbound};
+    use crate::permissions::AccessLists;
+
+    #[test]
+    fn notice_covers_no_denied_subject() {
+        let allowed = outbound(
+            AccessLists {
+                allow: None,
+                deny: Vec::from_iter(entry("a.local")),
+            },
+            false,
+        );
+        for [pattern, subject, named] in [
+            [">", "b.1", "b.>"],
+            [">", "a.b.1", "a.b.>"],
+            ["a.*", "a.b", "a.b"],
+            ["b.*", "b.1", "b.*"],
+        ] {
+            assert_eq!(
+                narrow(pattern.as_bytes(), subject.as_bytes(), Some(&allowed)),
+                named.as_bytes()
+            );
+        }
     }
 }

@@ -192,12 +192,12 @@ impl Routes {
         parts: &mut Parts,
         key: ConnKey,
         account: &[u8],
-        subject: &[u8],
+        words: [&[u8]; 2],
         is_slow: bool,
     ) {
         note_receipt(parts, key);
         if let Some(account) = self.find_account(&parts.cx.config.accounts, key, account) {
-            note_slow_subject(parts, key, account, subject, is_slow);
+            note_slow_subject(parts, key, account, words, is_slow);
             if !is_slow {
                 resume_publishers(parts, key);
             }
@@ -230,9 +230,10 @@ impl Routes {
             RouteOp::SlowSubject {
                 account,
                 subject,
+                leaf,
                 is_slow,
             } => {
-                self.handle_slow_subject(parts, key, account, subject, is_slow);
+                self.handle_slow_subject(parts, key, account, [subject, leaf], is_slow);
                 return Ok(());
             }
             RouteOp::Unsubscribe { sid } => {

@@ -117,13 +117,15 @@ pub enum RouteOp<'a> {
     Message(RoutedMessage<'a>),
     /// `+OK`, which shows that the peer reads.
     Okay,
-    /// `+OK <account> <subject> <1 or 0>`: the peer has a slow leaf connection for a subject, or no
-    /// longer has.
+    /// `+OK <account> <subject> <leaf> <1 or 0>`: the peer has a slow leaf connection for a
+    /// subject, or no longer has.
     SlowSubject {
         /// Account of the subject. It is also named on a pinned connection.
         account: &'a [u8],
         /// Subject or wildcard pattern.
         subject: &'a [u8],
+        /// Text that tells the leaf connection from others.
+        leaf: &'a [u8],
         /// Whether its publishers should wait.
         is_slow: bool,
     },
@@ -230,10 +232,11 @@ pub(super) fn parse<'a>(
     let op = match verb {
         Verb::Ping => RouteOp::Ping,
         Verb::Pong => RouteOp::Pong,
-        Verb::Okay => match [words.next(), words.next(), words.next()] {
-            [Some(account), Some(subject), Some(state)] => RouteOp::SlowSubject {
+        Verb::Okay => match [(); 4].map(|()| words.next()) {
+            [Some(account), Some(subject), Some(leaf), Some(state)] => RouteOp::SlowSubject {
                 account,
                 subject,
+                leaf,
                 is_slow: state == b"1",
             },
             _ => RouteOp::Okay,

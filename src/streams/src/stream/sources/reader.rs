@@ -9,12 +9,13 @@ use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::api::source_keys::source_key;
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
-    SourceInfo, SubjectTransform, subjects,
+    SourceInfo, SubjectTransform, Time, subjects,
 };
 use crate::commit::Gate;
-use crate::contents::{Origin, SourcePosition, source_key};
+use crate::contents::{Origin, SourcePosition};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{self, Headers, Message};
@@ -458,6 +459,13 @@ impl SourceReader {
         }
         if position.sequence > 0 || source.opt_start_seq > 0 {
             config.start_at(source.opt_start_seq.max(position.sequence + 1));
+        } else if position.resumes_at > 0 {
+            config.deliver_policy = DeliverPolicy::ByStartTime;
+            config.opt_start_time = Some(Time(
+                position
+                    .resumes_at
+                    .max(source.opt_start_time.map_or(0, |it| it.0)),
+            ));
         } else if source.opt_start_time.is_some() {
             config.deliver_policy = DeliverPolicy::ByStartTime;
             config.opt_start_time = source.opt_start_time;

@@ -229,6 +229,21 @@ impl<'a> Fanout<'a> {
                 return Some(member);
             }
         }
+        self.search_member(group, ways, takes)
+    }
+
+    /// Goes on after the first draw of [`choose_server_member`](Self::choose_server_member).
+    ///
+    /// # Cost
+    /// Draws and searches are charged.
+    #[inline(never)]
+    fn search_member(
+        &mut self,
+        group: &'a Group,
+        ways: Ways<'_>,
+        takes: impl Fn(&Wire) -> bool,
+    ) -> Option<&'a Target> {
+        let (members, distant) = (&group.members, group.leaf_members as usize);
         let near = if ways.to_routes {
             members.len() - distant
         } else {

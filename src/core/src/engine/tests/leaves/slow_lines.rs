@@ -190,7 +190,12 @@ fn route_learns_the_subject_of_a_slow_leaf_until_that_has_room_or_is_stuck() {
         server.0.set_room(leaf, 0);
         server.send(route, &burst("$G a.1 | q").replace("LMSG", "RMSG"));
         for _ in 0..3 {
-            assert!(server.0.received(route).contains("+OK $G a.* 1\r\n"));
+            assert!(
+                server
+                    .0
+                    .received(route)
+                    .contains(&format!("+OK $G a.* {} 1\r\n", leaf.1.0))
+            );
             server.pass_seconds(1, leaf, "+OK\r\n");
         }
         if is_stuck {
@@ -199,14 +204,19 @@ fn route_learns_the_subject_of_a_slow_leaf_until_that_has_room_or_is_stuck() {
             server.0.set_room(leaf, usize::MAX);
             server.pass_seconds(1, leaf, "+OK\r\n");
         }
-        assert!(server.0.received(route).contains("+OK $G a.* 0\r\n"));
+        assert!(
+            server
+                .0
+                .received(route)
+                .contains(&format!("+OK $G a.* {} 0\r\n", leaf.1.0))
+        );
     }
 }
 
 #[test]
 fn slow_subject_holds_only_its_publishers_until_it_ends() {
-    let notice = "+OK $G a.* 1\r\n";
-    for (end, seconds) in [("+OK $G a.* 0\r\n", 0), ("", 3), ("malformed\r\n", 0)] {
+    let notice = "+OK $G a.* 7 1\r\n+OK $G a.* 8 0\r\n";
+    for (end, seconds) in [("+OK $G a.* 7 0\r\n", 0), ("", 3), ("malformed\r\n", 0)] {
         let (mut server, route) = member(&format!("RS+ $G >\r\n{notice}"));
         let [held, other] = ["a.1", "b"].map(|subject| {
             let client = server.client(0, "");
