@@ -74,9 +74,9 @@ pub(crate) fn read_around(
     Ok(Filled { count, unreadable })
 }
 
-/// Fails unless the disk itself returns one end of the stream's journal.
+/// Fails unless the disk itself returns one end of the directory's main file.
 fn check_answering(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
-    let path = directory.journal();
+    let path = directory.main_file();
     disk.drop_cache(&path)?;
     // The ends are more than a page apart, so one bad page cannot fail both.
     disk.read(&path, 0, &mut [0])

@@ -177,6 +177,19 @@ impl Directory {
         self.salt
     }
 
+    pub(super) fn log(&self) -> String {
+        format!("{}/log", self.path)
+    }
+
+    /// Returns the file that the directory always has.
+    pub(super) fn main_file(&self) -> String {
+        if self.path == Self::of_shared_log().path {
+            self.log()
+        } else {
+            self.journal()
+        }
+    }
+
     pub(super) fn journal(&self) -> String {
         format!("{}/journal", self.path)
     }

@@ -16,14 +16,10 @@ pub(crate) enum Step {
     Sync,
 }
 
-fn path(directory: &Directory) -> String {
-    format!("{}/log", directory.path())
-}
-
 /// Returns what the disk itself has of a log. Unreadable pages are zeros, and a missing file is
 /// empty.
 pub(crate) fn read(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>> {
-    let path = path(directory);
+    let path = directory.log();
     let synced = disk.sync(&path).and_then(|()| disk.drop_cache(&path));
     match synced.and_then(|()| read_file(disk, directory, &path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -33,7 +29,7 @@ pub(crate) fn read(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>
 
 /// Changes a log. After an error, only [`Step::Replace`] may follow.
 pub(crate) fn write(disk: &dyn Disk, directory: &Directory, steps: &[Step]) -> io::Result<()> {
-    let path = path(directory);
+    let path = directory.log();
     steps.iter().try_for_each(|step| match step {
         Step::Replace(file) => {
             create_directory(disk, directory)?;

@@ -681,6 +681,8 @@ impl Group {
                 None
             }
         };
+        // The checkpoint may have erased messages that the shared log still has.
+        self.condition.erasure = 1;
         let log = log.unwrap_or_else(|| Log::new(&runtime));
         let members = if log.start.index > 0 {
             checkpoint.members.clone()

@@ -77,6 +77,11 @@ impl Network {
             .extend(held.into_iter().map(|((_, number), it)| ((0, number), it)));
     }
 
+    /// Drops the frames that would arrive after a time.
+    pub(crate) fn drop_after(&mut self, time: Nanos) {
+        self.frames.retain(|(arrival, _), _| *arrival <= time);
+    }
+
     /// Returns the number of frames so far.
     pub(crate) fn count(&self) -> u64 {
         self.count

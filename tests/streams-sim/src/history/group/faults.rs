@@ -175,6 +175,10 @@ impl World {
             true => self.cluster.cut_power(leader),
             false => self.cluster.isolate(leader),
         }
+        // A late copy of a heartbeat from an earlier fault would start the timeout again.
+        self.cluster
+            .network
+            .drop_after(self.cluster.now() + 100 * MILLISECOND);
         let end = self.cluster.now() + OUTAGE_MAX;
         self.pass(SECOND);
         let last = self.clients.last();

@@ -187,9 +187,10 @@ impl World {
             .filter(|it| !self.cluster.watch.harmed.contains(it))
         {
             for (path, file) in self.cluster.machines[member].server.disk().files() {
-                let kept = tags
-                    .iter()
-                    .find(|tag| path.contains(".replica") && find(&file, tag).is_some());
+                let kept = tags.iter().find(|tag| {
+                    (path.contains(".replica") || path.ends_with("shared/log"))
+                        && find(&file, tag).is_some()
+                });
                 assert_eq!(kept, None, "{path} of m{member} has an erased message");
             }
         }
