@@ -91,7 +91,15 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: The settings or stores of members conflict{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Give each member its own server_name and store, and all the same domain. Then restart those that you have changed."
+          description: "Give each member its own server_name and store, and all the same domain. Then restart those that you have changed. A change between nats-server and gnatsd needs a stop of all members."
+
+      - alert: GnatsdImportPending
+        expr: gnatsd_health_cause{cause="import_pending"} == 1
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The streams of nats-server are not imported yet{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "If nats-servers still run, stop them all, and start gnatsd on each of their stores. Otherwise wait. The files of nats-server stay unchanged."
 
       - alert: GnatsdClusterFounding
         expr: gnatsd_health_cause{cause="cluster_founding"} == 1
@@ -228,6 +236,14 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: A setting keeps clients from their streams{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Give all members the same accounts, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload."
+
+      - alert: GnatsdStreamInDoubt
+        expr: gnatsd_health_cause{cause="stream_in_doubt"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: An imported stream waits for a decision{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "As a user of its account, delete it with \"nats stream rm NAME\", or serve it as it is with \"nats request '$JS.API.STREAM.ACCEPT.NAME' ''\". The files of nats-server stay in both cases."
 
       - alert: GnatsdStrayDirectory
         expr: gnatsd_health_cause{cause="stray_directory"} == 1

@@ -51,9 +51,9 @@ impl Inventory {
         let go_store = takings.find(disk, system)?;
         if let Some(path) = go_store.uncompared.as_ref().filter(|_| cluster != 0) {
             return Err(io::Error::other(format!(
-                "nats-server has written {path:?} after the cluster was founded. To keep the streams of \
-                 gnatsd, move those of nats-server out of the store. To import those of nats-server, stop \
-                 all members, and move \"streams-gnatsd\" out of each store"
+                "nats-server has written {path:?} after the cluster was founded. To keep the \
+                 streams of gnatsd, move the files of nats-server out of the store. To import \
+                 those, stop all members, and move \"streams-gnatsd\" out of each store"
             )));
         }
         // Of two directories with one id, the later one counts.

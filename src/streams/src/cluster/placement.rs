@@ -251,17 +251,15 @@ impl<'a> Placer<'a> {
                 .find(|tag| prefix.iter().any(|it| tag.starts_with(it)))
         };
         let mut zones = BTreeSet::from_iter(kept.into_iter().filter_map(zone));
+        let needed = bytes.max(config.max_bytes.max(0) as u64);
         let mut causes = BTreeSet::new();
         for it in others.into_iter().filter(|it| is_allowed(&it.name)) {
+            let is_full = load(it).used[storage] >= it.limits[storage];
             let is_reached = |max| max > 0 && load(it).groups >= max;
             causes.insert(match check_match(self.cluster, it, &config.placement) {
                 Err(cause) => cause,
                 _ if has_tag(it, EXCLUDED) => "exclude tag set".to_owned(),
-                _ if bytes.max(config.max_bytes.max(0) as u64) > free(it)
-                    || load(it).used[storage] >= it.limits[storage] =>
-                {
-                    "insufficient storage".to_owned()
-                }
+                _ if is_full || needed > free(it) => "insufficient storage".to_owned(),
                 _ if count > 1 && it.max_groups.is_some_and(is_reached) => {
                     "max_ha_assets reached".to_owned()
                 }

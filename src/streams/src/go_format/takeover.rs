@@ -171,15 +171,19 @@ pub(crate) fn take_over(
     for key in volumes.assigned("memory") {
         log::warn!("Import leaves out the stream {key:?}, which was in memory");
     }
+    write_receipts(disk, volume)?;
+    takings.digest = volume.digest();
+    files::rescue::write(disk, FILE, Some(&takings))
+}
+
+fn write_receipts(disk: &dyn Disk, volume: &Volume) -> io::Result<()> {
     volume.copies.iter().try_for_each(|(key, copy)| {
         let file = GoStream::of_key(key).receipt_file();
         match copy {
             Ok(copy) => file.write(disk, &copy.receipt),
             Err(_) => file.write_final(disk),
         }
-    })?;
-    takings.digest = volume.digest();
-    files::rescue::write(disk, FILE, Some(&takings))
+    })
 }
 
 /// Checks that the disk has room for the `wanted` imports, and for the further replicas of the
@@ -230,7 +234,8 @@ fn keep_finished(
             log::warn!("Import sets an outdated copy aside as {path:?}");
         } else if names.contains(&directory.names()) {
             return Err(io::Error::other(format!(
-                "nats-server has a stream with the name of {:?}. Move one of them out of the store, and restart",
+                "nats-server has a stream with the name of {:?}. Move one of them out of the \
+                 store, and restart",
                 directory.path()
             )));
         }

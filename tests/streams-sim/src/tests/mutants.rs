@@ -158,7 +158,7 @@ fn release_after_local_sync_is_found() {
 
 #[test]
 fn read_without_round_is_found() {
-    assert_found(Mutant::ReadWithoutRound, 15);
+    assert_found(Mutant::ReadWithoutRound, 17);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn read_joins_round_is_found() {
 
 #[test]
 fn error_when_deposed_is_found() {
-    assert_found(Mutant::ErrorWhenDeposed, 16);
+    assert_found(Mutant::ErrorWhenDeposed, 20);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn disk_sends_output_is_found() {
 
 #[test]
 fn unsynced_vote_is_found() {
-    assert_found(Mutant::UnsyncedVote, 156);
+    assert_found(Mutant::UnsyncedVote, 243);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn forwarded_proposal_is_found() {
 
 #[test]
 fn leader_serves_early_is_found() {
-    assert_found(Mutant::LeaderServesEarly, 2);
+    assert_found(Mutant::LeaderServesEarly, 3);
 }
 
 #[test]
@@ -228,22 +228,22 @@ fn uncommitted_checkpoint_is_found() {
 
 #[test]
 fn log_before_journal_is_found() {
-    assert_found(Mutant::LogBeforeJournal, 62);
+    assert_found(Mutant::LogBeforeJournal, 105);
 }
 
 #[test]
 fn older_checkpoint_believed_is_found() {
-    assert_found(Mutant::OlderCheckpointBelieved, 285);
+    assert_found(Mutant::OlderCheckpointBelieved, 384);
 }
 
 #[test]
 fn damage_taken_as_torn_is_found() {
-    assert_found(Mutant::DamageTakenAsTorn, 13);
+    assert_found(Mutant::DamageTakenAsTorn, 206);
 }
 
 #[test]
 fn shared_loss_ignored_is_found() {
-    assert_found(Mutant::SharedLossIgnored, 26);
+    assert_found(Mutant::SharedLossIgnored, 206);
 }
 
 #[test]

@@ -316,13 +316,26 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
     true
 }
 
+/// Tries both fast paths for a series with one receiver. Returns `false` if `message` has not been
+/// delivered.
+#[inline(always)]
+pub(super) fn copy_series_directly<'a, F: Feed<'a>>(
+    parts: &mut Parts,
+    receivers: Receivers,
+    message: &mut Envelope<'a>,
+    feed: &mut F,
+) -> bool {
+    !feed.may_have_run() && copy_to_only_receiver(parts, receivers, message, feed, true)
+        || message.is_from_stream && copy_stored(parts, receivers, message, feed)
+}
+
 /// Works like [`copy_to_only_receiver`] for the deliveries of a consumer to one client, whose lines
 /// show their stored subjects.
 ///
 /// # Cost
 /// Each copy is charged.
 #[inline(never)]
-pub(super) fn copy_stored<'a, F: Feed<'a>>(
+fn copy_stored<'a, F: Feed<'a>>(
     parts: &mut Parts,
     receivers: Receivers,
     message: &mut Envelope<'a>,

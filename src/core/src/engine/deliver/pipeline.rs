@@ -3,7 +3,7 @@
 use std::borrow::BorrowMut;
 
 use super::copy::{Ending, Fanout};
-use super::direct::{copy_stored, copy_to_only_receiver, send_to_shards_only};
+use super::direct::{copy_series_directly, copy_to_only_receiver, send_to_shards_only};
 use super::groups::{Among, Member, choose_member};
 use super::held::Stopped;
 use super::picks::pick_if_due;
@@ -194,9 +194,7 @@ impl Deliveries {
         feed: &mut F,
         has_series: bool,
     ) -> Outcome {
-        if !feed.may_have_run() && copy_to_only_receiver(parts, found, message, feed, true)
-            || message.is_from_stream && copy_stored(parts, found, message, feed)
-        {
+        if copy_series_directly(parts, found, message, feed) {
             pick_if_due(parts, message.origin, found);
             return Outcome::Plain;
         }

@@ -157,6 +157,7 @@ impl Routes {
                 connections.end_with_error(cx, key, text, CloseReason::ProtocolViolation);
             }
             _ if is_pinned && is_of_dialect_one(op) => {}
+            RouteOp::SlowSubject { .. } => self.handle_slow_subject(parts, key, op),
             RouteOp::Message(ref routed) if has_line_break(routed) => {
                 ignore_message(parts, key, routed)
             }
@@ -187,24 +188,24 @@ impl Routes {
         }
     }
 
-    fn handle_slow_subject(
-        &mut self,
-        parts: &mut Parts,
-        key: ConnKey,
-        account: &[u8],
-        words: [&[u8]; 2],
-        is_slow: bool,
-    ) {
+    fn handle_slow_subject(&mut self, parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>) {
         note_receipt(parts, key);
-        if let Some(account) = self.find_account(&parts.cx.config.accounts, key, account) {
-            note_slow_subject(parts, key, account, words, is_slow);
+        if let RouteOp::SlowSubject {
+            account,
+            subject,
+            leaf,
+            is_slow,
+        } = *op
+            && let Some(account) = self.find_account(&parts.cx.config.accounts, key, account)
+        {
+            note_slow_subject(parts, key, account, [subject, leaf], is_slow);
             if !is_slow {
                 resume_publishers(parts, key);
             }
         }
     }
 
-    /// Handles an operation that adds, removes or slows interest.
+    /// Handles an operation that adds or removes interest.
     fn change_interest(
         &mut self,
         parts: &mut Parts,
@@ -226,15 +227,6 @@ impl Routes {
                 sid,
             } => {
                 return add_interest(parts, edge, key, AccountId::DEFAULT, subject, queue, sid);
-            }
-            RouteOp::SlowSubject {
-                account,
-                subject,
-                leaf,
-                is_slow,
-            } => {
-                self.handle_slow_subject(parts, key, account, [subject, leaf], is_slow);
-                return Ok(());
             }
             RouteOp::Unsubscribe { sid } => {
                 remove_interest(parts, key, sid);
