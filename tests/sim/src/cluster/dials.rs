@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Period in which the dials of one address and the lookups of one name are counted.
 const DIAL_PERIOD: Duration = Duration::from_secs(10);
 /// Maximum number of dials of one address, or lookups of one name, by a server in a
-/// [`DIAL_PERIOD`].
+/// [`DIAL_PERIOD`], for each connection that it needs.
 const DIALS_MAX: usize = 40;
 
 /// What a server has asked for.
@@ -88,7 +88,9 @@ impl Cluster<'_> {
             .or_default();
         times.retain(|&time| self.now.since(time) < DIAL_PERIOD);
         times.push(self.now);
-        if times.len() > DIALS_MAX {
+        // A server with streams dials two channels for each route.
+        let has_channels = self.processes[process].base_config.info.jetstream;
+        if times.len() > DIALS_MAX * if has_channels { 3 } else { 1 } {
             let text = format!("{} attempts at {target} in {DIAL_PERIOD:?}", times.len());
             let finding = self.processes[process].finding(Fault::TooManyDials, &text);
             self.findings.push(finding);
