@@ -108,13 +108,15 @@ fn store_of_a_member_serves_only_under_its_name_and_in_its_cluster() {
     let conf = strangers
         .conf(0, "", "")
         .replace(&path(&strangers), &path(&members));
-    // The server opens the logs of its own replicas before it meets a stranger.
+    // The server replaces the logs of its own replicas before it meets a stranger. Its stop does
+    // not wait for that, so a new log can still have its temporary name.
     let changed = refuse(
         strangers.member(0).conf(&conf),
         store,
         "its store belongs to another cluster",
     );
-    assert!(changed.iter().all(|it| it.ends_with("log")), "{changed:?}");
+    let is_log = |it: &PathBuf| it.ends_with("log") || it.ends_with("log.new");
+    assert!(changed.iter().all(is_log), "{changed:?}");
 
     assert_eq!(
         members.start()[0].wait_stream("S", |_| true)["state"]["messages"],
