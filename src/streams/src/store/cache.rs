@@ -43,13 +43,12 @@ impl Store {
         let live = segment.live_runs();
         let mut entries = std::mem::take(&mut listing.entries);
         let mut is_live = live.tester();
-        let mut ids = vec![None; listing.subject_count()];
+
+        let names = (0..listing.subject_count() as u32).map(|number| listing.subject(number));
+        let ids = self.subjects.find_all(names);
         entries.retain_mut(|entry| {
-            is_live(entry.sequence) && {
-                let id = &mut ids[entry.subject as usize];
-                *id = id.or_else(|| self.subjects.find(listing.subject(entry.subject)));
-                id.inspect(|id| entry.subject = *id).is_some()
-            }
+            let id = ids[entry.subject as usize].filter(|_| is_live(entry.sequence));
+            id.inspect(|id| entry.subject = *id).is_some()
         });
         if entries.len() as u64 != live.count() {
             return Err(Fault::Disk(io::Error::other(format!(

@@ -16,6 +16,9 @@ pub(super) const ORDERING_SEARCHES: usize = 4;
 /// Work of finding a place in the order, apart from that for the bytes of the name.
 const ORDER_WORK: usize = 50;
 
+/// Number of subjects whose places in the table stay in the CPU's cache between two loops.
+const STEP: usize = 128;
+
 /// Where a search with wildcards finds an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Listed {
@@ -118,6 +121,47 @@ impl Subjects {
         self.find_hashed(name, self.hash(name))
     }
 
+    /// Works like [`find`](Self::find) for many subjects, and returns their ids in order.
+    pub(super) fn find_all<'a>(
+        &self,
+        mut names: impl ExactSizeIterator<Item = &'a [u8]>,
+    ) -> Vec<Option<SubjectId>> {
+        let mut ids = Vec::with_capacity(names.len());
+        let mut step = Vec::new();
+        while self.find_step(&mut names, &mut step) {
+            ids.extend(step.iter().map(|(.., id)| *id));
+        }
+        ids
+    }
+
+    /// Fills `step` with the next names, their hashes and their ids. Returns whether it has any.
+    ///
+    /// A search reads three places, each of which tells the next. In a short loop for each of them,
+    /// the CPU waits for several cache misses at once.
+    fn find_step<'a>(
+        &self,
+        names: &mut impl Iterator<Item = &'a [u8]>,
+        step: &mut Vec<(&'a [u8], u32, Option<SubjectId>)>,
+    ) -> bool {
+        step.clear();
+        step.extend(names.take(STEP).map(|name| (name, self.hash(name), None)));
+        for (_, hash, id) in step.iter_mut() {
+            *id = self
+                .table
+                .find(widen(*hash), |it| it.1 == *hash)
+                .map(|it| it.0);
+        }
+        for id in step.iter().filter_map(|it| it.2) {
+            std::hint::black_box(self.name(id).last().copied());
+        }
+        for (name, hash, id) in step.iter_mut() {
+            if id.is_some_and(|id| self.name(id) != *name) {
+                *id = self.find_hashed(name, *hash);
+            }
+        }
+        !step.is_empty()
+    }
+
     /// Returns the id of a subject, which is added if necessary. The caller must count a message.
     pub(super) fn intern(&mut self, name: &[u8]) -> SubjectId {
         self.intern_hashed(name, self.hash(name))
@@ -129,23 +173,11 @@ impl Subjects {
         mut names: impl ExactSizeIterator<Item = &'a [u8]>,
         runtime: &Runtime,
     ) -> Vec<SubjectId> {
-        /// Number of subjects whose places in the table stay in the CPU's cache between two loops.
-        const STEP: usize = 128;
         let mut ids = Vec::with_capacity(names.len());
         let mut step = Vec::new();
-        while names.len() > 0 {
-            step.extend(
-                names
-                    .by_ref()
-                    .take(STEP)
-                    .map(|name| (name, self.hash(name), None)),
-            );
-            // In a short loop, the CPU waits for several cache misses at once.
-            for (name, hash, id) in &mut step {
-                *id = self.find_hashed(name, *hash);
-            }
-            for (name, hash, id) in step.drain(..) {
-                ids.push(id.unwrap_or_else(|| self.intern_hashed(name, hash)));
+        while self.find_step(&mut names, &mut step) {
+            for (name, hash, id) in &step {
+                ids.push(id.unwrap_or_else(|| self.intern_hashed(name, *hash)));
             }
             runtime.pace(10 * STEP).await;
         }
@@ -336,5 +368,18 @@ mod tests {
         assert_eq!(add(&mut subjects, "first"), first);
         assert_eq!(subjects.find(b"second"), second);
         assert_eq!(subjects.find(b"passing.4999"), None);
+    }
+
+    #[test]
+    fn search_for_many_subjects_tells_equal_hashes_apart() {
+        let mut subjects = Subjects::default();
+        subjects.intern_hashed(b"like.present", subjects.hash(b"present"));
+        subjects.intern_hashed(b"like.absent", subjects.hash(b"absent"));
+        let id = subjects.intern(b"present");
+        let names = [&b"present"[..], b"absent"].repeat(STEP);
+        assert_eq!(
+            subjects.find_all(names.into_iter()),
+            [Some(id), None].repeat(STEP)
+        );
     }
 }

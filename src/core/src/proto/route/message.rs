@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::words::{Words, is_blank, number};
 use super::{GLOBAL_ACCOUNT, ParsedRoute, RouteLimits, RouteOp};
+use crate::bytes::for_each_position;
 use crate::proto::canonical::{Sizes, split_word};
 use crate::proto::error::ParseError;
 use crate::proto::line::{is_canonical, without_padding};
@@ -76,7 +77,7 @@ pub fn split_stream_reply(reply: &[u8]) -> Option<(&[u8], &[u8])> {
     }
     let (mut dots, mut counted) = (0, 0);
     let at = memchr::memchr_iter(b'@', reply).find(|&at| {
-        dots += memchr::memchr_iter(b'.', &reply[counted..at]).count();
+        for_each_position(b'.', &reply[counted..at], |_| dots += 1);
         counted = at;
         dots >= STREAM_REPLY_DOTS_MIN
     })?;
