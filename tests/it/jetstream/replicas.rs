@@ -282,6 +282,15 @@ fn streams_outlast_a_killed_member(count: usize) {
 
 #[test]
 fn interest_stream_keeps_messages_while_its_copy_is_down_and_not_after_its_deletion() {
+    await_copy(false);
+}
+
+#[test]
+fn paused_interest_stream_keeps_messages_while_its_copy_is_down() {
+    await_copy(true);
+}
+
+fn await_copy(is_origin_paused: bool) {
     let members = trio();
     let mut all = members.start();
     let mut client = login(&all[0], "");
@@ -310,10 +319,14 @@ fn interest_stream_keeps_messages_while_its_copy_is_down_and_not_after_its_delet
     // This message expires after the time for which a copy is awaited without an outage.
     call(
         "$JS.API.STREAM.CREATE.T",
-        r#"{"name":"T","max_age":11000000000}"#,
+        r#"{"name":"T","max_age":11000000000,"placement":{"tags":["n0"]}}"#,
     );
     call("T", "");
+    if is_origin_paused {
+        all[1].signal(Signal::STOP);
+    }
     all[0].wait_stream("T", |it| it["state"]["messages"] == 0);
+    all[1].signal(Signal::CONT);
     all[2] = members.member(2).start();
     all[0].wait_stream("M", |it| it["state"]["messages"] == 1);
 

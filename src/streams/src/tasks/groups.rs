@@ -24,6 +24,10 @@ const HEADROOM_DIVISOR: u64 = 20;
 /// Time between two looks at the free space while no log is written.
 const SPACE_PERIOD: Nanos = SECOND;
 
+/// Delay of a tick that counts as an outage. The process was paused, or its clock was set forward,
+/// so it has not seen which streams were down meanwhile.
+const GAP_MIN: Nanos = 3 * SECOND;
+
 /// Returns the bytes of the disk that the messages of replicas leave free.
 pub(crate) fn headroom_bytes(services: &Services) -> u64 {
     (services.runtime().scaled(HEADROOM_BYTES_MAX) as u64)
@@ -239,6 +243,9 @@ impl Groups {
     }
 
     fn tick(&mut self, services: &Services) {
+        if self.tick > 0 && services.runtime().now() - self.tick_at > GAP_MIN {
+            services.post().note_outage(services.runtime().now());
+        }
         // Missed ticks are not made up for, because the frames of that time have not been read yet.
         self.tick_at = services.runtime().now() + TICK;
         self.tick += 1;
