@@ -257,3 +257,19 @@ fn messages_that_only_the_raft_logs_have_are_imported() {
         assert_eq!(last["message"], expected["UPDATED"]["messages"][9]);
     }
 }
+
+#[test]
+fn members_with_unchanged_streams_notice_a_later_election_of_nats_server() {
+    let (members, _) = volumes_of("2.15.3");
+    drop(members.start());
+    // This makes the import older than the last term of nats-server.
+    let path = members
+        .store(1)
+        .join("jetstream/$G/streams-gnatsd/takeover");
+    let mut takings: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    takings["place"][0] = json!(takings["place"][0].as_u64().unwrap() - 1);
+    fs::write(path, takings.to_string()).unwrap();
+    let server = members.member(1).start();
+    server.wait_log("after the cluster was founded", TIMEOUT);
+    assert_eq!(server.http("/healthz").status, 503);
+}

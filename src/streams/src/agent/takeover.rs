@@ -20,7 +20,7 @@ use crate::tasks::headroom_bytes;
 /// Time before a failed job is repeated, and before the own volume is sent again.
 const RETRY_DELAY: Nanos = 2 * SECOND;
 
-/// Time for which an import waits for servers that no route names and no stream needs.
+/// Time for which an import waits for servers that no route names.
 const PATIENCE: Nanos = 60 * SECOND;
 
 /// A member with the id of its process. Its volume can change between two processes.

@@ -31,6 +31,8 @@ pub(super) struct Choice<'a> {
     /// The tail of that copy, if it is imported.
     pub(super) tail: Option<&'a Tail>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
+    /// Names of the consumers whose state is lost.
+    pub(super) restarted: BTreeSet<String>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -54,23 +56,13 @@ pub(super) struct Volumes<'a> {
 
 impl<'a> Volumes<'a> {
     /// Compares `all`, which must be in the order of the names. Fails if the cluster had more
-    /// servers, unless they are overdue and no stream needs them.
+    /// servers, unless they are overdue and a minority.
     pub(super) fn new(all: &'a [(Member, &'a Volume)], are_overdue: bool) -> Result<Self, String> {
         let known = || all.iter().filter_map(|it| it.1.assignments.as_ref());
         let newest = known().max_by_key(|it| it.place);
         let servers = newest.map_or(0, |it| it.servers);
         let newest = newest.filter(|_| 2 * known().count() > servers);
-        let has_majority = |(key, it): (&String, &Assignment)| {
-            it.group.store != "file"
-                || 2 * all
-                    .iter()
-                    .filter(|it| it.1.copies.contains_key(key))
-                    .count()
-                    > it.group.peers.iter().flatten().count()
-        };
-        if all.len() < servers
-            && !(are_overdue && newest.is_some_and(|it| it.streams.iter().all(has_majority)))
-        {
+        if all.len() < servers && !(are_overdue && newest.is_some()) {
             return Err(format!(
                 "the cluster had {servers} servers, but only {} members are connected. If this \
                  lasts for more than a minute, start the others, with an empty store for a lost one",
@@ -405,7 +397,10 @@ impl Choice<'_> {
                 (found, None) if 2 * all.len() <= copies.len() => (found, "may have been deleted"),
                 (None, Some(it)) => match self.restart(name, it) {
                     None => (None, "is left out, because no volume has its state"),
-                    new => (new, "starts again, because no volume has its state"),
+                    new => {
+                        self.restarted.insert(name.clone());
+                        (new, "starts again, because no volume has its state")
+                    }
                 },
                 (found, _) => (found, ""),
             };
@@ -421,7 +416,8 @@ impl Choice<'_> {
         }
     }
 
-    /// Returns a durable consumer as nats-server would create it again at its start.
+    /// Returns a durable consumer as nats-server would create it again at its start. The import
+    /// moves it if its start depends on the messages.
     fn restart(&self, name: &str, assigned: &AssignedConsumer) -> Option<SavedConsumer> {
         let is_feed = feeds_a_copy(assigned.consumer.to_string().as_bytes());
         let config = ConsumerConfig::deserialize(&assigned.consumer)
@@ -445,5 +441,30 @@ impl Choice<'_> {
             )
             .ok()?;
         content.consumers.remove(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
+        let mut stream = Assignment::default();
+        stream.group.store = "file".to_owned();
+        let volume = Volume {
+            assignments: Some(Assignments {
+                servers: 3,
+                streams: [("$G/S".to_owned(), stream)].into(),
+                ..Assignments::default()
+            }),
+            ..Volume::default()
+        };
+        let all = ["a", "b"].map(|it| (Member::from(it), &volume));
+        assert!(Volumes::new(&all, false).is_err());
+        assert!(Volumes::new(&all[..1], true).is_err());
+        let choices = Volumes::new(&all, true).unwrap().choose_all();
+        assert!(choices[0].doubt.is_some());
+        assert_eq!(choices[0].holders.len(), 1);
     }
 }

@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use super::content::{NUMBER_MAX, SavedConsumer};
 use crate::api::DeliverPolicy;
 use crate::format::Record;
+use crate::subjects::Filter;
 
 /// Puts each such consumer before the message that was the last one at its creation.
 pub(super) struct Starts<'a> {
@@ -48,5 +49,69 @@ impl<'a> Starts<'a> {
             consumer.position.stream_sequence = self.position;
             consumer.position.floor = self.position;
         }
+    }
+}
+
+/// Puts consumers whose state is lost where new ones would start, if the messages decide that.
+pub(super) struct Restarts<'a>(Vec<(&'a mut SavedConsumer, Filter)>);
+
+impl<'a> Restarts<'a> {
+    pub(super) fn new(consumers: impl Iterator<Item = &'a mut SavedConsumer>) -> Self {
+        Self(Vec::from_iter(consumers.filter_map(|it| {
+            let config = &it.definition.config;
+            let filter = Filter::new(config.filters());
+            matches!(
+                config.deliver_policy,
+                DeliverPolicy::Last | DeliverPolicy::ByStartTime
+            )
+            .then_some((it, filter))
+        })))
+    }
+
+    /// Notes the next message of the stream.
+    pub(super) fn pass(&mut self, record: &Record) {
+        for (consumer, filter) in &mut self.0 {
+            let passed = match consumer.definition.config.opt_start_time {
+                Some(start) if record.time < start.0 => record.sequence,
+                None if filter.matches(record.subject) => record.sequence - 1,
+                _ => continue,
+            };
+            consumer.position.floor = passed.max(consumer.position.floor);
+            consumer.position.stream_sequence = consumer.position.floor;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::ConsumerDefinition;
+
+    #[test]
+    fn restarted_consumers_follow_their_policies() {
+        let mut consumers = [
+            r#"{"deliver_policy":"all"}"#,
+            r#"{"deliver_policy":"last","filter_subject":"a"}"#,
+            r#"{"deliver_policy":"by_start_time","opt_start_time":"1970-01-01T00:00:04Z"}"#,
+        ]
+        .map(|json| SavedConsumer {
+            definition: ConsumerDefinition {
+                created: 0,
+                config: serde_json::from_str(json).unwrap(),
+            },
+            position: Default::default(),
+            unacknowledged: Default::default(),
+            deaths: Default::default(),
+        });
+        let mut restarts = Restarts::new(consumers.iter_mut());
+        for (sequence, subject) in (1_u64..).zip([b"a", b"b", b"a", b"b", b"b"]) {
+            restarts.pass(&Record {
+                sequence,
+                time: sequence.cast_signed() * crate::api::SECOND,
+                subject,
+                ..Record::default()
+            });
+        }
+        assert_eq!(consumers.map(|it| it.position.stream_sequence), [0, 2, 3]);
     }
 }

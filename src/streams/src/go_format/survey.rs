@@ -302,6 +302,9 @@ impl Survey {
             content
                 .sources
                 .extend(keys.map(|it| (it, content.last_time.cast_unsigned())));
+            content.warnings.extend(config.sources.iter().map(|it| format!(
+"unless a copy from the source {:?} remains, that source goes on at the time of \
+                     the last message, and skips an older backlog", it.name)));
         }
     }
 

@@ -17,6 +17,8 @@ use super::content::Content;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
+use super::raft::Place;
+use super::starts::Restarts;
 use super::tail::Tail;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
@@ -33,6 +35,9 @@ pub(crate) struct Takings {
     keys: BTreeSet<String>,
     /// The [digest](Assignments::digest) of the volume, once all is imported.
     digest: u32,
+    /// The [place](Assignments::place) of the volume. Each election among nats-servers raises it on
+    /// all volumes, so all members notice that their streams may be outdated.
+    place: Option<Place>,
     /// The streams that this member imports, by their ids.
     pub(crate) imports: BTreeMap<u64, Import>,
 }
@@ -80,11 +85,12 @@ impl Takings {
             }
         }
         // A server also knows of the streams that only others have, and of deletions.
-        let digest = Assignments::read(disk, system)
-            .ok()
-            .flatten()
-            .map(|it| it.digest());
-        if digest.is_some_and(|it| it != self.digest) {
+        let current = Assignments::read(disk, system).ok().flatten();
+        let digest = current.as_ref().map(Assignments::digest);
+        let has_run = current
+            .zip(self.place)
+            .is_some_and(|(it, place)| it.place > place);
+        if has_run || digest.is_some_and(|it| it != self.digest) {
             store
                 .uncompared
                 .get_or_insert(format!("jetstream/{system}/_js_"));
@@ -130,6 +136,7 @@ pub(crate) fn take_over(
     );
     let mut takings = Takings {
         digest: 0,
+        place: volume.assignments.as_ref().map(|it| it.place),
         keys: volume.copies.keys().cloned().collect(),
         imports: wanted
             .iter()
@@ -257,11 +264,17 @@ fn import(
         let removed =
             Runs::from_unordered(choice.tail.map(|it| it.removed.clone()).unwrap_or_default());
         let mut is_removed = removed.tester();
+        let mut consumers = choice.consumers.clone();
+        let restarted = consumers
+            .iter_mut()
+            .filter(|it| choice.restarted.contains(it.0));
+        let mut restarts = Restarts::new(restarted.map(|it| it.1));
         let mut keep = |record: Record| {
             progress.add(&record);
             if is_removed(record.sequence) {
                 Ok(())
             } else {
+                restarts.pass(&record);
                 sink(record)
             }
         };
@@ -284,7 +297,7 @@ fn import(
                 tail.last
             ));
         }
-        content.consumers = choice.consumers.clone();
+        content.consumers = consumers;
         Ok(content)
     })
 }
