@@ -134,7 +134,8 @@ impl<'a> Hosts<'a> {
                     .iter_mut()
                     .filter(|it| it.host == from && from != to && it.is_route())
                 {
-                    end.held_until = cluster.now + time;
+                    // The bytes of an earlier delay are still on their way.
+                    end.held_until = end.held_until.max(cluster.now + time);
                 }
             }
         }
