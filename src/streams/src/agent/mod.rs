@@ -215,8 +215,10 @@ impl Agent {
         self.define_changed(local);
         let is_tick = self.tick_at <= now;
         if is_tick {
+            // After a pause, the others have forgotten the last pulse.
+            let ticks = 1 + ((now - self.tick_at) / TICK).cast_unsigned();
+            self.report_in = self.report_in.saturating_sub(ticks);
             self.tick_at = now + TICK;
-            self.report_in = self.report_in.saturating_sub(1);
             cluster.roster_mut().tick();
             if let Some(directories) = self.seat.take_over() {
                 self.holdings = Holdings::new(cluster.clone(), directories.into_iter());

@@ -197,6 +197,17 @@ impl Reception {
         None
     }
 
+    /// Returns whether the stream of a waiting request has been deleted, and this member must say
+    /// so. The registrar may have left that request to the holders.
+    fn is_abandoned(&self, account: &Account, caller: &Caller) -> bool {
+        !self.cluster.is_leader()
+            && Request::addressee(caller.call())
+                .and_then(|name| self.cluster.catalogue().find(account.name(), name))
+                .is_some_and(|it| {
+                    it.stage > Stage::Live && it.holders.first() == Some(self.cluster.own())
+                })
+    }
+
     /// Returns the waiting requests that this member must answer now.
     pub(super) fn take_due(&mut self, facts: Facts) -> Vec<(Rc<Account>, Unparsed)> {
         let mut due = Vec::new();
@@ -205,6 +216,12 @@ impl Reception {
         } in std::mem::take(&mut self.waiting).into_values()
         {
             for (deadline, request) in requests {
+                if self.is_abandoned(&account, &request.0) {
+                    request
+                        .0
+                        .refuse_unparsed(&account, ApiError::TEMPORARILY_UNAVAILABLE);
+                    continue;
+                }
                 due.extend(
                     self.sort_until(deadline, &account, request, facts)
                         .map(|it| (account.clone(), it)),

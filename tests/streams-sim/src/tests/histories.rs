@@ -56,7 +56,10 @@ fn histories_of_groups_keep_all_promises() {
 
 #[test]
 fn histories_of_clusters_keep_all_promises() {
-    let summary = run_many(Shape::Cluster, 1..=by_tier(40, 1000), None, false, 3);
+    // In seed 411052, a request waits for a stream that is deleted before it serves. In 415734, a
+    // creation needs a member that was paused until just before.
+    let seeds = (1..=by_tier(40, 1000)).chain([411_052, 415_734]);
+    let summary = run_many(Shape::Cluster, seeds, None, false, 3);
     assert_eq!(summary.failures, []);
 }
 
