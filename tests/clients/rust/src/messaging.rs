@@ -246,7 +246,8 @@ impl Job {
                 .await;
             sent.expect("publish with headers");
         }
-        client.flush().await.expect("flush");
+        // `flush` can return before the write, and a dropped client discards its buffer.
+        wait_until_processed(&client).await;
         self.messages_each
     }
 
