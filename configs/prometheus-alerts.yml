@@ -291,7 +291,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A mirror or source has an error{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Make its origin available, or remove it from the stream. For another domain, check the leaf connection. If the stream itself is full, raise its limit."
+          description: "Make its origin available, or remove it from the stream. For another domain, check the leaf connection. If the stream itself is full, raise its limit. Create a mirror again if its origin uses sequences again."
 
       - alert: GnatsdCopyAbsent
         expr: gnatsd_health_cause{cause="copy_absent"} == 1

@@ -543,7 +543,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "origin_failed",
         title: "a mirror or source has an error",
         remedy: "Make its origin available, or remove it from the stream. For another domain, \
-                 check the leaf connection. If the stream itself is full, raise its limit.",
+                 check the leaf connection. If the stream itself is full, raise its limit. \
+                 Create a mirror again if its origin uses sequences again.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdOriginFailed", "1m")),

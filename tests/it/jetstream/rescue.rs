@@ -260,3 +260,60 @@ fn page_and_metrics_say_whether_a_member_can_stop() {
         it["groups"][0]["replicas"][2]["fault"] == "it is absent"
     });
 }
+
+#[test]
+fn copies_that_are_ahead_of_a_rescued_origin_skip_nothing_in_silence() {
+    let members = Members::new(Driver::Epoll, 1, 4);
+    let mut all = members.start_with(|at, it| {
+        it.conf(&format!(
+            "server_tags: [n{at}]\n{}",
+            members.conf(at, "", "")
+        ))
+    });
+    let create = |name: &str, mut config: Value| {
+        config["name"] = json!(name);
+        let answer = request(
+            &mut login(&all[0], ""),
+            &format!("$JS.API.STREAM.CREATE.{name}"),
+            &config.to_string(),
+        );
+        assert!(answer["error"].is_null(), "{answer}");
+    };
+    let [there, here] = ["!n0", "n0"].map(|it| json!({"tags": [it]}));
+    create("S", json!({"num_replicas": 3, "placement": there}));
+    create(
+        "Q",
+        json!({"num_replicas": 3, "placement": there, "retention": "workqueue"}),
+    );
+    create("M", json!({"mirror": {"name": "S"}, "placement": here}));
+    create(
+        "T",
+        json!({"sources": [{"name": "S"}, {"name": "Q"}], "placement": here}),
+    );
+    let publish = |server: &Server, sequence: u64, copies: u64| {
+        for name in ["S", "Q"] {
+            server.wait_stream(name, |_| true);
+            assert_eq!(request(&mut login(server, ""), name, "")["seq"], sequence);
+        }
+        server.wait_stream("T", |it| it["state"]["messages"] == copies);
+    };
+    all[0].move_leader("S", 1);
+    all[0].move_leader("Q", 1);
+    publish(&all[0], 1, 2);
+    drop(all.remove(1));
+    publish(&all[0], 2, 4);
+    all[0].wait_stream("M", |it| it["state"]["messages"] == 2);
+    all.truncate(1);
+    all.push(members.member(1).start());
+    rescue(&members, 0, "n2,n3");
+    all[0].signal(Signal::HUP);
+    all[0].wait_log(COMPLETED, TIMEOUT);
+    publish(&all[0], 2, 6);
+    publish(&all[0], 3, 8);
+    let mirror = all[0].wait_stream("M", |it| {
+        it["mirror"]["error"]
+            .to_string()
+            .contains("sequences again after 1")
+    });
+    assert_eq!(mirror["state"]["last_seq"], 2);
+}

@@ -191,8 +191,8 @@ impl ConsumerConfig {
         })
     }
 
-    /// Names an origin by its creation time: in a request the one that has been copied so far, and
-    /// in the answer the present one.
+    /// Names an origin by the time of its creation or last rollback: in a request the one that has
+    /// been copied so far, and in the answer the present one.
     pub fn set_origin_created(&mut self, time: Nanos) {
         self.metadata.insert(CREATED_KEY.into(), time.to_string());
     }
@@ -201,6 +201,13 @@ impl ConsumerConfig {
     pub fn origin_created(&self) -> Option<Nanos> {
         let time = self.metadata.get(CREATED_KEY)?.parse().ok();
         time.filter(|time| *time > 0)
+    }
+
+    /// Sends the deliveries for a mirror or source nowhere, so that it asks for its consumer again.
+    pub(crate) fn interrupt_copy(&mut self) {
+        if self.sourcing && self.is_push() && !self.deliver_subject.ends_with("-ended") {
+            self.deliver_subject += "-ended";
+        }
     }
 
     /// Names the place of a mirror or source. A stream that is created anew has the same one, and

@@ -38,6 +38,14 @@ impl ApiError {
         }
     }
 
+    /// Returns the argument of [`origin_rolled_back`](Self::origin_rolled_back).
+    pub(crate) fn kept_sequence(&self) -> Option<u64> {
+        self.description
+            .strip_prefix(&*Self::origin_rolled_back("").description)?
+            .parse()
+            .ok()
+    }
+
     /// Returns the error 10003 with a reason.
     pub fn bad_request(reason: impl Display) -> Self {
         let description = format!("bad request: {reason}").into();
@@ -231,6 +239,8 @@ constructors! {
     invalid_json(reason) = 400 10025 "invalid JSON: {}";
     mirror_setup_failed(reason) = 500 10029 "{}";
     sequence_not_found(seq) = 400 10043 "sequence {} not found";
+    origin_rolled_back(kept) = 500 10029 "the origin has lost copied messages, and uses their sequences again after {}";
+    position_in_doubt(sequence, time) = 500 10045 "nats-server has not stored how far this source got: to skip nothing, set its opt_start_seq to {}; to repeat nothing, set its opt_start_time to {}";
     source_setup_failed(reason) = 500 10045 "{}";
     identity_mismatch(identity) = 400 10225 "consumer's stream identity does not match: {}";
     stream_create(reason) = 500 10049 "{}";

@@ -18,7 +18,8 @@ pub(crate) fn source_key(source: &Source) -> String {
     )
 }
 
-/// Returns the key of the time from which an imported source goes on if it has no position.
-pub(crate) fn resumption_key(key: &str) -> String {
-    format!("{key} resumes")
+/// Returns the keys for an imported source that may have no position. They have the sequence up to
+/// which nats-server has certainly copied the origin, and the time from which it has not.
+pub(crate) fn doubt_keys(key: &str) -> [String; 2] {
+    [format!("{key} certain"), format!("{key} uncopied")]
 }

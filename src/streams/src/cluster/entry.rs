@@ -227,6 +227,7 @@ impl Entry {
             config: (*self.config).clone(),
             is_restored: self.restore.is_some(),
             revision: Some(self.revision),
+            ..StreamDefinition::default()
         }
     }
 

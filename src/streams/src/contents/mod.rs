@@ -41,7 +41,7 @@ use crate::api::{
 };
 use crate::commit::Gate;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
-use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
+use crate::files::{self, ConsumerDefinition, Directory, Rollbacks, StreamDefinition};
 use crate::format::{Entry, Flags, Progress, Record, Version};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime, Share};
@@ -91,6 +91,7 @@ pub(crate) struct Contents {
     name: StreamName,
     created: Nanos,
     is_restored: bool,
+    rollbacks: Rollbacks,
     /// See [`StreamDefinition::revision`].
     revision: Option<u64>,
     config: Rc<StreamConfig>,
@@ -129,6 +130,7 @@ impl Contents {
             name: StreamName::new(account.name(), &definition.config.name),
             created: definition.created,
             is_restored: definition.is_restored,
+            rollbacks: definition.rollbacks,
             revision: definition.revision,
             config: Rc::default(),
             limits: Limits::default(),
@@ -204,6 +206,17 @@ impl Contents {
 
     pub(crate) fn is_restored(&self) -> bool {
         self.is_restored
+    }
+
+    pub(crate) fn rollbacks(&self) -> &Rollbacks {
+        &self.rollbacks
+    }
+
+    /// Notes the end of the backup that has filled a stream in memory.
+    pub(crate) fn note_restored(&mut self) {
+        let mut definition = self.definition();
+        definition.roll_back(self.store.last(), 0);
+        self.rollbacks = definition.rollbacks;
     }
 
     pub(crate) fn services(&self) -> &Services {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::source_keys::{resumption_key, source_key};
-use crate::api::{Source, StreamConfig};
+use crate::api::source_keys::{doubt_keys, source_key};
+use crate::api::{ApiError, Source, StreamConfig, Time};
 use crate::format::{Batch, SEQUENCE_MAX};
 use crate::interface::Nanos;
 
@@ -27,7 +27,7 @@ pub(crate) enum Origin {
     Unknown,
     /// A time at which it existed. This relies on the clock, and serves until the origin answers.
     SeenAt(Nanos),
-    /// Its creation time, as it has told it.
+    /// The time of its creation or last rollback, as it has told it.
     CreatedAt(Nanos),
     /// The `Nats-Stream-Identity` of a nats-server, with 7 bits for each of its 8 characters.
     Named(u64),
@@ -107,11 +107,56 @@ pub(crate) struct SourcePosition {
     pub(crate) sequence: u64,
     /// The stream that `sequence` belongs to.
     pub(crate) origin: Origin,
-    /// See [`resumption_key`]. It is 0 for other sources.
-    pub(crate) resumes_at: Nanos,
+    /// The numbers of [`doubt_keys`]. A new start sets them to 0.
+    doubt: Option<[u64; 2]>,
 }
 
 impl SourcePosition {
+    /// Adapts to an origin that has changed, but has kept the sequences up to `kept`. Returns
+    /// `false` if the next request would be the same.
+    pub(crate) fn go_on_after(&mut self, kept: u64) -> bool {
+        let before = (self.sequence, self.origin);
+        self.sequence = self.sequence.min(kept);
+        if let Origin::CreatedAt(time) = self.origin {
+            self.origin = Origin::SeenAt(time);
+        }
+        before != (self.sequence, self.origin)
+    }
+
+    /// Moves behind a delivery that nats-server has copied and removed, and returns whether it has.
+    ///
+    /// # Errors
+    /// Only the operator can know that.
+    #[inline]
+    pub(crate) fn passes(&mut self, sequence: u64, time: Nanos) -> Result<bool, ApiError> {
+        let Some([certain, end]) = self
+            .doubt
+            .filter(|[certain, end]| self.sequence <= *certain && time.cast_unsigned() < *end)
+        else {
+            return Ok(false);
+        };
+        if sequence > certain {
+            return Err(ApiError::position_in_doubt(
+                sequence,
+                Time(end.cast_signed()),
+            ));
+        }
+        self.sequence = sequence;
+        Ok(true)
+    }
+
+    /// Takes over a configured start. A new one ends a doubt.
+    fn set_start(&mut self, start: u64) {
+        if std::mem::replace(&mut self.start, start) != start
+            && let Some(doubt) = &mut self.doubt
+        {
+            if self.sequence <= doubt[0] {
+                self.sequence = 0;
+            }
+            *doubt = [0; 2];
+        }
+    }
+
     /// Returns the keys and numbers that the journal has for the origin.
     fn stored_origin(&self) -> impl Iterator<Item = (String, u64)> {
         // The first copies may come from a later stream, and reach the disk before their batch.
@@ -140,7 +185,7 @@ impl Positions {
         for source in config.origins() {
             let key = source_key(source);
             let start = start_number(source);
-            let position = old.remove(&key).unwrap_or_else(|| {
+            let mut position = old.remove(&key).unwrap_or_else(|| {
                 let former_start = self.former.remove(&start_key(&key)).unwrap_or(0);
                 let goes_on = [0, former_start].contains(&start);
                 SourcePosition {
@@ -148,16 +193,20 @@ impl Positions {
                     origin: Origin::take(&key, &mut self.former),
                     key,
                     start,
-                    resumes_at: 0,
+                    doubt: None,
                 }
             });
-            self.current.push(SourcePosition { start, ..position });
+            position.set_start(start);
+            self.current.push(position);
         }
         for (key, position) in old {
             while self.former.len() >= 4 * FORMER_MAX {
                 self.former.pop_first();
             }
             self.former.extend(position.stored_origin());
+            if position.doubt.is_some() {
+                self.former.extend(doubt_keys(&key).map(|it| (it, 0)));
+            }
             self.former.insert(start_key(&key), position.start);
             self.former.insert(key, position.sequence);
         }
@@ -192,10 +241,8 @@ impl Positions {
         for position in &mut self.current {
             // The copies of nats-server 2.9 name only their origin.
             let origin = position.key.split(' ').next().unwrap_or_default();
-            position.resumes_at = self
-                .former
-                .get(&resumption_key(&position.key))
-                .map_or(0, |it| it.cast_signed());
+            let doubt = doubt_keys(&position.key).map(|key| self.former.remove(&key).unwrap_or(0));
+            position.doubt = (doubt[1] > 0).then_some(doubt);
             let sequence = self.former.remove(&position.key);
             position.sequence = sequence.or_else(|| self.former.remove(origin)).unwrap_or(0);
         }
@@ -220,6 +267,10 @@ impl Positions {
     pub(super) fn write(&self, batch: &mut Batch) {
         for position in &self.current {
             batch.source(&position.key, position.sequence);
+            if let Some(doubt) = position.doubt {
+                std::iter::zip(doubt_keys(&position.key), doubt)
+                    .for_each(|(key, number)| batch.source(&key, number));
+            }
         }
         for (key, number) in &self.former {
             batch.source(key, *number);
@@ -227,5 +278,33 @@ impl Positions {
         for (key, number) in self.current.iter().flat_map(SourcePosition::stored_origin) {
             batch.source(&key, number);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn imported_source_stops_at_a_message_in_doubt_until_it_gets_a_start() {
+        let mut config: StreamConfig =
+            serde_json::from_str(r#"{"sources": [{"name": "O"}]}"#).unwrap();
+        let mut positions = Positions::default();
+        positions.configure(&config);
+        positions.resume(&std::iter::zip(doubt_keys("O > >"), [3, 100]).collect());
+        let position = positions.get(0);
+        assert_eq!((position.passes(3, 98), position.sequence), (Ok(true), 3));
+        assert_eq!(position.passes(4, 100), Ok(false));
+        positions.configure(&config);
+        assert_eq!(
+            positions.get(0).passes(4, 99),
+            Err(ApiError::position_in_doubt(4, Time(100)))
+        );
+        config.sources[0].opt_start_seq = 2;
+        positions.configure(&config);
+        assert_eq!(
+            (positions.get(0).passes(2, 97), positions.get(0).sequence),
+            (Ok(false), 0)
+        );
     }
 }

@@ -104,6 +104,7 @@ impl Contents {
         self.store.require(journal.version);
         self.created = definition.created;
         self.is_restored = definition.is_restored;
+        self.rollbacks = definition.rollbacks;
         self.revision = definition.revision;
         self.set_config(definition.config);
         self.lifetimes.schedules = Schedules::resumed(journal.notes.next_runs.clone());

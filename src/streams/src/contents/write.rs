@@ -42,6 +42,7 @@ impl Contents {
             account: self.name.account().to_owned(),
             created: self.created,
             is_restored: self.is_restored,
+            rollbacks: self.rollbacks.clone(),
             revision: self.revision,
             config: (*self.config).clone(),
         }

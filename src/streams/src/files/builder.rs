@@ -79,7 +79,7 @@ impl<'a> Builder<'a> {
         disk.create_directory(temporary.path())?;
         let mut batch = Batch::default();
         batch.require(stream_version(&definition.config));
-        batch.define_stream(&definition.encode());
+
         Ok(Self {
             disk,
             directory,
@@ -209,6 +209,10 @@ impl<'a> Builder<'a> {
             self.write_segment()?;
         }
         let mark = last_sequence.clamp(self.last_sequence, SEQUENCE_MAX);
+        if self.definition.is_restored {
+            self.definition.roll_back(mark, 0);
+        }
+        self.batch.define_stream(&self.definition.encode());
         self.batch.progress(
             mark,
             last_time.max(self.last_time),

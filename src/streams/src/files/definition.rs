@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Rollbacks;
 use crate::api::{ConsumerConfig, PriorityPolicy, StreamConfig};
 use crate::format::Version;
 use crate::interface::Nanos;
@@ -15,6 +16,8 @@ pub(crate) struct StreamDefinition {
     /// Whether the stream comes from a backup. Older servers do not record this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_restored: bool,
+    #[serde(default, skip_serializing_if = "Rollbacks::is_empty")]
+    pub(crate) rollbacks: Rollbacks,
     /// In a cluster, the revision of the stream's entry in the catalogue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
@@ -37,6 +40,16 @@ pub(crate) fn stream_version(config: &StreamConfig) -> Version {
 }
 
 impl StreamDefinition {
+    /// Notes that the stream may have lost messages after `kept`.
+    pub(crate) fn roll_back(&mut self, kept: u64, now: Nanos) {
+        // A mirror gets the same messages again.
+        if self.config.mirror.is_none() {
+            let previous = self.rollbacks.last_time().unwrap_or(self.created);
+            self.rollbacks
+                .add(now.max(previous.saturating_add(1)), kept);
+        }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are strings")
     }

@@ -18,6 +18,7 @@ pub(crate) mod replica;
 pub(crate) mod rescue;
 mod reserve;
 mod rewrite;
+mod rollbacks;
 pub(crate) mod staging;
 mod summaries;
 mod survey;
@@ -38,5 +39,6 @@ pub(crate) use read::{
 pub use rename::rename_account;
 pub(crate) use reserve::{RESERVE_BYTES, restore_reserve};
 pub(crate) use rewrite::{Goal, Rewrite, Rewritten, write_index};
+pub(crate) use rollbacks::Rollbacks;
 pub(crate) use summaries::{Described, describe_segment};
 pub(crate) use survey::{Survey, Verdicts};

@@ -106,7 +106,9 @@ fn restored_config(json: &[u8], stream: &StreamConfig) -> io::Result<Option<Cons
     }
     // A work queue keeps its messages anyway. With the old consumer, a copy that is ahead of the
     // backup would confirm new messages as repetitions.
-    let request = feeds::durable_request(json).filter(|_| stream.retention == Retention::Interest);
+    let mut request =
+        feeds::durable_request(json).filter(|_| stream.retention == Retention::Interest);
+    request.iter_mut().for_each(ConsumerConfig::interrupt_copy);
     Ok(request.filter(|it| feeds::possibly_local_copy(it).is_none()))
 }
 

@@ -152,8 +152,7 @@ impl GoStream {
             account: self.account.clone(),
             created,
             config,
-            is_restored: false,
-            revision: None,
+            ..StreamDefinition::default()
         };
         Ok(Reader {
             disk,

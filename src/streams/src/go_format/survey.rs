@@ -20,7 +20,7 @@ use super::input::{Input, ensure, hasher, invalid};
 use super::loss::{Suspects, unexplained};
 use super::starts::Starts;
 use super::tree::Visitor;
-use crate::api::source_keys::{resumption_key, source_key};
+use crate::api::source_keys::{doubt_keys, source_key};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::interface::Nanos;
@@ -283,28 +283,38 @@ impl Survey {
         })?;
         starts.finish();
         self.add_losses(&mut content, refused);
-        self.add_resumptions(config, &mut content);
+        self.add_doubts(config, &mut content);
         Ok(content)
     }
 
-    /// Lets a source whose copies may all be removed go on at the time of the last message, as
-    /// nats-server 2.12 does. It would otherwise copy finished jobs again.
-    fn add_resumptions(&self, config: &StreamConfig, content: &mut Content) {
-        if self.origin == Origin::Store
-            && self.sources.is_empty()
-            && content.last_sequence >= config.first_seq.max(1)
-            && !content.copied.overlaps(0..config.first_seq.max(1) + 1)
+    /// Notes what is known of sources whose copies may all be removed. nats-server 2.12 has their
+    /// positions only in the copies.
+    fn add_doubts(&self, config: &StreamConfig, content: &mut Content) {
+        let stored = content
+            .last_sequence
+            .saturating_sub(config.first_seq.saturating_sub(1));
+        if self.origin != Origin::Store
+            || !self.sources.is_empty()
+            || content.copied.count() >= stored
         {
-            let keys = config
-                .sources
-                .iter()
-                .map(|it| resumption_key(&source_key(it)));
+            return;
+        }
+        let has_one_input = config.sources.len() == 1
+            && config.subjects.is_empty()
+            && config.subject_delete_marker_ttl == 0;
+        for source in &config.sources {
+            let certain = match has_one_input && content.copied.is_empty() {
+                true => source
+                    .opt_start_seq
+                    .saturating_sub(1)
+                    .saturating_add(stored)
+                    .min(NUMBER_MAX),
+                false => 0,
+            };
+            let numbers = [certain, content.last_time.saturating_add(1).cast_unsigned()];
             content
                 .sources
-                .extend(keys.map(|it| (it, content.last_time.cast_unsigned())));
-            content.warnings.extend(config.sources.iter().map(|it| format!(
-"unless a copy from the source {:?} remains, that source goes on at the time of \
-                     the last message, and skips an older backlog", it.name)));
+                .extend(std::iter::zip(doubt_keys(&source_key(source)), numbers));
         }
     }
 

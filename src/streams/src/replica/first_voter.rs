@@ -9,7 +9,7 @@ use super::home::Home;
 use super::supplier;
 use crate::contents::Contents;
 use crate::files::staging::{self, Staged};
-use crate::files::{self, Directory};
+use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
 use crate::format::{
     Checkpoint, Journal, Membership, Runs, SEGMENT_BYTES, Version, decode_messages,
 };
@@ -78,6 +78,19 @@ pub(super) async fn found(contents: &Contents, home: &Home) -> io::Result<()> {
     .await
 }
 
+/// Makes each mirror and source ask whether it has messages that a rescue has lost.
+fn roll_back(journal: &mut Journal, runtime: &Runtime) -> io::Result<()> {
+    let mut stream: StreamDefinition = serde_json::from_slice(&journal.definition)?;
+    stream.roll_back(journal.mark, runtime.time_of_day());
+    journal.definition = stream.encode();
+    for stored in journal.consumers.values_mut() {
+        let mut consumer: ConsumerDefinition = serde_json::from_slice(&stored.definition)?;
+        consumer.config.interrupt_copy();
+        stored.definition = consumer.encode();
+    }
+    Ok(())
+}
+
 /// Applies the whole log, and starts the era of a rescue with one write. The contents must then be
 /// loaded again.
 pub(super) async fn rescue(
@@ -93,6 +106,7 @@ pub(super) async fn rescue(
         return Ok(());
     }
     let mut journal = replicator.settled().clone();
+    roll_back(&mut journal, home.runtime()).map_err(Fault::Disk)?;
     seat_alone(
         &mut journal,
         replica,

@@ -271,6 +271,9 @@ impl Restore {
             contents.restore_next_run(sequence, time);
         }
         contents.skip_to(content.last_sequence, content.last_time);
+        if self.config.storage == Storage::Memory {
+            contents.note_restored();
+        }
         contents.trim().await?;
         for saved in content.consumers.into_values() {
             let progress = Progress {

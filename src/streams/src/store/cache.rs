@@ -43,7 +43,6 @@ impl Store {
         let live = segment.live_runs();
         let mut entries = std::mem::take(&mut listing.entries);
         let mut is_live = live.tester();
-
         let names = (0..listing.subject_count() as u32).map(|number| listing.subject(number));
         let ids = self.subjects.find_all(names);
         entries.retain_mut(|entry| {

@@ -4,6 +4,7 @@ use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 
 use super::failure::{Failure, refuse_if};
+use super::sources::continuity;
 use crate::api::{
     self, Ack, AckPolicy, Action, ApiError, ConsumerCall, ConsumerConfig, ConsumerEvent,
     ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, LIST_PAGE, NAMES_PAGE, Page, PauseInfo,
@@ -92,8 +93,7 @@ impl ConsumerCalls<'_> {
         config.check_dead_letters(self.contents.config())?;
         config.check_replicas(self.contents.config())?;
         if config.sourcing {
-            self.check_continuity(&config).await?;
-            config.set_origin_created(self.contents.created());
+            continuity::check(self.contents, &mut config).await?;
         }
         self.check_allowance(&config, existing)?;
         if let Some(id) =
@@ -190,10 +190,10 @@ impl ConsumerCalls<'_> {
             };
             let mut config = ConsumerConfig {
                 name: name.to_owned(),
-                // The deliveries get new numbers, so the copy must ask again.
-                deliver_subject: format!("{}-ended", old.deliver_subject),
                 ..old.clone()
             };
+            // The deliveries get new numbers.
+            config.interrupt_copy();
             config.set_sourcing_lifetime(retention);
             if config.is_durable() {
                 config.start_at(self.remove(id).lowest_needed());
@@ -255,48 +255,6 @@ impl ConsumerCalls<'_> {
             new_push_consumer: (is_stored && self.consumer(id).config().is_push()).then_some(id),
             info: self.info(id).await,
         })
-    }
-
-    /// Checks that the position of a mirror or source belongs to this stream, and not to a deleted
-    /// one with the same name.
-    async fn check_continuity(&mut self, config: &ConsumerConfig) -> Result<(), Failure> {
-        let Some((seen_at, is_mirror)) = config.origin_seen() else {
-            return Ok(());
-        };
-        let created = self.contents.created();
-        let known = config.origin_created();
-        if known.map_or(created <= seen_at, |known| known == created) {
-            return Ok(());
-        }
-        let state = self.contents.state().await?;
-        // A stream that is restored from a backup keeps the sequences. If the reader's position is
-        // from an older server, only the times of the messages may tell of that.
-        let has_older_messages = known.is_none() && state.first_ts.0 < created;
-        let is_restored = state.messages > 0 && (self.contents.is_restored() || has_older_messages);
-        let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
-        refuse_if(
-            !is_restored && !misses_nothing,
-            ApiError::ORIGIN_CREATED_ANEW,
-        )?;
-        // The reader must forget the old stream first. Otherwise, a crash could leave it with
-        // copies of this stream and the creation time of the other.
-        Ok(refuse_if(known.is_some(), ApiError::ORIGIN_REPLACED)?)
-    }
-
-    /// Works like [`check_continuity`](Self::check_continuity) for the source of a nats-server,
-    /// which starts from the beginning after the error. Returns the identity for the answer.
-    pub(super) fn check_identity(&self, known: &[u8]) -> Result<String, ApiError> {
-        // An imported stream must keep the identity that nats-server has given it.
-        let identity = api::short_hash(&api::Time(self.contents.created()).to_string());
-        let has_copied_messages = self.contents.config().retention == Retention::Limits;
-        if known.is_empty() || known == identity.as_bytes() {
-            Ok(identity)
-        } else if self.contents.is_restored() && has_copied_messages {
-            // Without an identity, the source keeps its position.
-            Ok(String::new())
-        } else {
-            Err(ApiError::identity_mismatch(identity))
-        }
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.

@@ -110,13 +110,12 @@ impl Local<'_> {
                     let (account, name) = directory.names();
                     StreamDefinition {
                         account,
-                        created: 0,
-                        is_restored: false,
-                        revision: None,
+
                         config: StreamConfig {
                             name,
                             ..StreamConfig::default()
                         },
+                        ..StreamDefinition::default()
                     }
                 });
             let account = accounts.find_or_add(&definition.account, &services);

@@ -191,3 +191,30 @@ fn copies_go_on_when_their_origin_is_restored() {
         }
     }
 }
+
+#[test]
+fn copies_that_are_ahead_of_a_restored_origin_skip_nothing_in_silence() {
+    for storage in ["file", "memory"] {
+        let mut server = with_stream(json!({"storage": storage}));
+        server.add_stream("M", json!({"mirror": {"name": "S"}}));
+        server.add_stream("T", json!({"sources": [{"name": "S"}]}));
+        server.fill([1]);
+        let request = begin(&mut server);
+        let archive = save(&mut server);
+        server.fill([2]);
+        server.advance(SECOND);
+        server.api("STREAM.DELETE.S", Value::Null);
+        assert_eq!(restore(&mut server, &request, &archive), 0);
+        server.fill(3..=4);
+        for _ in 0..2 {
+            if storage == "file" {
+                server.crash();
+            }
+            server.advance(10 * SECOND);
+            assert_eq!(server.payloads("T"), ["1", "2", "3", "4"]);
+            assert_eq!(server.payloads("M"), ["1", "2"]);
+            let error = server.api("STREAM.INFO.M", Value::Null)["mirror"]["error"].to_string();
+            assert!(error.contains("sequences again after 1"), "{error}");
+        }
+    }
+}

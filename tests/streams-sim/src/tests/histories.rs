@@ -57,8 +57,9 @@ fn histories_of_groups_keep_all_promises() {
 #[test]
 fn histories_of_clusters_keep_all_promises() {
     // In seed 411052, a request waits for a stream that is deleted before it serves. In 415734, a
-    // creation needs a member that was paused until just before.
-    let seeds = (1..=by_tier(40, 1000)).chain([411_052, 415_734]);
+    // creation needs a member that was paused until just before. In 401596, a rescue loses what a
+    // mirror has.
+    let seeds = (1..=by_tier(40, 1000)).chain([401_596, 411_052, 415_734]);
     let summary = run_many(Shape::Cluster, seeds, None, false, 3);
     assert_eq!(summary.failures, []);
 }

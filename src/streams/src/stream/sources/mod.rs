@@ -4,6 +4,7 @@
 //! creates a push consumer through the API, also in another account. At any gap it creates a new
 //! one that starts behind the last copy, so each message is copied exactly once.
 
+pub(super) mod continuity;
 mod reader;
 
 use std::collections::BTreeMap;
@@ -224,16 +225,15 @@ impl Sources {
         if reader.has_inquired() || error.as_ref().is_some_and(|it| it.err_code == mismatch) {
             error = Some(ApiError::ORIGIN_CREATED_ANEW);
         }
-        if error == Some(ApiError::ORIGIN_CREATED_ANEW) && !reader.is_mirror() {
+        let kept = match &error {
+            Some(it) if *it == ApiError::ORIGIN_REPLACED => Some(position.sequence),
+            _ if reader.is_mirror() => None,
+            Some(it) if *it == ApiError::ORIGIN_CREATED_ANEW => Some(0),
+            other => other.as_ref().and_then(ApiError::kept_sequence),
+        };
+        if kept.is_some_and(|it| position.go_on_after(it)) {
             reader.forget_consumer(&self.account);
-            position.sequence = 0;
             // The next request waits until the journal has the new position.
-            committer.demand_sync();
-        } else if error == Some(ApiError::ORIGIN_REPLACED)
-            && matches!(position.origin, Origin::CreatedAt(_))
-        {
-            reader.stop(&self.account);
-            position.origin = Origin::Unknown;
             committer.demand_sync();
         } else {
             reader.note_refused(error, &self.account);
@@ -260,6 +260,17 @@ impl Sources {
         let Some((sequence, time)) = received else {
             return Ok(());
         };
+        match contents.positions().get(index).passes(sequence, time) {
+            Ok(false) => {}
+            Ok(true) => {
+                reader.note_copied(message, committer.gate());
+                return Ok(());
+            }
+            Err(error) => {
+                reader.note_not_copied(error, &self.account);
+                return Ok(());
+            }
+        }
         let mut renamed = Vec::new();
         let subject = reader.subject(message.subject, runtime, &mut renamed);
         let mut record = contents.next_record(

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::api::source_keys::source_key;
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
-    SourceInfo, SubjectTransform, Time, subjects,
+    SourceInfo, SubjectTransform, subjects,
 };
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
@@ -221,10 +221,12 @@ impl SourceReader {
         }
     }
 
-    /// Ends the attempt because the origin is a new stream, which must get no old confirmation.
+    /// Ends the attempt because the origin has changed. It must get no old confirmation.
     pub(super) fn forget_consumer(&mut self, account: &Account) {
         self.stop(account);
         self.consumer.clear();
+        // No delivery may overtake the answer that names the origin.
+        self.note_outage();
     }
 
     fn retry(&mut self, error: Option<ApiError>, account: &Account) {
@@ -459,13 +461,6 @@ impl SourceReader {
         }
         if position.sequence > 0 || source.opt_start_seq > 0 {
             config.start_at(source.opt_start_seq.max(position.sequence + 1));
-        } else if position.resumes_at > 0 {
-            config.deliver_policy = DeliverPolicy::ByStartTime;
-            config.opt_start_time = Some(Time(
-                position
-                    .resumes_at
-                    .max(source.opt_start_time.map_or(0, |it| it.0)),
-            ));
         } else if source.opt_start_time.is_some() {
             config.deliver_policy = DeliverPolicy::ByStartTime;
             config.opt_start_time = source.opt_start_time;

@@ -86,6 +86,7 @@ impl World<'_> {
         self.mend();
         self.members.advance(500 * MILLISECOND);
         judge::check(&self.records());
+        self.has_lost_messages = true;
         self.pulls.retain(|it| it.0 < first);
         for (call, intent) in self.members.calls.iter_mut().zip(&self.intents).skip(first) {
             let answers = std::mem::take(&mut call.answers);

@@ -170,6 +170,22 @@ impl World<'_> {
         panic!("{what} misses the messages {missing:?}");
     }
 
+    /// Returns whether the mirror says that `S` has lost some of its messages.
+    fn is_mirror_ahead(&mut self) -> bool {
+        self.members.advance(10 * SECOND);
+        let info = self.insist(
+            &Intent::Other(Message::api("STREAM.INFO.M", &json!({}))),
+            None,
+        );
+        let is_ahead = self.members.calls[info].answers[0]
+            .text()
+            .contains("has lost copied messages");
+        if is_ahead {
+            self.count("mirrors ahead of a rescued origin");
+        }
+        is_ahead
+    }
+
     /// Takes and answers the messages of `C`, and returns all that it has ever delivered.
     fn consume(&mut self) -> BTreeSet<usize> {
         let member = self.any();
@@ -240,7 +256,7 @@ impl World<'_> {
             };
             self.await_all("the consumer or its target", collect);
         }
-        if self.has_mirror {
+        if self.has_mirror && !(self.has_lost_messages && self.is_mirror_ahead()) {
             self.await_all("the mirror", |it| it.read("M"));
         }
         self.demand(Intent::Names);

@@ -42,6 +42,8 @@ pub(super) struct World<'a> {
     /// The publishes whose deliveries a rescue may have undone.
     pub(super) consumed: Vec<usize>,
     pub(super) has_mirror: bool,
+    /// Whether a rescue may have lost acknowledged messages.
+    pub(super) has_lost_messages: bool,
     /// The pulls that may get further messages, each with the number of its handled answers.
     pub(super) pulls: Vec<(usize, usize)>,
     /// Id of the catalogue that has served.
@@ -67,6 +69,7 @@ impl<'a> World<'a> {
         ));
         Self {
             has_mirror: theme == Theme::Log && random.chance(25),
+            has_lost_messages: false,
             members,
             theme,
             random,

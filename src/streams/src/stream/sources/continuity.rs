@@ -1,0 +1,60 @@
+//! An origin checks that the position of a mirror or source refers to its own messages, and not to
+//! lost ones or to those of a deleted stream with the same name.
+
+use crate::api::{self, ApiError, ConsumerConfig, Retention};
+use crate::contents::Contents;
+use crate::interface::Nanos;
+use crate::stream::failure::{Failure, refuse_if};
+
+/// Checks the request of a copy, and adds to it what the copy must name in its next one.
+pub(crate) async fn check(
+    contents: &mut Contents,
+    config: &mut ConsumerConfig,
+) -> Result<(), Failure> {
+    let created = contents.created();
+    let present = contents.rollbacks().last_time().unwrap_or(created);
+    let known = config.origin_created();
+    config.set_origin_created(present);
+    let Some((seen_at, is_mirror)) = config.origin_seen() else {
+        return Ok(());
+    };
+    if known.map_or(created <= seen_at, |known| known == present) {
+        return Ok(());
+    }
+    let state = contents.state().await?;
+    if !is_mirror || state.first_seq < config.opt_start_seq {
+        let own = known.filter(|it| (created..present).contains(it));
+        // A stream that is restored from a backup keeps the sequences. If the reader's position is
+        // from an older server, only the times of the messages may tell of that.
+        let has_older_messages = known.is_none() && state.first_ts.0 < created;
+        let is_restored = state.messages > 0 && (contents.is_restored() || has_older_messages);
+        refuse_if(own.is_none() && !is_restored, ApiError::ORIGIN_CREATED_ANEW)?;
+        if known.is_some()
+            && let Some(kept) = contents.rollbacks().kept_after(own.unwrap_or(Nanos::MIN))
+        {
+            refuse_if(
+                config.opt_start_seq.saturating_sub(1) > kept,
+                ApiError::origin_rolled_back(kept),
+            )?;
+        }
+    }
+    // The reader must forget the old stream first. Otherwise, a crash could leave it with copies of
+    // this stream and the creation time of the other.
+    Ok(refuse_if(known.is_some(), ApiError::ORIGIN_REPLACED)?)
+}
+
+/// Works like [`check`] for the source of a nats-server,
+/// which starts from the beginning after the error. Returns the identity for the answer.
+pub(crate) fn check_identity(contents: &Contents, known: &[u8]) -> Result<String, ApiError> {
+    // An imported stream must keep the identity that nats-server has given it.
+    let identity = api::short_hash(&api::Time(contents.created()).to_string());
+    let has_copied_messages = contents.config().retention == Retention::Limits;
+    if known.is_empty() || known == identity.as_bytes() {
+        Ok(identity)
+    } else if contents.is_restored() && has_copied_messages {
+        // Without an identity, the source keeps its position.
+        Ok(String::new())
+    } else {
+        Err(ApiError::identity_mismatch(identity))
+    }
+}
