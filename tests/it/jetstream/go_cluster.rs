@@ -122,7 +122,7 @@ fn decide_source_in_doubt(server: &Server) {
     let mut info = server.wait_stream("EMPTIED", |it| {
         it["sources"][0]["error"]
             .to_string()
-            .contains("opt_start_seq to 1;")
+            .contains("has copied sequence 1:")
     });
     assert_eq!(info["state"]["last_seq"], 10);
     let error = info["sources"][0]["error"]["description"].as_str().unwrap();

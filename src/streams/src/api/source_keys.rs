@@ -19,7 +19,7 @@ pub(crate) fn source_key(source: &Source) -> String {
 }
 
 /// Returns the keys for an imported source that may have no position. They have the sequence up to
-/// which nats-server has certainly copied the origin, and the time from which it has not.
+/// which nats-server is assumed to have copied the origin, and the time from which it has not.
 pub(crate) fn doubt_keys(key: &str) -> [String; 2] {
-    [format!("{key} certain"), format!("{key} uncopied")]
+    [format!("{key} assumed"), format!("{key} uncopied")]
 }

@@ -213,10 +213,8 @@ impl Contents {
     }
 
     /// Notes the end of the backup that has filled a stream in memory.
-    pub(crate) fn note_restored(&mut self) {
-        let mut definition = self.definition();
-        definition.roll_back(self.store.last(), 0);
-        self.rollbacks = definition.rollbacks;
+    pub(crate) fn note_restored(&mut self, earlier: &Rollbacks, last: u64) {
+        self.rollbacks = earlier.restored(self.created, last);
     }
 
     pub(crate) fn services(&self) -> &Services {

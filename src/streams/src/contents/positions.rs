@@ -123,26 +123,44 @@ impl SourcePosition {
         before != (self.sequence, self.origin)
     }
 
+    /// Returns the numbers of [`doubt_keys`] until the source has got beyond them.
+    #[inline]
+    pub(crate) fn doubt(&self) -> Option<[u64; 2]> {
+        self.doubt
+            .filter(|[assumed, end]| self.sequence <= *assumed && *end > 0)
+    }
+
+    /// Notes that the origin removes confirmed messages, so an assumption could lose them.
+    pub(crate) fn assume_nothing(&mut self) {
+        if let Some([_, end]) = self.doubt() {
+            self.doubt = Some([self.sequence, end]);
+        }
+    }
+
     /// Moves behind a delivery that nats-server has copied and removed, and returns whether it has.
     ///
     /// # Errors
     /// Only the operator can know that.
     #[inline]
     pub(crate) fn passes(&mut self, sequence: u64, time: Nanos) -> Result<bool, ApiError> {
-        let Some([certain, end]) = self
-            .doubt
-            .filter(|[certain, end]| self.sequence <= *certain && time.cast_unsigned() < *end)
-        else {
+        let Some([assumed, end]) = self.doubt().filter(|it| time.cast_unsigned() < it[1]) else {
             return Ok(false);
         };
-        if sequence > certain {
+        if sequence > assumed {
             return Err(ApiError::position_in_doubt(
                 sequence,
+                Time(time),
                 Time(end.cast_signed()),
             ));
         }
         self.sequence = sequence;
         Ok(true)
+    }
+
+    fn stored_doubt(&self) -> impl Iterator<Item = (String, u64)> {
+        self.doubt
+            .into_iter()
+            .flat_map(|it| std::iter::zip(doubt_keys(&self.key), it))
     }
 
     /// Takes over a configured start. A new one ends a doubt.
@@ -204,9 +222,8 @@ impl Positions {
                 self.former.pop_first();
             }
             self.former.extend(position.stored_origin());
-            if position.doubt.is_some() {
-                self.former.extend(doubt_keys(&key).map(|it| (it, 0)));
-            }
+            self.former
+                .extend(position.stored_doubt().map(|it| (it.0, 0)));
             self.former.insert(start_key(&key), position.start);
             self.former.insert(key, position.sequence);
         }
@@ -233,7 +250,7 @@ impl Positions {
     }
 
     /// Takes over the positions that the journal has.
-    pub(super) fn resume(&mut self, stored: &BTreeMap<String, u64>) {
+    pub(crate) fn resume(&mut self, stored: &BTreeMap<String, u64>) {
         self.former.clone_from(stored);
         for position in &mut self.current {
             position.origin = Origin::take(&position.key, &mut self.former);
@@ -257,20 +274,27 @@ impl Positions {
         }
     }
 
-    /// Returns the last copied sequence of each configured origin, by its key.
+    /// Returns what a backup needs of each configured origin, with the keys of the journal.
     pub(crate) fn reached(&self) -> BTreeMap<String, u64> {
-        let positions = self.current.iter().filter(|it| it.sequence > 0);
-        positions.map(|it| (it.key.clone(), it.sequence)).collect()
+        let mut all = BTreeMap::new();
+        for position in &self.current {
+            all.insert(position.key.clone(), position.sequence);
+            all.extend(position.stored_doubt());
+            // A nats-server would take its restored stream for a new one.
+            if matches!(position.origin, Origin::CreatedAt(_)) {
+                all.extend(position.stored_origin());
+            }
+        }
+        all
     }
 
     /// Adds all positions to a batch of the journal.
     pub(super) fn write(&self, batch: &mut Batch) {
         for position in &self.current {
             batch.source(&position.key, position.sequence);
-            if let Some(doubt) = position.doubt {
-                std::iter::zip(doubt_keys(&position.key), doubt)
-                    .for_each(|(key, number)| batch.source(&key, number));
-            }
+            position
+                .stored_doubt()
+                .for_each(|(key, number)| batch.source(&key, number));
         }
         for (key, number) in &self.former {
             batch.source(key, *number);
@@ -293,12 +317,14 @@ mod tests {
         positions.configure(&config);
         positions.resume(&std::iter::zip(doubt_keys("O > >"), [3, 100]).collect());
         let position = positions.get(0);
-        assert_eq!((position.passes(3, 98), position.sequence), (Ok(true), 3));
+        assert_eq!((position.passes(2, 97), position.sequence), (Ok(true), 2));
+        position.assume_nothing();
+        assert!(position.passes(3, 98).is_err());
         assert_eq!(position.passes(4, 100), Ok(false));
         positions.configure(&config);
         assert_eq!(
             positions.get(0).passes(4, 99),
-            Err(ApiError::position_in_doubt(4, Time(100)))
+            Err(ApiError::position_in_doubt(4, Time(99), Time(100)))
         );
         config.sources[0].opt_start_seq = 2;
         positions.configure(&config);

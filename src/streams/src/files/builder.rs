@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
+use super::Rollbacks;
 use super::definition::{ConsumerDefinition, StreamDefinition, consumer_version, stream_version};
 use super::directory::{Directory, ROOT, SegmentName};
 use super::rewrite::save_index;
@@ -158,10 +159,13 @@ impl<'a> Builder<'a> {
         self.batch.next_run(sequence, time);
     }
 
-    /// Notes how far a source was copied, because its last copies may have been removed.
-    pub(crate) fn add_source(&mut self, key: &str, sequence: u64) {
-        let known = self.sources.entry(key.to_owned()).or_default();
-        *known = sequence.max(*known);
+    /// Returns the positions of the sources, which the messages so far have told.
+    pub(crate) fn sources(&mut self) -> &mut BTreeMap<String, u64> {
+        &mut self.sources
+    }
+
+    pub(crate) fn set_rollbacks(&mut self, rollbacks: Rollbacks) {
+        self.definition.rollbacks = rollbacks;
     }
 
     fn write_file(&self, path: &str, data: &[u8]) -> io::Result<()> {
@@ -209,9 +213,7 @@ impl<'a> Builder<'a> {
             self.write_segment()?;
         }
         let mark = last_sequence.clamp(self.last_sequence, SEQUENCE_MAX);
-        if self.definition.is_restored {
-            self.definition.roll_back(mark, 0);
-        }
+
         self.batch.define_stream(&self.definition.encode());
         self.batch.progress(
             mark,

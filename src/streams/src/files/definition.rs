@@ -42,12 +42,9 @@ pub(crate) fn stream_version(config: &StreamConfig) -> Version {
 impl StreamDefinition {
     /// Notes that the stream may have lost messages after `kept`.
     pub(crate) fn roll_back(&mut self, kept: u64, now: Nanos) {
-        // A mirror gets the same messages again.
-        if self.config.mirror.is_none() {
-            let previous = self.rollbacks.last_time().unwrap_or(self.created);
-            self.rollbacks
-                .add(now.max(previous.saturating_add(1)), kept);
-        }
+        let previous = self.rollbacks.last_time().unwrap_or(self.created);
+        self.rollbacks
+            .add(now.max(previous.saturating_add(1)), kept);
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

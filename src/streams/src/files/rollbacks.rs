@@ -23,6 +23,16 @@ impl Rollbacks {
         self.0.last().map(|it| it.0)
     }
 
+    /// Returns the rollbacks of a stream that is `created` from a backup with these ones.
+    pub(crate) fn restored(&self, created: Nanos, kept: u64) -> Self {
+        let mut all = Self::default();
+        for &(time, kept) in self.0.iter().filter(|it| it.0 < created) {
+            all.add(time, kept);
+        }
+        all.add(created, kept);
+        all
+    }
+
     /// Adds a rollback that is later than all others.
     pub(super) fn add(&mut self, time: Nanos, kept: u64) {
         self.0.push((time, kept));

@@ -20,7 +20,7 @@ use super::s2::Decoder;
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, walk_tar};
 use crate::api::{self, ConsumerConfig, Retention, StreamConfig, StreamState, Time};
-use crate::files::ConsumerDefinition;
+use crate::files::{ConsumerDefinition, Rollbacks};
 use crate::format::{Record, put};
 use crate::interface::{Disk, Nanos};
 use crate::services::Receipts;
@@ -29,7 +29,7 @@ const MAGIC: [u8; 8] = *b"NATSARC1";
 /// The largest `max_payload`, and room for a subject.
 const ENTRY_BYTES_MAX: u64 = 65 << 20;
 /// Limit for the positions of all sources.
-const POSITIONS_BYTES_MAX: usize = 1 << 20;
+const POSITIONS_BYTES_MAX: usize = 8 << 20;
 
 /// The needed part of `state.json`.
 #[derive(Default, Deserialize)]
@@ -41,6 +41,42 @@ struct Bounds {
     consumer_count: u64,
     next_runs: BTreeMap<u64, Nanos>,
     source_positions: BTreeMap<String, u64>,
+    rollbacks: Rollbacks,
+}
+
+impl Bounds {
+    fn into_content(self, config: &StreamConfig) -> io::Result<Content> {
+        let previous = self.first_seq.saturating_sub(1);
+        let last_sequence = self.last_seq;
+        ensure(
+            (previous..=NUMBER_MAX).contains(&last_sequence),
+            "invalid sequences in state.json",
+        )?;
+        let positions = &self.source_positions;
+        ensure(
+            positions.values().all(|sequence| *sequence <= NUMBER_MAX)
+                && positions.keys().map(|key| key.len() + 16).sum::<usize>() <= POSITIONS_BYTES_MAX,
+            "invalid positions of sources in state.json",
+        )?;
+        ensure(
+            self.next_runs.values().all(|time| *time >= 0),
+            "invalid times of schedules in state.json",
+        )?;
+        let has_sources = config.origins().next().is_some();
+        Ok(Content {
+            has_current_sources: true,
+            rollbacks: self.rollbacks,
+            sources: Vec::from_iter(
+                self.source_positions
+                    .into_iter()
+                    .filter(|(key, _)| has_sources || Receipts::is_key(key)),
+            ),
+            last_sequence,
+            next_runs: self.next_runs,
+            last_time: self.last_ts.0.min(NUMBER_MAX.cast_signed()),
+            ..Content::default()
+        })
+    }
 }
 
 /// All of `state.json`.
@@ -52,6 +88,8 @@ struct StateEntry<'a> {
     source_positions: &'a BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     next_runs: &'a BTreeMap<u64, Nanos>,
+    #[serde(skip_serializing_if = "Rollbacks::is_empty")]
+    rollbacks: &'a Rollbacks,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -118,36 +156,10 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
     ensure(entry.subject == b"state.json", "expected state.json first")?;
     let bounds: Bounds = serde_json::from_slice(entry.payload).map_err(invalid)?;
     let mut previous = bounds.first_seq.saturating_sub(1);
-    let last_sequence = bounds.last_seq;
-    ensure(
-        (previous..=NUMBER_MAX).contains(&last_sequence),
-        "invalid sequences in state.json",
-    )?;
-    let positions = &bounds.source_positions;
-    ensure(
-        positions.values().all(|sequence| *sequence <= NUMBER_MAX)
-            && positions.keys().map(|key| key.len() + 16).sum::<usize>() <= POSITIONS_BYTES_MAX,
-        "invalid positions of sources in state.json",
-    )?;
-    ensure(
-        bounds.next_runs.values().all(|time| *time >= 0),
-        "invalid times of schedules in state.json",
-    )?;
-    let has_sources = !config.sources.is_empty();
-    let mut content = Content {
-        sources: Vec::from_iter(
-            bounds
-                .source_positions
-                .into_iter()
-                .filter(|(key, _)| has_sources || Receipts::is_key(key)),
-        ),
-        last_sequence,
-        next_runs: bounds.next_runs,
-        last_time: bounds.last_ts.0.min(NUMBER_MAX.cast_signed()),
-        ..Content::default()
-    };
+    let (last_sequence, consumer_count) = (bounds.last_seq, bounds.consumer_count);
+    let mut content = bounds.into_content(config)?;
     let mut size = 0;
-    for _ in 0..bounds.consumer_count {
+    for _ in 0..consumer_count {
         let entry = read_entry(input, &mut buffer)?;
         let name = str::from_utf8(entry.subject)
             .ok()
@@ -196,6 +208,7 @@ impl ArchiveWriter {
         state: &StreamState,
         source_positions: &BTreeMap<String, u64>,
         next_runs: &BTreeMap<u64, Nanos>,
+        rollbacks: &Rollbacks,
         now: Nanos,
     ) -> Self {
         let mut writer = Self {
@@ -210,6 +223,7 @@ impl ArchiveWriter {
                 state,
                 source_positions,
                 next_runs,
+                rollbacks,
             },
         );
         writer

@@ -82,9 +82,7 @@ pub(super) fn build(
             &saved.deaths,
         );
     }
-    for (key, sequence) in &content.sources {
-        builder.add_source(key, *sequence);
-    }
+    content.correct_positions(builder.sources());
     builder.add_lost(&content.lost);
     let unused = definition.config.first_seq.saturating_sub(1);
     let last = if content.last_sequence == 0 {
@@ -92,6 +90,9 @@ pub(super) fn build(
     } else {
         content.last_sequence
     };
+    if definition.is_restored {
+        builder.set_rollbacks(content.rollbacks.restored(definition.created, last));
+    }
     builder.finish(last, content.last_time)?;
     Ok(content)
 }

@@ -10,7 +10,7 @@ use crate::api::{
     AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, SECOND, StreamConfig,
     is_valid_name,
 };
-use crate::files::ConsumerDefinition;
+use crate::files::{ConsumerDefinition, Rollbacks};
 use crate::format::{Death, Position, Record, Runs, Unacknowledged};
 use crate::interface::Nanos;
 
@@ -30,7 +30,10 @@ pub(crate) struct Content {
     pub(crate) last_time: Nanos,
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
-    pub(crate) sources: Vec<(String, u64)>,
+    pub(super) sources: Vec<(String, u64)>,
+    /// Whether `sources` is as new as the messages.
+    pub(super) has_current_sources: bool,
+    pub(crate) rollbacks: Rollbacks,
     /// The next times of the schedules that have run or are cancelled, by their sequences.
     pub(crate) next_runs: BTreeMap<u64, Nanos>,
     /// The messages that were read from blocks.
@@ -234,6 +237,17 @@ impl State {
 }
 
 impl Content {
+    /// Corrects the positions that the messages tell. The last copies of a source may have been
+    /// removed, or it may have gone back.
+    pub(crate) fn correct_positions(&self, positions: &mut BTreeMap<String, u64>) {
+        for (key, sequence) in &self.sources {
+            let known = positions.entry(key.clone()).or_default();
+            if self.has_current_sources || sequence > known {
+                *known = *sequence;
+            }
+        }
+    }
+
     /// Returns the number of consumers that count against a limit.
     pub(super) fn limited_consumers(&self) -> usize {
         let feeding = self

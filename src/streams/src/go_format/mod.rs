@@ -12,7 +12,7 @@
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
 //! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their fate, and consumers |
 //! | `feeds.rs` | the consumers of mirrors and sources |
-//! | `starts.rs` | the positions that nats-server has not stored |
+//! | `starts.rs`, `last_copies.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
 mod archive;
@@ -27,6 +27,7 @@ mod go_stream;
 mod import;
 mod index;
 mod input;
+mod last_copies;
 mod loss;
 mod progress;
 mod raft;

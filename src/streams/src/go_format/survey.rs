@@ -17,10 +17,10 @@ use super::content::{CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, chec
 use super::feeds;
 use super::index::{Bitmap, Index, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
+use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
 use super::starts::Starts;
 use super::tree::Visitor;
-use crate::api::source_keys::{doubt_keys, source_key};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::interface::Nanos;
@@ -255,6 +255,7 @@ impl Survey {
         let mut starts = Starts::new(without_state.map(|(_, consumer)| consumer));
         let mut previous = 0;
         let mut refused = Vec::new();
+        let mut copies = LastCopies::new(config);
         walk(&mut |path, file, length| {
             let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
@@ -266,6 +267,9 @@ impl Survey {
                     || sequence & (ERASED | TOMBSTONE) != 0
                     || self.tombstones.contains(sequence)
                     || is_usable && index.is_removed(number, sequence);
+                if (1..=NUMBER_MAX).contains(&sequence) {
+                    copies.pass(&record, is_removed);
+                }
                 if is_removed {
                     return Ok(());
                 }
@@ -283,39 +287,10 @@ impl Survey {
         })?;
         starts.finish();
         self.add_losses(&mut content, refused);
-        self.add_doubts(config, &mut content);
+        if self.origin == Origin::Store && self.sources.is_empty() {
+            copies.add_doubts(&mut content);
+        }
         Ok(content)
-    }
-
-    /// Notes what is known of sources whose copies may all be removed. nats-server 2.12 has their
-    /// positions only in the copies.
-    fn add_doubts(&self, config: &StreamConfig, content: &mut Content) {
-        let stored = content
-            .last_sequence
-            .saturating_sub(config.first_seq.saturating_sub(1));
-        if self.origin != Origin::Store
-            || !self.sources.is_empty()
-            || content.copied.count() >= stored
-        {
-            return;
-        }
-        let has_one_input = config.sources.len() == 1
-            && config.subjects.is_empty()
-            && config.subject_delete_marker_ttl == 0;
-        for source in &config.sources {
-            let certain = match has_one_input && content.copied.is_empty() {
-                true => source
-                    .opt_start_seq
-                    .saturating_sub(1)
-                    .saturating_add(stored)
-                    .min(NUMBER_MAX),
-                false => 0,
-            };
-            let numbers = [certain, content.last_time.saturating_add(1).cast_unsigned()];
-            content
-                .sources
-                .extend(std::iter::zip(doubt_keys(&source_key(source)), numbers));
-        }
     }
 
     /// Notes what the copy lacks. `wanted` has the messages that were invalid.

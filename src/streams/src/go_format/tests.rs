@@ -110,7 +110,13 @@ fn archive(consumer: Option<&SavedConsumer>, messages: &[(u64, &str)], payload: 
         consumer_count: consumer.is_some().into(),
         ..StreamState::default()
     };
-    let mut writer = ArchiveWriter::new(&state, &BTreeMap::new(), &BTreeMap::new(), 1);
+    let mut writer = ArchiveWriter::new(
+        &state,
+        &BTreeMap::new(),
+        &BTreeMap::new(),
+        &Default::default(),
+        1,
+    );
     consumer.inspect(|consumer| writer.add_consumer("c", consumer));
     for &(sequence, subject) in messages {
         writer.add_message(Record {

@@ -254,26 +254,19 @@ impl Restore {
                 contents.runtime().pace(20 + record.length() / 32).await;
             }
         }
-        // A stream in files has got its positions from its journal.
+        // A stream in files has got all this from its journal.
         if self.config.storage == Storage::Memory {
-            for (key, sequence) in content.sources {
-                let known = sources.entry(key).or_default();
-                *known = sequence.max(*known);
-            }
+            content.correct_positions(&mut sources);
             contents
                 .receipts()
                 .resume(&mut sources, contents.runtime().now());
-        }
-        for (key, sequence) in sources {
-            contents.positions().advance(&key, sequence);
+            contents.positions().resume(&sources);
+            contents.note_restored(&content.rollbacks, content.last_sequence);
         }
         for (sequence, time) in content.next_runs {
             contents.restore_next_run(sequence, time);
         }
         contents.skip_to(content.last_sequence, content.last_time);
-        if self.config.storage == Storage::Memory {
-            contents.note_restored();
-        }
         contents.trim().await?;
         for saved in content.consumers.into_values() {
             let progress = Progress {

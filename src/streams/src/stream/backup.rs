@@ -274,7 +274,13 @@ impl Backups {
         }
         let mut positions = contents.positions().reached();
         positions.extend(contents.receipts().numbers());
-        let mut writer = ArchiveWriter::new(&state, &positions, contents.next_runs(), now);
+        let mut writer = ArchiveWriter::new(
+            &state,
+            &positions,
+            contents.next_runs(),
+            contents.rollbacks(),
+            now,
+        );
         if !request.no_consumers {
             archive_consumers(contents, &mut writer).await;
         }

@@ -93,7 +93,7 @@ impl ConsumerCalls<'_> {
         config.check_dead_letters(self.contents.config())?;
         config.check_replicas(self.contents.config())?;
         if config.sourcing {
-            continuity::check(self.contents, &mut config).await?;
+            self.check_continuity(&mut config).await?;
         }
         self.check_allowance(&config, existing)?;
         if let Some(id) =
@@ -255,6 +255,16 @@ impl ConsumerCalls<'_> {
             new_push_consumer: (is_stored && self.consumer(id).config().is_push()).then_some(id),
             info: self.info(id).await,
         })
+    }
+
+    /// Checks the position of a mirror or source. The stream keeps its messages for a refused one.
+    async fn check_continuity(&mut self, config: &mut ConsumerConfig) -> Result<(), Failure> {
+        let result = continuity::check(self.contents, config).await;
+        if result.is_err() && config.feeds_local_copy() {
+            let (consumers, _, context) = self.parts();
+            consumers.await_returns(context.now());
+        }
+        result
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.

@@ -218,3 +218,65 @@ fn copies_that_are_ahead_of_a_restored_origin_skip_nothing_in_silence() {
         }
     }
 }
+
+/// Deletes a stream, and returns a function that restores it.
+fn put_away(server: &mut Server, name: &'static str) -> impl Fn(&mut Server) + use<> {
+    let answer = server.api(
+        &format!("STREAM.SNAPSHOT.{name}"),
+        json!({"deliver_subject": "to"}),
+    );
+    let archive = save(server);
+    server.api(&format!("STREAM.DELETE.{name}"), Value::Null);
+    move |server| {
+        server.api(&format!("STREAM.DELETE.{name}"), Value::Null);
+        let started = server.api(
+            &format!("STREAM.RESTORE.{name}"),
+            json!({"config": answer["config"]}),
+        );
+        let subject = started["deliver_subject"].as_str().unwrap();
+        server.request(Message::new(subject, &archive[..]));
+        assert_eq!(server.code(Message::new(subject, "")), 0);
+    }
+}
+
+#[test]
+fn backups_remember_which_messages_a_copy_has() {
+    for has_gone_back in [false, true] {
+        let mut server = with_stream(json!({}));
+        server.fill([1]);
+        let origin = put_away(&mut server, "S");
+        origin(&mut server);
+        server.fill([2]);
+        server.add_stream("M", json!({"mirror": {"name": "S"}}));
+        server.add_stream("T", json!({"sources": [{"name": "S"}]}));
+        server.advance(SECOND);
+        origin(&mut server);
+        server.advance(if has_gone_back { 10 * SECOND } else { 1 });
+        let copies = ["M", "T"].map(|it| put_away(&mut server, it));
+        server.fill(3..=4);
+        server.advance(SECOND);
+        put_away(&mut server, "S")(&mut server);
+        copies.iter().for_each(|it| it(&mut server));
+        server.advance(10 * SECOND);
+        assert_eq!(server.payloads("T"), ["1", "2", "3", "4"]);
+        server.api("STREAM.PURGE.S", json!({"keep": 1}));
+        server.advance(10 * SECOND);
+        assert_eq!(server.payloads("M"), ["1", "2"]);
+    }
+}
+
+#[test]
+fn interest_stream_keeps_its_messages_for_a_mirror_that_is_ahead() {
+    let mut server = with_stream(json!({"retention": "interest"}));
+    let origin = put_away(&mut server, "S");
+    origin(&mut server);
+    server.add_stream("M", json!({"mirror": {"name": "S"}}));
+    server.advance(SECOND);
+    server.fill([1]);
+    server.advance(SECOND);
+    origin(&mut server);
+    server.fill(2..=3);
+    server.advance(60 * SECOND);
+    assert_eq!(server.payloads("M"), ["1"]);
+    assert_eq!(server.payloads("S"), ["2", "3"]);
+}

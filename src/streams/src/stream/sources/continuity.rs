@@ -3,7 +3,6 @@
 
 use crate::api::{self, ApiError, ConsumerConfig, Retention};
 use crate::contents::Contents;
-use crate::interface::Nanos;
 use crate::stream::failure::{Failure, refuse_if};
 
 /// Checks the request of a copy, and adds to it what the copy must name in its next one.
@@ -18,24 +17,32 @@ pub(crate) async fn check(
     let Some((seen_at, is_mirror)) = config.origin_seen() else {
         return Ok(());
     };
-    if known.map_or(created <= seen_at, |known| known == present) {
+    if known == Some(present) {
         return Ok(());
     }
-    let state = contents.state().await?;
-    if !is_mirror || state.first_seq < config.opt_start_seq {
-        let own = known.filter(|it| (created..present).contains(it));
+    let is_own = known.map_or(created <= seen_at, |it| (created..present).contains(&it));
+    if !is_own {
+        let state = contents.state().await?;
         // A stream that is restored from a backup keeps the sequences. If the reader's position is
         // from an older server, only the times of the messages may tell of that.
         let has_older_messages = known.is_none() && state.first_ts.0 < created;
         let is_restored = state.messages > 0 && (contents.is_restored() || has_older_messages);
-        refuse_if(own.is_none() && !is_restored, ApiError::ORIGIN_CREATED_ANEW)?;
-        if known.is_some()
-            && let Some(kept) = contents.rollbacks().kept_after(own.unwrap_or(Nanos::MIN))
-        {
-            refuse_if(
-                config.opt_start_seq.saturating_sub(1) > kept,
-                ApiError::origin_rolled_back(kept),
-            )?;
+        let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
+        refuse_if(
+            !is_restored && !misses_nothing,
+            ApiError::ORIGIN_CREATED_ANEW,
+        )?;
+    }
+    let position = config.opt_start_seq.saturating_sub(1);
+    // A mere time does not prove that the copy has missed a rollback.
+    if known.is_some() || position > contents.store().last() {
+        let since = if is_own {
+            seen_at
+        } else {
+            seen_at.min(created - 1)
+        };
+        if let Some(kept) = contents.rollbacks().kept_after(since) {
+            refuse_if(position > kept, ApiError::origin_rolled_back(kept))?;
         }
     }
     // The reader must forget the old stream first. Otherwise, a crash could leave it with copies of

@@ -198,6 +198,9 @@ impl Sources {
             }
         } else if let Some(config) = answer.get("config") {
             reader.note_created(&answer, &self.account);
+            if config["ack_policy"] != "none" || config["sourcing"] != true {
+                position.assume_nothing();
+            }
             let passed = answer["delivered"]["stream_seq"].as_u64().unwrap_or(0);
             let passed = passed.min(SEQUENCE_MAX / 2);
             let config = ConsumerConfig::deserialize(config).unwrap_or_default();
@@ -225,13 +228,35 @@ impl Sources {
         if reader.has_inquired() || error.as_ref().is_some_and(|it| it.err_code == mismatch) {
             error = Some(ApiError::ORIGIN_CREATED_ANEW);
         }
+        self.handle_refusal(index, error, contents, committer);
+    }
+
+    /// Lets a reader follow a changed origin if it can. Otherwise it reports the error.
+    fn handle_refusal(
+        &mut self,
+        index: usize,
+        error: Option<ApiError>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
         let kept = match &error {
             Some(it) if *it == ApiError::ORIGIN_REPLACED => Some(position.sequence),
             _ if reader.is_mirror() => None,
             Some(it) if *it == ApiError::ORIGIN_CREATED_ANEW => Some(0),
             other => other.as_ref().and_then(ApiError::kept_sequence),
         };
+        let before = position.sequence;
         if kept.is_some_and(|it| position.go_on_after(it)) {
+            if let Some(kept) = kept.filter(|it| *it < before) {
+                log::warn!(
+                    "{} goes back from {before} to {kept} in its source {:?}, which uses these \
+                     sequences again",
+                    contents.name(),
+                    reader.origin()
+                );
+            }
             reader.forget_consumer(&self.account);
             // The next request waits until the journal has the new position.
             committer.demand_sync();
@@ -261,8 +286,8 @@ impl Sources {
             return Ok(());
         };
         match contents.positions().get(index).passes(sequence, time) {
-            Ok(false) => {}
-            Ok(true) => {
+            Ok(false) if copied > 0 || !reader.is_before_start(sequence, time) => {}
+            Ok(_) => {
                 reader.note_copied(message, committer.gate());
                 return Ok(());
             }

@@ -158,6 +158,19 @@ impl SourceReader {
         &self.key
     }
 
+    pub(super) fn origin(&self) -> &str {
+        &self.source.name
+    }
+
+    /// Returns whether a delivery precedes the configured start. A durable consumer keeps its
+    /// position when the start changes.
+    pub(super) fn is_before_start(&self, sequence: u64, time: Nanos) -> bool {
+        match (self.source.opt_start_seq, self.source.opt_start_time) {
+            (0, Some(start)) => time < start.0,
+            (start, _) => sequence < start,
+        }
+    }
+
     pub(super) fn is_mirror(&self) -> bool {
         self.is_mirror
     }
@@ -290,6 +303,10 @@ impl SourceReader {
         let runtime = account.runtime();
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
+        }
+        if position.doubt().is_some() && self.confirmation == Confirmation::FlowControl {
+            // The answer tells whether deliveries may be passed.
+            self.confirmation = Confirmation::Unknown;
         }
         let name = self.next_name(owner, runtime);
         let previous = std::mem::replace(&mut self.consumer, name);
