@@ -231,7 +231,8 @@ impl Agent {
             self.hurry_at = now + HURRY_PERIOD;
         }
         let changes = self.holdings.run(&self.seat, (is_tick, is_hurried), local);
-        if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_tick {
+        let is_due = is_tick || self.registrar.is_polling();
+        if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_due {
             output.routes.extend(self.seat.advance(
                 self.report_in == 0,
                 self.holdings.strays(),

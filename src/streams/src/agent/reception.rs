@@ -113,17 +113,18 @@ impl Reception {
         let existing = entry
             .as_deref()
             .filter(|it| matches!(it.stage, Stage::Growing | Stage::Live));
-        let may_serve_soon = entry.as_ref().is_some_and(|it| {
-            it.stage <= Stage::Live
-                && groups
-                    .get(it.id)
-                    .map_or(it.holders[0] == *cluster.own(), |it| {
-                        if it.is_leader() {
-                            !it.is_stepping_down()
-                        } else {
-                            existing.is_some_and(|it| cluster.roster().server(it).is_none())
-                        }
-                    })
+        let may_answer_soon = entry.as_ref().is_some_and(|it| {
+            cluster.proposals().is_deleting(it.id)
+                || it.stage <= Stage::Live
+                    && groups
+                        .get(it.id)
+                        .map_or(it.holders[0] == *cluster.own(), |it| {
+                            if it.is_leader() {
+                                !it.is_stepping_down()
+                            } else {
+                                existing.is_some_and(|it| cluster.roster().server(it).is_none())
+                            }
+                        })
         });
         let own = match existing {
             Some(entry) => holdings
@@ -149,7 +150,7 @@ impl Reception {
                 Some(error) if is_repeatable(caller) => Verdict::Refuse(error),
                 // A holder that is cut off may still get its copy, so the outcome is open.
                 Some(_) => Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE),
-                None if may_serve_soon && is_repeatable(caller) => Verdict::Wait,
+                None if may_answer_soon && is_repeatable(caller) => Verdict::Wait,
                 None => Verdict::Ignore,
             },
         }

@@ -1,8 +1,8 @@
 //! The changes that the leader of the catalogue wants to commit. They end with its reign.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::entry::{Item, Key};
+use super::entry::{Item, Key, Stage};
 
 /// New items by their keys. `None` removes one.
 pub(super) type Changes = BTreeMap<Key, Option<Item>>;
@@ -16,6 +16,8 @@ pub(crate) struct Proposals {
     ended: u64,
     /// Whether the running round has changes, if one runs.
     running: Option<bool>,
+    /// The streams that the running round deletes.
+    deleted: BTreeSet<u64>,
     next: Option<Changes>,
     /// Whether a round or the reign has ended since [`take_news`](Self::take_news).
     has_news: bool,
@@ -50,6 +52,11 @@ impl Proposals {
         self.running != Some(true) && self.next.iter().all(|it| !it.contains_key(key))
     }
 
+    /// Returns whether the running round deletes a stream. Its holders can learn the outcome first.
+    pub(crate) fn is_deleting(&self, id: u64) -> bool {
+        self.deleted.contains(&id)
+    }
+
     pub(super) fn put(&mut self, item: Item) {
         self.next
             .get_or_insert_default()
@@ -76,13 +83,19 @@ impl Proposals {
 
     /// Starts the next round if it is due, and returns its changes.
     pub(super) fn begin_round(&mut self) -> Option<Changes> {
-        self.next
-            .take_if(|_| self.running.is_none())
-            .inspect(|it| self.running = Some(!it.is_empty()))
+        let changes = self.next.take_if(|_| self.running.is_none())?;
+        self.running = Some(!changes.is_empty());
+        self.deleted
+            .extend(changes.values().filter_map(|it| match it {
+                Some(Item::Stream(it)) if it.stage > Stage::Live => Some(it.id),
+                _ => None,
+            }));
+        Some(changes)
     }
 
     pub(super) fn end_round(&mut self) {
         if self.running.take().is_some() {
+            self.deleted.clear();
             self.ended += 1;
             self.has_news = true;
         }

@@ -156,7 +156,8 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
     ensure(entry.subject == b"state.json", "expected state.json first")?;
     let bounds: Bounds = serde_json::from_slice(entry.payload).map_err(invalid)?;
     let mut previous = bounds.first_seq.saturating_sub(1);
-    let (last_sequence, consumer_count) = (bounds.last_seq, bounds.consumer_count);
+    let last_sequence = bounds.last_seq;
+    let consumer_count = bounds.consumer_count;
     let mut content = bounds.into_content(config)?;
     let mut size = 0;
     for _ in 0..consumer_count {

@@ -15,6 +15,8 @@ pub(crate) enum Loss {
     None,
     /// The entries of the catalogue.
     Catalogue,
+    /// The entries of the groups with odd ids.
+    SomeGroups,
     /// All from this member.
     From(usize),
 }
@@ -125,6 +127,7 @@ impl Machine {
     fn loses(&self, frame: &Frame) -> bool {
         match self.loss {
             Loss::None => false,
+            Loss::SomeGroups => frame.flow.is_some_and(|it| it % 2 == 1),
             Loss::Catalogue => frame.flow == Some(self.cluster),
             Loss::From(member) => *frame.member == format!("n{member}"),
         }

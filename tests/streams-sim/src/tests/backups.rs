@@ -20,7 +20,12 @@ pub(super) fn download(server: &mut Server) -> Vec<u8> {
 
 /// Works like [`download`], but keeps the stream.
 pub(super) fn save(server: &mut Server) -> Vec<u8> {
-    let (inbox, mut archive) = (server.subscribe("to"), Vec::new());
+    let inbox = server.subscribe("to");
+    receive(server, inbox)
+}
+
+fn receive(server: &mut Server, inbox: Inbox) -> Vec<u8> {
+    let mut archive = Vec::new();
     for _ in 0..1000 {
         for chunk in server.received(inbox) {
             if chunk.payload.is_empty() {
@@ -219,16 +224,17 @@ fn copies_that_are_ahead_of_a_restored_origin_skip_nothing_in_silence() {
     }
 }
 
-/// Deletes a stream, and returns a function that restores it.
+/// Deletes a stream, and returns a function that puts its backup in place of any successor.
 fn put_away(server: &mut Server, name: &'static str) -> impl Fn(&mut Server) + use<> {
+    let inbox = server.subscribe("to");
     let answer = server.api(
         &format!("STREAM.SNAPSHOT.{name}"),
         json!({"deliver_subject": "to"}),
     );
-    let archive = save(server);
+    let archive = receive(server, inbox);
     server.api(&format!("STREAM.DELETE.{name}"), Value::Null);
     move |server| {
-        server.api(&format!("STREAM.DELETE.{name}"), Value::Null);
+        server.request(Message::new(&format!("$JS.API.STREAM.DELETE.{name}"), ""));
         let started = server.api(
             &format!("STREAM.RESTORE.{name}"),
             json!({"config": answer["config"]}),

@@ -57,11 +57,16 @@ fn histories_of_groups_keep_all_promises() {
 #[test]
 fn histories_of_clusters_keep_all_promises() {
     // In seed 411052, a request waits for a stream that is deleted before it serves. In 415734, a
-    // creation needs a member that was paused until just before. In 401596, a rescue loses what a
-    // mirror has.
-    let seeds = (1..=by_tier(40, 1000)).chain([401_596, 411_052, 415_734]);
+    // creation needs a member that was paused until just before. In 2013, a rescue loses what a
+    // mirror has. In 505238 and 512036, a request crosses a deletion and a creation.
+    let seeds = (1..=by_tier(40, 1000)).chain([2013, 411_052, 415_734, 505_238, 512_036]);
     let summary = run_many(Shape::Cluster, seeds, None, false, 3);
     assert_eq!(summary.failures, []);
+    assert!(
+        summary
+            .tally
+            .contains_key("mirrors ahead of a rescued origin")
+    );
 }
 
 #[test]

@@ -123,6 +123,11 @@ impl Registrar {
         ));
     }
 
+    /// Returns whether [`run`](Self::run) can get further without news from the cluster.
+    pub(crate) fn is_polling(&self) -> bool {
+        self.stages.has_barriers()
+    }
+
     pub(crate) fn note_findings(&self, member: Member, number: u64, findings: Findings) {
         self.surveys.note(member, number, findings);
     }

@@ -11,10 +11,14 @@ use crate::cluster::messages::{Holding, Progress};
 use crate::cluster::placement::Placer;
 use crate::cluster::shared::Cluster;
 use crate::interface::{Member, Mutant, Nanos};
+use crate::links::Barrier;
 use crate::services::Account;
 
 /// Time for which a creation or deletion waits for present holders that it does not need.
 const GRACE_TIME: Nanos = 2 * SECOND;
+
+/// Time for which a creation waits for the requests on a slow route.
+const BARRIER_TIME: Nanos = SECOND / 10;
 
 /// Lists new members behind the streams that they bring, and updates the profiles of the others.
 pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
@@ -42,13 +46,31 @@ pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
     }
 }
 
-/// The time at which this leader has first seen each unsettled stream.
+/// What this leader knows of the unsettled streams.
 #[derive(Default)]
-pub(super) struct Stages(BTreeMap<u64, Nanos>);
+pub(super) struct Stages {
+    /// The time at which it has first seen each.
+    seen_at: BTreeMap<u64, Nanos>,
+    barriers: BTreeMap<u64, Barrier>,
+}
 
 impl Stages {
+    pub(super) fn has_barriers(&self) -> bool {
+        !self.barriers.is_empty()
+    }
+
+    /// Returns whether this leader has each request that a prepared holder has left to it, because
+    /// it did not know the stream yet. Later stages leave all requests to the holders.
+    fn has_early_requests(&mut self, cluster: &Cluster, id: u64, barrier: Option<Barrier>) -> bool {
+        let services = cluster.services();
+        let mut barrier = barrier.or_else(|| Barrier::exit(services.links()));
+        barrier.take_if(|it| it.has_passed(services.links(), services.api_link()));
+        barrier.map(|it| self.barriers.insert(id, it)).is_none()
+    }
+
     pub(super) fn advance(&mut self, cluster: &Cluster) {
-        let before = std::mem::take(&mut self.0);
+        let before = std::mem::take(&mut self.seen_at);
+        let mut barriers = std::mem::take(&mut self.barriers);
         let mut placer = None;
         for old in cluster.catalogue().unsettled() {
             // A restore takes as long as its data needs, while the first holder and a majority are
@@ -68,7 +90,7 @@ impl Stages {
                 } else {
                     0
                 });
-            self.0.insert(old.id, since);
+            self.seen_at.insert(old.id, since);
             let key = Key::Stream(old.id);
             let mut proposals = cluster.proposals();
             match proposals
@@ -78,6 +100,11 @@ impl Stages {
                 Some(new) if new.holders.is_empty() && new.dropped.is_empty() => {
                     proposals.remove(key)
                 }
+                Some(new)
+                    if old.stage == Stage::Planned
+                        && new.stage != old.stage
+                        && cluster.now() - since < BARRIER_TIME
+                        && !self.has_early_requests(cluster, old.id, barriers.remove(&old.id)) => {}
                 Some(new) if new != *old => proposals.put(Item::Stream(new)),
                 _ => {}
             }

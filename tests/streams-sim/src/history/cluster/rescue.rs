@@ -25,7 +25,7 @@ pub(super) fn run(world: &mut World, leader: usize) {
     let count = world.members.all().len();
     let order = Vec::from_iter(world.members.all().map(|it| (first + it) % count));
     let (survivors, lost) = order.split_at(count / 2);
-    if world.random.chance(60) {
+    if world.random.chance(if world.has_mirror { 20 } else { 60 }) {
         // Each commit now needs the first survivor, so the rescue may lose nothing.
         for &member in &order[1..count.div_ceil(2)] {
             world.members.isolate(member, 60 * SECOND);
@@ -76,7 +76,9 @@ impl World<'_> {
     fn leave_behind(&mut self, survivors: &[usize], lost: &[usize]) {
         let first = self.intents.len();
         for &member in survivors {
-            if self.theme == Theme::Log && self.random.chance(50) {
+            if self.has_mirror && self.random.chance(80) {
+                self.members.machines[member].loss = Loss::SomeGroups;
+            } else if self.theme == Theme::Log && self.random.chance(50) {
                 self.members.machines[member].loss = Loss::Catalogue;
             } else {
                 self.members.isolate(member, 60 * SECOND);
