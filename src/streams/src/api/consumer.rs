@@ -16,6 +16,9 @@ const SEEN_KEYS: [&str; 2] = ["_nats.src.seen", "_nats.mirror.seen"];
 /// Key in the metadata for the creation time of the origin of a source or mirror.
 const CREATED_KEY: &str = "_nats.origin.created";
 
+/// Key in the metadata for the time that the last copied message has in its origin.
+const COPIED_KEY: &str = "_nats.origin.copied";
+
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
 
@@ -201,6 +204,16 @@ impl ConsumerConfig {
     pub fn origin_created(&self) -> Option<Nanos> {
         let time = self.metadata.get(CREATED_KEY)?.parse().ok();
         time.filter(|time| *time > 0)
+    }
+
+    /// Adds the time of the last copied message to the request of a mirror or source.
+    pub(crate) fn set_copied_time(&mut self, time: Nanos) {
+        self.metadata.insert(COPIED_KEY.into(), time.to_string());
+    }
+
+    /// Returns the argument of [`set_copied_time`](Self::set_copied_time), if it was called.
+    pub(crate) fn copied_time(&self) -> Option<Nanos> {
+        self.metadata.get(COPIED_KEY)?.parse().ok()
     }
 
     /// Sends the deliveries for a mirror or source nowhere, so that it asks for its consumer again.

@@ -10,6 +10,14 @@ use crate::interface::Nanos;
 /// Most sources whose positions are kept after their removal.
 const FORMER_MAX: usize = 64;
 
+/// Stands for the assumed sequence of a doubt that an operator has decided with a new start.
+const DECIDED: u64 = 1 << 60;
+
+/// Returns the key under which the journal has [`SourcePosition::time`].
+fn time_key(key: &str) -> String {
+    format!("{key} time")
+}
+
 /// Returns the key under which the journal has the start of a removed source.
 fn start_key(key: &str) -> String {
     format!("{key} start")
@@ -105,9 +113,11 @@ pub(crate) struct SourcePosition {
     start: u64,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
+    /// Time of that message in the origin. After a crash, it can be that of an earlier one.
+    pub(crate) time: Nanos,
     /// The stream that `sequence` belongs to.
     pub(crate) origin: Origin,
-    /// The numbers of [`doubt_keys`]. A new start sets them to 0.
+    /// The numbers of [`doubt_keys`].
     doubt: Option<[u64; 2]>,
 }
 
@@ -127,26 +137,33 @@ impl SourcePosition {
     #[inline]
     pub(crate) fn doubt(&self) -> Option<[u64; 2]> {
         self.doubt
-            .filter(|[assumed, end]| self.sequence <= *assumed && *end > 0)
+            .filter(|[assumed, _]| self.sequence == 0 || (self.sequence..DECIDED).contains(assumed))
     }
 
     /// Notes that the origin removes confirmed messages, so an assumption could lose them.
     pub(crate) fn assume_nothing(&mut self) {
-        if let Some([_, end]) = self.doubt() {
+        if let Some([..DECIDED, end]) = self.doubt() {
             self.doubt = Some([self.sequence, end]);
         }
     }
 
-    /// Moves behind a delivery that nats-server has copied and removed, and returns whether it has.
+    /// Returns whether nats-server has copied and removed a delivery, so that it needs no copy.
     ///
     /// # Errors
     /// Only the operator can know that.
     #[inline]
-    pub(crate) fn passes(&mut self, sequence: u64, time: Nanos) -> Result<bool, ApiError> {
+    pub(crate) fn passes(
+        &mut self,
+        sequence: u64,
+        time: Nanos,
+        is_before_start: impl FnOnce() -> bool,
+    ) -> Result<bool, ApiError> {
         let Some([assumed, end]) = self.doubt().filter(|it| time.cast_unsigned() < it[1]) else {
             return Ok(false);
         };
-        if sequence > assumed {
+        if assumed == DECIDED {
+            return Ok(is_before_start());
+        } else if sequence > assumed {
             return Err(ApiError::position_in_doubt(
                 sequence,
                 Time(time),
@@ -157,21 +174,21 @@ impl SourcePosition {
         Ok(true)
     }
 
-    fn stored_doubt(&self) -> impl Iterator<Item = (String, u64)> {
+    /// Returns the keys and numbers that a source loses when it is removed.
+    fn stored_details(&self) -> impl Iterator<Item = (String, u64)> {
         self.doubt
             .into_iter()
             .flat_map(|it| std::iter::zip(doubt_keys(&self.key), it))
+            .chain((self.time > 0).then(|| (time_key(&self.key), self.time.cast_unsigned())))
     }
 
     /// Takes over a configured start. A new one ends a doubt.
     fn set_start(&mut self, start: u64) {
         if std::mem::replace(&mut self.start, start) != start
-            && let Some(doubt) = &mut self.doubt
+            && let Some([_, end]) = self.doubt()
         {
-            if self.sequence <= doubt[0] {
-                self.sequence = 0;
-            }
-            *doubt = [0; 2];
+            self.sequence = 0;
+            self.doubt = Some([DECIDED, end]);
         }
     }
 
@@ -211,6 +228,7 @@ impl Positions {
                     origin: Origin::take(&key, &mut self.former),
                     key,
                     start,
+                    time: 0,
                     doubt: None,
                 }
             });
@@ -222,8 +240,9 @@ impl Positions {
                 self.former.pop_first();
             }
             self.former.extend(position.stored_origin());
-            self.former
-                .extend(position.stored_doubt().map(|it| (it.0, 0)));
+            if position.doubt.is_some() {
+                self.former.extend(doubt_keys(&key).map(|it| (it, 0)));
+            }
             self.former.insert(start_key(&key), position.start);
             self.former.insert(key, position.sequence);
         }
@@ -260,6 +279,11 @@ impl Positions {
             let origin = position.key.split(' ').next().unwrap_or_default();
             let doubt = doubt_keys(&position.key).map(|key| self.former.remove(&key).unwrap_or(0));
             position.doubt = (doubt[1] > 0).then_some(doubt);
+            position.time = self
+                .former
+                .remove(&time_key(&position.key))
+                .unwrap_or(0)
+                .cast_signed();
             let sequence = self.former.remove(&position.key);
             position.sequence = sequence.or_else(|| self.former.remove(origin)).unwrap_or(0);
         }
@@ -279,12 +303,14 @@ impl Positions {
         let mut all = BTreeMap::new();
         for position in &self.current {
             all.insert(position.key.clone(), position.sequence);
-            all.extend(position.stored_doubt());
+            all.extend(position.stored_details());
             // A nats-server would take its restored stream for a new one.
             if matches!(position.origin, Origin::CreatedAt(_)) {
                 all.extend(position.stored_origin());
             }
         }
+        // A restore would refuse the time of an origin whose clock is far ahead.
+        all.retain(|_, number| *number < SEQUENCE_MAX / 2);
         all
     }
 
@@ -293,7 +319,7 @@ impl Positions {
         for position in &self.current {
             batch.source(&position.key, position.sequence);
             position
-                .stored_doubt()
+                .stored_details()
                 .for_each(|(key, number)| batch.source(&key, number));
         }
         for (key, number) in &self.former {
@@ -317,19 +343,29 @@ mod tests {
         positions.configure(&config);
         positions.resume(&std::iter::zip(doubt_keys("O > >"), [3, 100]).collect());
         let position = positions.get(0);
-        assert_eq!((position.passes(2, 97), position.sequence), (Ok(true), 2));
+        assert_eq!(
+            (position.passes(2, 97, || false), position.sequence),
+            (Ok(true), 2)
+        );
         position.assume_nothing();
-        assert!(position.passes(3, 98).is_err());
-        assert_eq!(position.passes(4, 100), Ok(false));
+        assert!(position.passes(3, 98, || false).is_err());
+        assert_eq!(position.passes(4, 100, || false), Ok(false));
         positions.configure(&config);
         assert_eq!(
-            positions.get(0).passes(4, 99),
+            positions.get(0).passes(4, 99, || false),
             Err(ApiError::position_in_doubt(4, Time(99), Time(100)))
         );
         config.sources[0].opt_start_seq = 2;
         positions.configure(&config);
         assert_eq!(
-            (positions.get(0).passes(2, 97), positions.get(0).sequence),
+            [96, 100].map(|it| positions.get(0).passes(1, it, || true)),
+            [Ok(true), Ok(false)]
+        );
+        assert_eq!(
+            (
+                positions.get(0).passes(2, 97, || false),
+                positions.get(0).sequence
+            ),
             (Ok(false), 0)
         );
     }

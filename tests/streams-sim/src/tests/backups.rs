@@ -286,3 +286,26 @@ fn interest_stream_keeps_its_messages_for_a_mirror_that_is_ahead() {
     assert_eq!(server.payloads("M"), ["1"]);
     assert_eq!(server.payloads("S"), ["2", "3"]);
 }
+
+#[test]
+fn copies_go_on_when_a_restored_mirror_has_fetched_their_messages_again() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("O", json!({"mirror": {"name": "S"}}));
+    let origin = put_away(&mut server, "O");
+    origin(&mut server);
+    server.add_stream("M", json!({"mirror": {"name": "O"}}));
+    server.add_stream("T", json!({"sources": [{"name": "O"}]}));
+    server.fill(1..=2);
+    server.advance(SECOND);
+    let source = put_away(&mut server, "T");
+    let first = put_away(&mut server, "S");
+    origin(&mut server);
+    source(&mut server);
+    server.advance(10 * SECOND);
+    first(&mut server);
+    server.fill([3]);
+    server.advance(10 * SECOND);
+    for name in ["M", "T"] {
+        assert_eq!(server.payloads(name), ["1", "2", "3"]);
+    }
+}

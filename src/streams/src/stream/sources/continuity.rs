@@ -20,28 +20,40 @@ pub(crate) async fn check(
     if known == Some(present) {
         return Ok(());
     }
+    let position = config.opt_start_seq.saturating_sub(1);
+    // The origin may have fetched the same messages again.
+    let has_last_copy = contents
+        .search()
+        .entry(position)
+        .await?
+        .is_some_and(|it| Some(it.time) == config.copied_time());
+    let fetches_again = contents.config().mirror.is_some();
     let is_own = known.map_or(created <= seen_at, |it| (created..present).contains(&it));
-    if !is_own {
+    if !is_own && !has_last_copy {
         let state = contents.state().await?;
         // A stream that is restored from a backup keeps the sequences. If the reader's position is
         // from an older server, only the times of the messages may tell of that.
-        let has_older_messages = known.is_none() && state.first_ts.0 < created;
-        let is_restored = state.messages > 0 && (contents.is_restored() || has_older_messages);
+        let has_older_messages =
+            known.is_none() && state.messages > 0 && state.first_ts.0 < created;
+        let is_restored =
+            has_older_messages || (contents.is_restored() && (state.messages > 0 || fetches_again));
         let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
         refuse_if(
             !is_restored && !misses_nothing,
             ApiError::ORIGIN_CREATED_ANEW,
         )?;
     }
-    let position = config.opt_start_seq.saturating_sub(1);
+
+    let is_ahead = position > contents.store().last();
     // A mere time does not prove that the copy has missed a rollback.
-    if known.is_some() || position > contents.store().last() {
+    if !has_last_copy && (known.is_some() || is_ahead) {
         let since = if is_own {
             seen_at
         } else {
             seen_at.min(created - 1)
         };
         if let Some(kept) = contents.rollbacks().kept_after(since) {
+            refuse_if(is_ahead && fetches_again, ApiError::ORIGIN_CATCHES_UP)?;
             refuse_if(position > kept, ApiError::origin_rolled_back(kept))?;
         }
     }
@@ -50,8 +62,8 @@ pub(crate) async fn check(
     Ok(refuse_if(known.is_some(), ApiError::ORIGIN_REPLACED)?)
 }
 
-/// Works like [`check`] for the source of a nats-server,
-/// which starts from the beginning after the error. Returns the identity for the answer.
+/// Works like [`check`] for the source of a nats-server, which starts from the beginning after the
+/// error. Returns the identity for the answer.
 pub(crate) fn check_identity(contents: &Contents, known: &[u8]) -> Result<String, ApiError> {
     // An imported stream must keep the identity that nats-server has given it.
     let identity = api::short_hash(&api::Time(contents.created()).to_string());

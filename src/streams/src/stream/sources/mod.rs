@@ -155,6 +155,7 @@ impl Sources {
             let position = contents.positions().get(index);
             if reader.is_mirror() {
                 position.sequence = last;
+                position.time = last_time;
             }
             if position.sequence == 0 {
                 position.origin = Origin::Unknown;
@@ -285,9 +286,10 @@ impl Sources {
         let Some((sequence, time)) = received else {
             return Ok(());
         };
-        match contents.positions().get(index).passes(sequence, time) {
-            Ok(false) if copied > 0 || !reader.is_before_start(sequence, time) => {}
-            Ok(_) => {
+        let position = contents.positions().get(index);
+        match position.passes(sequence, time, || reader.is_before_start(sequence, time)) {
+            Ok(false) => {}
+            Ok(true) => {
                 reader.note_copied(message, committer.gate());
                 return Ok(());
             }
@@ -322,6 +324,7 @@ impl Sources {
             committer.demand_journal();
         }
         position.sequence = sequence;
+        position.time = time;
         position.origin.note_seen(time);
         Ok(())
     }

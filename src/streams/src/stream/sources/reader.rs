@@ -484,6 +484,7 @@ impl SourceReader {
         }
         if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin {
             config.set_origin_seen(time, self.is_mirror);
+            config.set_copied_time(position.time);
         }
         if let Origin::CreatedAt(time) = position.origin {
             config.set_origin_created(time);
