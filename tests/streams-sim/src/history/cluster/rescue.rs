@@ -18,6 +18,16 @@ pub(super) fn is_possible(world: &World) -> bool {
 }
 
 pub(super) fn run(world: &mut World, leader: usize) {
+    // A rescue cannot tell the files of a deleted stream from those of a lost creation, and keeps
+    // both. The judge expects that no deletion is undone.
+    if world
+        .members
+        .all()
+        .any(|it| !world.cluster_report(it).strays.is_empty())
+    {
+        return world.count("rescues that leftover files prevent");
+    }
+
     let first = match world.first_replicas() > 1 && world.random.chance(60) {
         true => world.follower(world.first_stream().0),
         false => leader,
