@@ -117,7 +117,8 @@ fn expect_doubt(server: &Server, name: &str, reason: &str) {
     }
 }
 
-/// Gives the source of `EMPTIED` the start that its error names, so that it repeats nothing.
+/// Waits until the imported work queue `EMPTIED` reports that its source has no position. Then sets
+/// the `opt_start_time` from that error which skips the finished jobs.
 fn decide_source_in_doubt(server: &Server) {
     let mut info = server.wait_stream("EMPTIED", |it| {
         it["sources"][0]["error"]

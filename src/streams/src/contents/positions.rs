@@ -10,7 +10,7 @@ use crate::interface::Nanos;
 /// Most sources whose positions are kept after their removal.
 const FORMER_MAX: usize = 64;
 
-/// Stands for the assumed sequence of a doubt that an operator has decided with a new start.
+/// Replaces the assumed position of an imported source once an operator has set a new start.
 const DECIDED: u64 = 1 << 60;
 
 /// Returns the key under which the journal has [`SourcePosition::time`].
@@ -113,11 +113,12 @@ pub(crate) struct SourcePosition {
     start: u64,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
-    /// Time of that message in the origin. After a crash, it can be that of an earlier one.
+    /// Time of the last copied message in the origin. After a crash, it can be an earlier one.
     pub(crate) time: Nanos,
     /// The stream that `sequence` belongs to.
     pub(crate) origin: Origin,
-    /// The numbers of [`doubt_keys`].
+    /// The *doubt* of a source that was imported without a position: the sequence up to which
+    /// nats-server has probably copied the origin, and the time from which it has not.
     doubt: Option<[u64; 2]>,
 }
 
@@ -133,7 +134,8 @@ impl SourcePosition {
         before != (self.sequence, self.origin)
     }
 
-    /// Returns the numbers of [`doubt_keys`] until the source has got beyond them.
+    /// Returns the assumed sequence and the time of an imported source, until it has copied a later
+    /// sequence.
     #[inline]
     pub(crate) fn doubt(&self) -> Option<[u64; 2]> {
         self.doubt
@@ -150,7 +152,7 @@ impl SourcePosition {
     /// Returns whether nats-server has copied and removed a delivery, so that it needs no copy.
     ///
     /// # Errors
-    /// Only the operator can know that.
+    /// The delivery is old enough to have been copied, but lies beyond the assumed position.
     #[inline]
     pub(crate) fn passes(
         &mut self,
@@ -182,7 +184,8 @@ impl SourcePosition {
             .chain((self.time > 0).then(|| (time_key(&self.key), self.time.cast_unsigned())))
     }
 
-    /// Takes over a configured start. A new one ends a doubt.
+    /// Sets the configured start of the source. If an import has left its position unknown, a
+    /// changed start replaces the assumed position.
     fn set_start(&mut self, start: u64) {
         if std::mem::replace(&mut self.start, start) != start
             && let Some([_, end]) = self.doubt()

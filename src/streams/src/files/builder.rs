@@ -80,7 +80,6 @@ impl<'a> Builder<'a> {
         disk.create_directory(temporary.path())?;
         let mut batch = Batch::default();
         batch.require(stream_version(&definition.config));
-
         Ok(Self {
             disk,
             directory,
@@ -213,7 +212,6 @@ impl<'a> Builder<'a> {
             self.write_segment()?;
         }
         let mark = last_sequence.clamp(self.last_sequence, SEQUENCE_MAX);
-
         self.batch.define_stream(&self.definition.encode());
         self.batch.progress(
             mark,

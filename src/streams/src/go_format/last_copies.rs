@@ -11,7 +11,8 @@ use crate::format::Record;
 /// The last copy of each source that the blocks still have.
 pub(super) struct LastCopies<'a> {
     config: &'a StreamConfig,
-    /// Its sequence in the origin and whether it is removed, by the key of the source.
+    /// For the key of each source, the sequence that its last copy has in the origin, and whether
+    /// that copy is removed. A source without a copy has `(0, true)`.
     found: BTreeMap<String, (u64, bool)>,
 }
 

@@ -49,7 +49,7 @@ pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
 /// What this leader knows of the unsettled streams.
 #[derive(Default)]
 pub(super) struct Stages {
-    /// The time at which it has first seen each.
+    /// The time at which this leader has first seen each unsettled stream, by its id.
     seen_at: BTreeMap<u64, Nanos>,
     barriers: BTreeMap<u64, Barrier>,
 }
