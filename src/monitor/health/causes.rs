@@ -561,7 +561,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     Kind {
         name: "copy_absent",
         title: "a stream keeps messages for an absent mirror or source",
-        remedy: "Connect the server of the copy. If the copy is gone, delete the named consumer.",
+        remedy: "Connect the server of the copy. If the copy is gone, delete the named consumer. \
+                 Replace a mirror that has stopped with an error.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdCopyAbsent", "15m")),

@@ -117,25 +117,6 @@ fn expect_doubt(server: &Server, name: &str, reason: &str) {
     }
 }
 
-/// Waits until the imported work queue `EMPTIED` reports that its source has no position. Then sets
-/// the `opt_start_time` from that error which skips the finished jobs.
-fn decide_source_in_doubt(server: &Server) {
-    let mut info = server.wait_stream("EMPTIED", |it| {
-        it["sources"][0]["error"]
-            .to_string()
-            .contains("has copied sequence 1:")
-    });
-    assert_eq!(info["state"]["last_seq"], 10);
-    let error = info["sources"][0]["error"]["description"].as_str().unwrap();
-    info["config"]["sources"][0]["opt_start_time"] = json!(error.rsplit(' ').next());
-    let answer = request(
-        &mut login(server, ""),
-        "$JS.API.STREAM.UPDATE.EMPTIED",
-        &info["config"].to_string(),
-    );
-    assert!(answer["error"].is_null(), "{answer}");
-}
-
 fn take_over(version: &str) {
     let (members, expected) = volumes_of(version);
     let before = [0, 1, 2].map(|at| go_files(members.store(at)));
@@ -151,9 +132,6 @@ fn take_over(version: &str) {
     DELETED
         .iter()
         .for_each(|name| expect_doubt(&all[1], name, "had deleted it"));
-    if version.starts_with("2.12") {
-        decide_source_in_doubt(&all[1]);
-    }
     let client = &mut login(&all[1], "");
     for call in ["ACCEPT.DELETED", "DELETE.DELETED_SINGLE", "DELETE.PURGED"] {
         assert_eq!(

@@ -4,6 +4,7 @@ use std::slice;
 
 use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
 
+use super::epochs::Epochs;
 use super::json::{choices, objects};
 use super::level::{self, Metadata};
 use super::stream::Retention;
@@ -18,6 +19,12 @@ const CREATED_KEY: &str = "_nats.origin.created";
 
 /// Key in the metadata for the time that the last copied message has in its origin.
 const COPIED_KEY: &str = "_nats.origin.copied";
+
+/// Key in the metadata of a request for the last copied sequence of each epoch of the origin.
+const PROGRESS_KEY: &str = "_nats.copy.epochs";
+
+/// Key in the metadata of an answer for the history of an origin.
+const HISTORY_KEY: &str = "_nats.origin.epochs";
 
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
@@ -214,6 +221,36 @@ impl ConsumerConfig {
     /// Returns the argument of [`set_copied_time`](Self::set_copied_time), if it was called.
     pub(crate) fn copied_time(&self) -> Option<Nanos> {
         self.metadata.get(COPIED_KEY)?.parse().ok()
+    }
+
+    /// Adds the last copied sequence of each epoch to the request of a mirror or source.
+    pub(crate) fn set_copied_epochs(&mut self, copied: &Epochs) {
+        self.metadata
+            .insert(PROGRESS_KEY.into(), copied.to_string());
+    }
+
+    /// Removes the argument of [`set_copied_epochs`](Self::set_copied_epochs), and returns it.
+    pub(crate) fn take_copied_epochs(&mut self) -> Option<Epochs> {
+        Epochs::parse(&self.metadata.remove(PROGRESS_KEY)?)
+    }
+
+    /// Adds the history of an origin to its answer.
+    pub(crate) fn set_origin_history(&mut self, history: &Epochs) {
+        self.set_origin_created(history.present().unwrap_or_default());
+        self.metadata.remove(HISTORY_KEY);
+        if history.0.len() > 1 {
+            self.metadata
+                .insert(HISTORY_KEY.into(), history.to_string());
+        }
+    }
+
+    /// Returns the argument of [`set_origin_history`](Self::set_origin_history), if it was called.
+    pub(crate) fn origin_history(&self) -> Option<Epochs> {
+        let told = self
+            .metadata
+            .get(HISTORY_KEY)
+            .and_then(|it| Epochs::parse(it));
+        told.or_else(|| Some(Epochs(vec![(self.origin_created()?, 0)])))
     }
 
     /// Sends the deliveries for a mirror or source nowhere, so that it asks for its consumer again.

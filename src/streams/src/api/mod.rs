@@ -8,6 +8,7 @@
 //! | `error.rs`, `json.rs`, `time.rs`, `names.rs`, `level.rs` | basic values |
 //! | `stream.rs`, `stream_checks.rs`, `source_checks.rs` | configuration of a stream |
 //! | `consumer.rs`, `consumer_checks.rs` | configuration of a consumer |
+//! | `epochs.rs`, `source_keys.rs` | the progress of a mirror or source |
 //! | `request.rs`, `bodies.rs`, `publish_headers.rs` | what clients send |
 //! | `schedule.rs`, `cron.rs` | the times of scheduled messages |
 //! | `response.rs`, `advisory.rs`, `dead_letter.rs` | what the server sends |
@@ -18,6 +19,7 @@ mod consumer;
 mod consumer_checks;
 mod cron;
 pub(crate) mod dead_letter;
+mod epochs;
 mod error;
 mod json;
 mod level;
@@ -40,6 +42,7 @@ pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
 pub use bodies::{Ack, GetRequest, PullRequest, Ttl};
 pub(crate) use consumer::FEEDING_CONSUMERS;
 pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy};
+pub(crate) use epochs::Epochs;
 pub use error::ApiError;
 pub use gnatsd_core::accounts::SubjectTransform;
 pub use json::{REQUEST_BYTES_MAX, parse};

@@ -150,20 +150,29 @@ impl<'a> PublishHeaders<'a> {
     /// have blanks within its braces. nats-server 2.15 adds a word, and older releases leave out
     /// the last parts.
     pub(crate) fn origin(&self) -> Option<(String, u64)> {
+        let (key, sequence) = self.origin_parts()?;
+        Some((String::from_utf8(key.concat()).ok()?, sequence))
+    }
+
+    /// Works like [`origin`](Self::origin), but leaves the key in the two parts around the sequence.
+    pub(crate) fn origin_parts(&self) -> Option<([&'a [u8]; 2], u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
-        let name = words.next()?;
-        let sequence = protocol::number(words.next()?)?;
-        let mut parts = Vec::from_iter([name].into_iter().chain(words));
+        let (name, digits) = (words.next()?, words.next()?);
+        let sequence = protocol::number(digits).filter(|it| *it <= crate::format::SEQUENCE_MAX)?;
+        let rules = &self.source[name.len() + 1 + digits.len()..];
+        let mut end = words.next().map_or(0, |filters| 1 + filters.len());
         let mut open = 0;
-        let ends_destinations = |word: &&[u8]| {
+        for (index, word) in words.enumerate() {
             let count = |pair: &[u8]| word.windows(2).filter(|it| *it == pair).count();
             open = (open + count(b"{{")).saturating_sub(count(b"}}"));
-            open == 0
-        };
-        let more = parts.iter().skip(2).position(ends_destinations);
-        parts.truncate(more.map_or(parts.len() - 1, |it| 3 + it).max(3));
-        let key = parts.join(&b' ');
-        Some((String::from_utf8(key).ok()?, sequence))
-            .filter(|_| sequence <= crate::format::SEQUENCE_MAX)
+            // If the braces stay open, the last word is the subject.
+            if open == 0 || index == 0 || end + 1 + word.len() < rules.len() {
+                end += 1 + word.len();
+            }
+            if open == 0 {
+                break;
+            }
+        }
+        Some(([name, &rules[..end]], sequence))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::Consumer;
@@ -129,15 +130,20 @@ impl Row {
     }
 }
 
-/// The last figures of the visible consumers of a stream, by their names.
+/// The last figures of the consumers of a stream.
 #[derive(Clone, Default)]
-pub(crate) struct Board(Rc<RefCell<BTreeMap<String, Row>>>);
+pub(crate) struct Board {
+    /// The visible consumers, by their names.
+    rows: Rc<RefCell<BTreeMap<String, Row>>>,
+    /// The last time span in which messages were kept for a copy whose requests were refused.
+    refused: Rc<RefCell<Range<Nanos>>>,
+}
 
 impl Board {
     pub(super) fn add(&self, consumer: &Consumer) -> Row {
         let row = Row(Rc::new(Figures::of(consumer).into()));
         if !consumer.config().direct {
-            self.0
+            self.rows
                 .borrow_mut()
                 .insert(consumer.config().name.clone(), row.clone());
         }
@@ -145,25 +151,33 @@ impl Board {
     }
 
     pub(super) fn remove(&self, name: &str) {
-        self.0.borrow_mut().remove(name);
+        self.rows.borrow_mut().remove(name);
     }
 
-    /// Returns the name of a consumer that keeps messages for a mirror or source that does not
-    /// read.
+    /// Notes that messages are kept until `end` for a copy whose request has just been refused.
+    pub(super) fn note_refusal(&self, now: Nanos, end: Nanos) {
+        let mut span = self.refused.borrow_mut();
+        *span = if span.contains(&now) { span.start } else { now }..end;
+    }
+
+    /// Describes a mirror or source that does not read, and for which the stream keeps messages.
     pub(crate) fn absent_copy(&self, now: Nanos) -> Option<String> {
+        let refused = self.refused.borrow();
+        let is_refused = (refused.start + ABSENT_AFTER..refused.end).contains(&now);
         let is_absent = |it: &Figures| {
             it.definition.config.feeds_external_copy()
                 && !it.is_in_use
                 && it.pending + it.open > 0
                 && it.active_at + ABSENT_AFTER <= now
         };
-        let rows = self.0.borrow();
+        let rows = self.rows.borrow();
         let mut feeds = rows
             .range(FEED_PREFIX.to_owned()..)
             .take_while(|it| it.0.starts_with(FEED_PREFIX));
         feeds
             .find(|(_, row)| is_absent(&row.0.borrow()))
-            .map(|it| it.0.clone())
+            .map(|it| format!("its consumer is {}", it.0))
+            .or_else(|| is_refused.then(|| "a mirror or source in its account has stopped".into()))
     }
 
     /// Returns the state of up to `most` consumers whose names are not before `first`.
@@ -174,7 +188,7 @@ impl Board {
         most: usize,
         now: Nanos,
     ) -> Vec<ConsumerInfo> {
-        let rows = self.0.borrow();
+        let rows = self.rows.borrow();
         let rows = rows.range(first.to_owned()..).take(most);
         rows.map(|(_, row)| row.0.borrow().info(stream, now))
             .collect()

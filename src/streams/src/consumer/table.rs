@@ -615,6 +615,16 @@ impl Consumers {
         }
     }
 
+    /// Keeps the messages for a mirror or source of this account whose request has been refused.
+    pub(crate) fn await_refused_copy(&mut self, context: &Context) {
+        self.await_returns(context.now());
+        if context.stream().retention != Retention::Limits {
+            self.count_absent_copies(context);
+            self.board
+                .note_refusal(context.now(), context.now() + SOURCES_RETURN_WITHIN);
+        }
+    }
+
     fn count_absent_copies(&mut self, context: &Context) {
         let configs = self.slots.values().map(|slot| slot.consumer.config());
         let present = configs.filter(|it| it.feeds_local_copy()).count();

@@ -8,7 +8,7 @@
 //! | `mod.rs` | the configuration, and adding or removing one message |
 //! | `retention.rs`, `lifetimes.rs` | removing messages by limits, requests and time |
 //! | `schedules.rs` | when schedules run again |
-//! | `ids.rs`, `positions.rs` | ids of recent messages, and how far each source has been copied |
+//! | `ids.rs`, `positions/` | ids of recent messages, and how far each source has been copied |
 //! | `footprint.rs` | what the stream occupies beside its messages |
 //! | `write.rs`, `recover.rs` | the way to the files, and back |
 //! | `replica.rs` | the way to an entry of a group, and back |
@@ -31,7 +31,7 @@ use self::ids::Ids;
 pub(crate) use self::ids::{ID_STATE_BYTES, short_id};
 use self::lifetimes::Lifetimes;
 pub(crate) use self::lifetimes::Successor;
-pub(crate) use self::positions::{Origin, Positions, SourcePosition};
+pub(crate) use self::positions::{Origin, Positions, SINCE_FIELD, SourcePosition};
 pub(crate) use self::recover::Reading;
 pub(crate) use self::replica::Applied;
 use self::write::{FailedErasures, Unjournaled};
@@ -208,8 +208,15 @@ impl Contents {
         self.is_restored
     }
 
-    pub(crate) fn rollbacks(&self) -> &Rollbacks {
-        &self.rollbacks
+    /// Returns all epochs of the stream.
+    pub(crate) fn rollbacks(&self) -> Rollbacks {
+        self.rollbacks.with_creation(self.created, self.is_restored)
+    }
+
+    /// Returns the time of the last rescue or restore.
+    #[inline]
+    pub(crate) fn rolled_back_at(&self) -> Option<Nanos> {
+        self.rollbacks.last_time()
     }
 
     /// Notes the end of the backup that has filled a stream in memory.

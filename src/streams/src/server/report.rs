@@ -217,14 +217,11 @@ fn add_faults(account: &Account, tasks: &Tasks, report: &mut Report) {
         if !account.is_enabled() {
             continue;
         }
-        if let Some(consumer) = tasks
+        if let Some(reason) = tasks
             .board(listed.task)
             .and_then(|it| it.absent_copy(report.now))
         {
-            add(
-                &mut report.absent_copies,
-                &format!("its consumer is {consumer}"),
-            );
+            add(&mut report.absent_copies, &reason);
         }
         if let Some(failure) = &summary.failure {
             add(&mut report.failures, failure);

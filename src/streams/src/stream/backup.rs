@@ -278,7 +278,7 @@ impl Backups {
             &state,
             &positions,
             contents.next_runs(),
-            contents.rollbacks(),
+            &contents.rollbacks(),
             now,
         );
         if !request.no_consumers {

@@ -6,7 +6,6 @@ use super::consumer_calls::ConsumerCalls;
 use super::dead_letters;
 use super::failure::{Failure, refuse_if};
 use super::sources::Sources;
-use super::sources::continuity;
 use crate::api::{
     self, ApiError, ClusterInfo, DeleteRequest, InfoRequest, Page, PurgeRequest, Request,
     SUBJECTS_PAGE, Storage, StreamCall, StreamConfig, StreamInfo,
@@ -74,14 +73,10 @@ pub(super) async fn answer(
         }
         StreamCall::ConsumerCreate(request) => {
             dead_letters::check_right(&request.config, caller, account, consumers.contents)?;
-            let identity = match request.config.feeds_external_copy() {
-                true => continuity::check_identity(consumers.contents, &caller.known_identity)?,
-                false => String::new(),
-            };
-            let created = consumers.create(*request).await?;
+            let created = consumers.create(*request, &caller.known_identity).await?;
             return Ok(Reply {
                 new_push_consumer: created.new_push_consumer,
-                identity,
+                identity: created.identity,
                 ..Reply::new(caller, &created.info)
             });
         }

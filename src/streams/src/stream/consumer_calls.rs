@@ -34,6 +34,8 @@ pub(super) struct Created {
     pub(super) info: ConsumerInfo,
     /// The consumer, if it is new, stored and push based.
     pub(super) new_push_consumer: Option<ConsumerId>,
+    /// The identity of the stream, if a mirror or source is told it.
+    pub(super) identity: String,
 }
 
 /// Handler of everything that clients send to the consumers of a stream.
@@ -54,8 +56,12 @@ impl ConsumerCalls<'_> {
         self.contents.consumers().get(id)
     }
 
-    /// Creates or updates a consumer.
-    pub(super) async fn create(&mut self, request: CreateConsumer) -> Result<Created, Failure> {
+    /// Creates or updates a consumer. A source can name the `identity` that it expects of the stream.
+    pub(super) async fn create(
+        &mut self,
+        request: CreateConsumer,
+        identity: &[u8],
+    ) -> Result<Created, Failure> {
         let CreateConsumer {
             mut config,
             action,
@@ -92,9 +98,7 @@ impl ConsumerCalls<'_> {
         )?;
         config.check_dead_letters(self.contents.config())?;
         config.check_replicas(self.contents.config())?;
-        if config.sourcing {
-            self.check_continuity(&mut config).await?;
-        }
+        let accepted = self.check_continuity(&mut config, identity).await?;
         self.check_allowance(&config, existing)?;
         if let Some(id) =
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
@@ -104,11 +108,12 @@ impl ConsumerCalls<'_> {
                 config.is_rival_of(self.consumer(id).config()),
                 ApiError::CONSUMER_NAME_IN_USE,
             )?;
-            self.make_way(id, &mut config)?;
+            self.make_way(id, &mut config, accepted.is_start_binding)?;
         } else if let Some(id) = existing {
             return Ok(Created {
                 info: self.create_again(id, config, action, may_repeat).await?,
                 new_push_consumer: None,
+                identity: accepted.identity,
             });
         }
         refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
@@ -119,7 +124,10 @@ impl ConsumerCalls<'_> {
             let (consumers, _, context) = self.parts();
             consumers.await_returns(context.now());
         }
-        Ok(created)
+        Ok(Created {
+            identity: accepted.identity,
+            ..created
+        })
     }
 
     /// Returns the durable consumer of a deleted copy whose place the owner of `config` has taken.
@@ -151,14 +159,19 @@ impl ConsumerCalls<'_> {
     }
 
     /// Removes the consumer of a mirror or source that asks for a new one with `config`.
-    fn make_way(&mut self, id: ConsumerId, config: &mut ConsumerConfig) -> Result<(), ApiError> {
+    fn make_way(
+        &mut self,
+        id: ConsumerId,
+        config: &mut ConsumerConfig,
+        is_start_binding: bool,
+    ) -> Result<(), ApiError> {
         let old = self.consumer(id);
         self.check_changeable(old.config())?;
         self.check_changeable(config)?;
         if old.config().is_durable() {
             // The start confirms nothing, because a cluster of nats-servers may still lose its last
             // copies. The receiver skips the messages that it has, and confirms them.
-            if !(1..=old.floor()).contains(&config.opt_start_seq) {
+            if !is_start_binding && !(1..=old.floor()).contains(&config.opt_start_seq) {
                 config.start_at(old.floor() + 1);
             }
             config.set_pause(old.config().pause_until);
@@ -254,15 +267,23 @@ impl ConsumerCalls<'_> {
         Ok(Created {
             new_push_consumer: (is_stored && self.consumer(id).config().is_push()).then_some(id),
             info: self.info(id).await,
+            identity: String::new(),
         })
     }
 
     /// Checks the position of a mirror or source. The stream keeps its messages for a refused one.
-    async fn check_continuity(&mut self, config: &mut ConsumerConfig) -> Result<(), Failure> {
-        let result = continuity::check(self.contents, config).await;
+    async fn check_continuity(
+        &mut self,
+        config: &mut ConsumerConfig,
+        identity: &[u8],
+    ) -> Result<continuity::Accepted, Failure> {
+        if !config.feeds_copy() {
+            return Ok(continuity::Accepted::default());
+        }
+        let result = continuity::check(self.contents, config, identity).await;
         if result.is_err() && config.feeds_local_copy() {
             let (consumers, _, context) = self.parts();
-            consumers.await_returns(context.now());
+            consumers.await_refused_copy(&context);
         }
         result
     }
@@ -575,7 +596,12 @@ impl ConsumerCalls<'_> {
         let (consumers, _, context) = self.parts();
         let mut position = protocol::nats_field(message.headers, "Last-Stream");
         if let Some(consumer) = consumers.wake(id) {
-            position = position.filter(|_| consumer.takes_position_on(message.subject));
+            // A position of another epoch can stand for other messages.
+            let epoch =
+                protocol::nats_field(message.headers, "Stream-Epoch").and_then(protocol::number);
+            let epochs = epoch.zip(consumer.config().origin_created());
+            let is_meant = epochs.is_none_or(|(told, own)| told == own.cast_unsigned());
+            position = position.filter(|_| is_meant && consumer.takes_position_on(message.subject));
             consumer.confirm_flow(message.subject, &context);
         }
         if let Some(position) = position.and_then(protocol::number) {

@@ -34,6 +34,8 @@ mod remote_copies;
 mod remote_origins;
 mod replicas;
 mod resets;
+mod rollback_histories;
+mod rollbacks;
 mod scans;
 mod schedules;
 mod summaries;

@@ -123,6 +123,35 @@ fn source_learns_that_its_origin_was_created_anew() {
     assert_eq!(server.code(again), 10225);
 }
 
+/// Returns the position and the identity that a source has after its request.
+fn ask(server: &mut Server, position: u64, identity: &str) -> (Value, String) {
+    let request = request("to", position + 1).with("Nats-Stream-Identity", identity);
+    let answer = server.request(request);
+    let identity = answer.header("Nats-Stream-Identity").unwrap().to_owned();
+    (answer.json()["delivered"]["stream_seq"].take(), identity)
+}
+
+#[test]
+fn source_is_moved_to_the_last_message_that_a_restored_origin_has_kept() {
+    for retention in ["limits", "interest"] {
+        let mut server = with_stream(json!({"retention": retention}));
+        let (_, first) = ask(&mut server, 0, "");
+        server.fill(1..=2);
+        let older = rollbacks::back_up(&mut server, "S");
+        server.fill(3..=5);
+        let newer = rollbacks::back_up(&mut server, "S");
+        older(&mut server);
+        server.fill(6..=9);
+        assert_eq!(ask(&mut server, 1, &first).0, 1);
+        let (position, second) = ask(&mut server, 5, &first);
+        assert_eq!(position, 2);
+        assert_ne!(first, second);
+        assert_eq!(ask(&mut server, 4, &second).1, second);
+        newer(&mut server);
+        assert_eq!(ask(&mut server, 4, &second).0, 2);
+    }
+}
+
 #[test]
 fn restored_interest_stream_waits_for_its_copy() {
     let mut server = with_stream(json!({"retention": "interest"}));

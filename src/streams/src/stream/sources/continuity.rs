@@ -1,79 +1,245 @@
 //! An origin checks that the position of a mirror or source refers to its own messages, and not to
 //! lost ones or to those of a deleted stream with the same name.
+//!
+//! | the request has | sender |
+//! | --- | --- |
+//! | the copied sequence of each [epoch](Epochs) | gnatsd |
+//! | one epoch | an older gnatsd |
+//! | a time at which the origin existed | gnatsd, before the origin has told an epoch |
+//! | an identity | a source in nats-server 2.15, or one that has last read such a server |
+//! | nothing | a new copy, and any other one in nats-server |
 
-use crate::api::{self, ApiError, ConsumerConfig, Retention};
+use crate::api::{self, ApiError, ConsumerConfig, Epochs, Retention, SECOND};
 use crate::contents::Contents;
+use crate::interface::Nanos;
+use crate::store::Fault;
 use crate::stream::failure::{Failure, refuse_if};
+
+/// Time after a rollback within which the copies in nats-server have tried to return.
+const RETURN_WITHIN: Nanos = 300 * SECOND;
+
+/// What an accepted copy is told.
+#[derive(Default)]
+pub(crate) struct Accepted {
+    /// The `Nats-Stream-Identity` of the answer, or an empty string.
+    pub(crate) identity: String,
+    /// Whether the copy takes the start of its consumer as its position.
+    pub(crate) is_start_binding: bool,
+}
 
 /// Checks the request of a copy, and adds to it what the copy must name in its next one.
 pub(crate) async fn check(
     contents: &mut Contents,
     config: &mut ConsumerConfig,
-) -> Result<(), Failure> {
-    let created = contents.created();
-    let present = contents.rollbacks().last_time().unwrap_or(created);
+    identity: &[u8],
+) -> Result<Accepted, Failure> {
+    let history = contents.rollbacks().history();
     let known = config.origin_created();
-    config.set_origin_created(present);
-    let Some((seen_at, is_mirror)) = config.origin_seen() else {
-        return Ok(());
+    let copied = config.take_copied_epochs();
+    match (config.origin_seen(), known) {
+        (Some(_), _) if known == history.present() => {}
+        (Some((_, is_mirror)), Some(known)) => {
+            let refusal = refusal(contents, config, is_mirror, known, copied).await?;
+            return Err(refusal.into());
+        }
+        (Some((time, is_mirror)), None) => check_time(contents, config, is_mirror, time).await?,
+        (None, _) if identity.is_empty() => warn_of_skip(contents, config),
+        (None, _) => {}
+    }
+    if config.sourcing {
+        config.set_origin_history(&history);
+    }
+    match config.feeds_external_copy() {
+        true => Ok(check_identity(contents, config, identity)?),
+        false => Ok(Accepted::default()),
+    }
+}
+
+fn position(config: &ConsumerConfig) -> u64 {
+    config.opt_start_seq.saturating_sub(1)
+}
+
+/// Returns whether the message at the position of a copy is the one that it has. The result is `None`
+/// if that message is gone, or if the copy does not know its time.
+async fn has_last_copy(
+    contents: &mut Contents,
+    config: &ConsumerConfig,
+) -> Result<Option<bool>, Fault> {
+    let entry = contents.search().entry(position(config)).await?;
+    let time = config.copied_time().filter(|it| *it > 0);
+    Ok(entry.zip(time).map(|(entry, time)| entry.time == time))
+}
+
+/// Returns whether the stream is a mirror that is fetching the messages of a copy again. They keep
+/// their times, so a newer message before the position shows another history.
+async fn fetches_again(contents: &mut Contents, config: &ConsumerConfig) -> Result<bool, Fault> {
+    let (Some(_), Some(time)) = (&contents.config().mirror, config.copied_time()) else {
+        return Ok(false);
     };
-    if known == Some(present) {
+    let newer = contents
+        .search()
+        .sequence_at(time.saturating_add(1))
+        .await?;
+    Ok(newer > position(config).min(contents.store().last()))
+}
+
+/// Returns the highest sequence up to which a copy has the stream's messages, if it has ever read
+/// this stream or a predecessor.
+async fn common_end(contents: &mut Contents, copied: &Epochs) -> Result<Option<u64>, Fault> {
+    let rollbacks = contents.rollbacks();
+    let history = rollbacks.history();
+    let common = |it: &(Nanos, u64)| Some(history.get(it.0)?.min(it.1));
+    let exact = copied.0.iter().filter_map(common).max();
+    let (None, Some(inherited)) = (exact, rollbacks.inherited()) else {
+        return Ok(exact);
+    };
+    // The backup has not named its epoch. That is the last one which had begun at its end.
+    let last = contents.search().entry(inherited).await?;
+    let end = last.map_or(history.0[0].0, |it| it.time);
+    let epoch = copied.0.iter().rfind(|it| it.0 <= end).or(copied.0.last());
+    Ok(epoch.map(|it| it.1.min(inherited)))
+}
+
+/// Returns the error for a copy that has last seen the epoch `known`, which is over.
+///
+/// The copy must store the present epoch before it gets a message. Otherwise, a crash could leave it
+/// with the copies of one epoch and the name of another.
+async fn refusal(
+    contents: &mut Contents,
+    config: &ConsumerConfig,
+    is_mirror: bool,
+    known: Nanos,
+    copied: Option<Epochs>,
+) -> Result<ApiError, Fault> {
+    let position = position(config);
+    let only_known = Epochs(vec![(known, position)]);
+    let common = common_end(contents, copied.as_ref().unwrap_or(&only_known)).await?;
+    let is_related = common.is_some() || contents.is_restored();
+    let mut next = common.unwrap_or(0);
+    if next < position {
+        let is_fetching = is_related && fetches_again(contents, config).await?;
+        if is_fetching && position > contents.store().last() {
+            return Ok(ApiError::ORIGIN_CATCHES_UP);
+        }
+        let is_kept = has_last_copy(contents, config)
+            .await?
+            .unwrap_or(is_fetching);
+        if is_kept || (is_mirror && !is_related && contents.state().await?.first_seq > position) {
+            next = position;
+        }
+    }
+    Ok(match copied {
+        Some(_) => ApiError::origin_changed(next, contents.rollbacks().history()),
+        None if next == position => ApiError::ORIGIN_REPLACED,
+        None if is_related && next > 0 => ApiError::origin_rolled_back(next),
+        None => ApiError::ORIGIN_CREATED_ANEW,
+    })
+}
+
+/// Checks a copy that only knows that its origin has existed at the time `seen_at`.
+async fn check_time(
+    contents: &mut Contents,
+    config: &ConsumerConfig,
+    is_mirror: bool,
+    seen_at: Nanos,
+) -> Result<(), Failure> {
+    let has_last_copy = has_last_copy(contents, config).await?;
+    if has_last_copy == Some(true) {
         return Ok(());
     }
-    let position = config.opt_start_seq.saturating_sub(1);
-    // The origin may have fetched the same messages again.
-    let has_last_copy = contents
-        .search()
-        .entry(position)
-        .await?
-        .is_some_and(|it| Some(it.time) == config.copied_time());
-    let fetches_again = contents.config().mirror.is_some();
-    let is_own = known.map_or(created <= seen_at, |it| (created..present).contains(&it));
-    if !is_own && !has_last_copy {
+    let created = contents.created();
+    let is_mirroring = contents.config().mirror.is_some();
+    if seen_at < created {
         let state = contents.state().await?;
-        // A stream that is restored from a backup keeps the sequences. If the reader's position is
-        // from an older server, only the times of the messages may tell of that.
-        let has_older_messages =
-            known.is_none() && state.messages > 0 && state.first_ts.0 < created;
-        let is_restored =
-            has_older_messages || (contents.is_restored() && (state.messages > 0 || fetches_again));
+        // A stream that is restored from a backup keeps the sequences. If an older server has done
+        // that, only the times of the messages may tell of it.
+        let has_older_messages = state.messages > 0 && state.first_ts.0 < created;
+        let is_restored = contents.is_restored() && (state.messages > 0 || is_mirroring);
         let misses_nothing = is_mirror && state.first_seq >= config.opt_start_seq;
         refuse_if(
-            !is_restored && !misses_nothing,
+            !has_older_messages && !is_restored && !misses_nothing,
             ApiError::ORIGIN_CREATED_ANEW,
         )?;
     }
-
-    let is_ahead = position > contents.store().last();
+    let is_ahead = position(config) > contents.store().last();
     // A mere time does not prove that the copy has missed a rollback.
-    if !has_last_copy && (known.is_some() || is_ahead) {
-        let since = if is_own {
-            seen_at
-        } else {
-            seen_at.min(created - 1)
-        };
-        if let Some(kept) = contents.rollbacks().kept_after(since) {
-            refuse_if(is_ahead && fetches_again, ApiError::ORIGIN_CATCHES_UP)?;
-            refuse_if(position > kept, ApiError::origin_rolled_back(kept))?;
-        }
+    let has_missed = (is_ahead || has_last_copy.is_some()) && contents.rolled_back_at().is_some();
+    let kept = contents.rollbacks().kept_after(seen_at);
+    match kept.filter(|it| has_missed && *it < position(config)) {
+        Some(_) if is_mirroring && is_ahead => Err(ApiError::ORIGIN_CATCHES_UP.into()),
+        Some(kept) => Err(ApiError::origin_rolled_back(kept).into()),
+        None => Ok(()),
     }
-    // The reader must forget the old stream first. Otherwise, a crash could leave it with copies of
-    // this stream and the creation time of the other.
-    Ok(refuse_if(known.is_some(), ApiError::ORIGIN_REPLACED)?)
 }
 
-/// Works like [`check`] for the source of a nats-server, which starts from the beginning after the
-/// error. Returns the identity for the answer.
-pub(crate) fn check_identity(contents: &Contents, known: &[u8]) -> Result<String, ApiError> {
-    // An imported stream must keep the identity that nats-server has given it.
-    let identity = api::short_hash(&api::Time(contents.created()).to_string());
-    let has_copied_messages = contents.config().retention == Retention::Limits;
-    if known.is_empty() || known == identity.as_bytes() {
-        Ok(identity)
-    } else if contents.is_restored() && has_copied_messages {
-        // Without an identity, the source keeps its position.
-        Ok(String::new())
-    } else {
-        Err(ApiError::identity_mismatch(identity))
+/// Logs a copy in nats-server that may be ahead of a rollback. Nothing can make it go back.
+fn warn_of_skip(contents: &Contents, config: &ConsumerConfig) {
+    let (Some(time), None) = (contents.rolled_back_at(), config.copied_time()) else {
+        return;
+    };
+    let kept = contents.rollbacks().kept_after(time - 1).unwrap_or(0);
+    let position = position(config);
+    let is_recent = contents.runtime().time_of_day() < time.saturating_add(RETURN_WITHIN);
+    if position > kept && (is_recent || position > contents.store().last()) {
+        log::warn!(
+            "{} has used its sequences again after {kept}, and a mirror or source in nats-server goes on \
+             after {position}. If it had come so far before the rescue or restore, it skips the \
+             messages in between: create it again",
+            contents.name()
+        );
     }
+}
+
+/// Lets the source of a nats-server go on after the last message that it has of this stream.
+///
+/// Such a source takes the start of its consumer as its position if the identity has changed. After
+/// the error, it starts from the beginning.
+fn check_identity(
+    contents: &Contents,
+    config: &mut ConsumerConfig,
+    known: &[u8],
+) -> Result<Accepted, ApiError> {
+    let rollbacks = contents.rollbacks();
+    let history = rollbacks.history();
+    // An imported stream must keep the identity that nats-server has given it.
+    let name = |start: Nanos| api::short_hash(&api::Time(start).to_string());
+    let identity = match history.0[..] {
+        // The first epoch helps if a later restore has never had the present one.
+        [(first, shared), .., (present, _)] => {
+            format!("{}-{shared}-{}", name(present), name(first))
+        }
+        _ => name(contents.created()),
+    };
+    if known.is_empty() || known == identity.as_bytes() {
+        return Ok(Accepted {
+            identity,
+            is_start_binding: false,
+        });
+    }
+    let known = String::from_utf8_lossy(known);
+    let mut parts = known.split('-');
+    let (last, shared, first) = (parts.next(), parts.next(), parts.next());
+    let common = |&(start, kept): &(Nanos, u64)| match Some(name(start)).as_deref() {
+        it if it == last => Some(kept),
+        it if it == first => Some(kept.min(shared?.parse().ok()?)),
+        _ => None,
+    };
+    // Without the name of its epoch, a queue may have only messages that are not copied yet.
+    let has_copied_messages = contents.config().retention == Retention::Limits;
+    let inherited = rollbacks.inherited().filter(|_| has_copied_messages);
+    let Some(kept) = history.0.iter().filter_map(common).max().or(inherited) else {
+        return Err(ApiError::identity_mismatch(identity));
+    };
+    if position(config) > kept {
+        // A source in gnatsd goes back only if it is told to.
+        refuse_if(
+            config.copied_time().is_some(),
+            ApiError::origin_rolled_back(kept),
+        )?;
+        config.start_at(kept + 1);
+    }
+    Ok(Accepted {
+        identity,
+        is_start_binding: config.copied_time().is_none() && position(config) > 0,
+    })
 }

@@ -6,6 +6,7 @@
 
 pub(super) mod continuity;
 mod reader;
+mod rollback;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use self::reader::SourceReader;
+use super::checks::check_size;
 use super::failure::Failure;
 use super::publish::{Buffers, Intake};
 use crate::api::source_keys::source_key;
@@ -63,7 +65,7 @@ fn place(account: &Account, contents: &Contents) -> Option<String> {
 
 /// Returns whether the `info` of an origin shows a new stream that uses copied sequences again.
 fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
-    let Origin::SeenAt(seen_at) = position.origin else {
+    let Origin::SeenAt(seen_at) = position.origin() else {
         return false;
     };
     let time = |value| Time::deserialize(value).unwrap_or_default().0;
@@ -78,12 +80,24 @@ fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
         }
 }
 
+/// Returns the position from which the reader with this index goes on.
+#[inline]
+fn position<'a>(
+    trial: &'a mut Option<SourcePosition>,
+    contents: &'a mut Contents,
+    index: usize,
+) -> &'a mut SourcePosition {
+    trial.as_mut().unwrap_or(contents.positions().get(index))
+}
+
 /// The readers of a stream, in the order of its configuration and of its positions.
 pub(super) struct Sources {
     account: Rc<Account>,
     readers: Vec<SourceReader>,
     /// Number of connections to other servers that the readers have been told of.
     connections: u64,
+    /// The position of a mirror during its [trial](rollback).
+    trial: Option<SourcePosition>,
 }
 
 impl Sources {
@@ -92,11 +106,15 @@ impl Sources {
             connections: account.services().connections(),
             account,
             readers: Vec::new(),
+            trial: None,
         }
     }
 
     /// Starts and stops readers so that they match a configuration.
     pub(super) fn configure(&mut self, config: &StreamConfig, gate: &mut Gate) {
+        if self.trial.is_some() {
+            self.stop();
+        }
         let old = self.readers.drain(..).map(|it| (it.key().to_owned(), it));
         let mut old = BTreeMap::from_iter(old);
         for source in config.origins() {
@@ -122,6 +140,7 @@ impl Sources {
 
     /// Ends all attempts. The next run of the timers starts new ones.
     pub(super) fn stop(&mut self) {
+        self.trial = None;
         for reader in &mut self.readers {
             reader.stop(&self.account);
         }
@@ -141,7 +160,7 @@ impl Sources {
         let mut starts = 0;
         for (index, reader) in self.readers.iter_mut().enumerate() {
             if reader.due() > self.account.runtime().now() || starts == STARTS_MAX {
-                reader.confirm(contents.positions().get(index).sequence, gate);
+                reader.confirm(position(&mut self.trial, contents, index), gate);
                 continue;
             }
             let owner = reader::Owner {
@@ -157,11 +176,8 @@ impl Sources {
                 position.sequence = last;
                 position.time = last_time;
             }
-            if position.sequence == 0 {
-                position.origin = Origin::Unknown;
-            } else if reader.is_mirror() || position.origin == Origin::Unknown {
-                position.origin.note_seen(last_time);
-            }
+            position.prepare(reader.is_mirror(), last_time);
+            let position = self.trial.as_ref().unwrap_or(position);
             reader.start(position, &owner, &self.account, gate);
             starts += 1;
         }
@@ -190,7 +206,7 @@ impl Sources {
         self.account.runtime().charge(1000);
         let reader = &mut self.readers[index];
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
-        let position = contents.positions().get(index);
+        let position = position(&mut self.trial, contents, index);
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
         reader.note_answered(self.account.runtime().now());
         if reader.has_inquired() {
@@ -199,20 +215,20 @@ impl Sources {
             }
         } else if let Some(config) = answer.get("config") {
             reader.note_created(&answer, &self.account);
-            if config["ack_policy"] != "none" || config["sourcing"] != true {
-                position.assume_nothing();
-            }
             let passed = answer["delivered"]["stream_seq"].as_u64().unwrap_or(0);
             let passed = passed.min(SEQUENCE_MAX / 2);
             let config = ConsumerConfig::deserialize(config).unwrap_or_default();
             let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
-            let told = config.origin_created().map(Origin::CreatedAt).or(named);
-            if told.is_none() && !config.is_durable() && passed < position.sequence {
+            let history = config.origin_history();
+            let is_told = history.is_some() || named.is_some();
+            if !is_told && !config.is_durable() && passed < position.sequence {
                 reader.note_behind();
             }
-            let origin = told.unwrap_or(position.origin);
-            let is_news = std::mem::replace(&mut position.origin, origin) != origin;
-            if position.sequence > 0 {
+            let is_news = match history {
+                Some(history) => position.enter(&history, position.sequence),
+                None => named.is_some_and(|it| position.set_origin(it)),
+            };
+            if position.has_copies() {
                 if is_news {
                     committer.demand_journal();
                 }
@@ -232,40 +248,6 @@ impl Sources {
         self.handle_refusal(index, error, contents, committer);
     }
 
-    /// Lets a reader follow a changed origin if it can. Otherwise it reports the error.
-    fn handle_refusal(
-        &mut self,
-        index: usize,
-        error: Option<ApiError>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        let position = contents.positions().get(index);
-        let kept = match &error {
-            Some(it) if *it == ApiError::ORIGIN_REPLACED => Some(position.sequence),
-            _ if reader.is_mirror() => None,
-            Some(it) if *it == ApiError::ORIGIN_CREATED_ANEW => Some(0),
-            other => other.as_ref().and_then(ApiError::kept_sequence),
-        };
-        let before = position.sequence;
-        if kept.is_some_and(|it| position.go_on_after(it)) {
-            if let Some(kept) = kept.filter(|it| *it < before) {
-                log::warn!(
-                    "{} goes back from {before} to {kept} in its source {:?}, which uses these \
-                     sequences again",
-                    contents.name(),
-                    reader.origin()
-                );
-            }
-            reader.forget_consumer(&self.account);
-            // The next request waits until the journal has the new position.
-            committer.demand_sync();
-        } else {
-            reader.note_refused(error, &self.account);
-        }
-    }
-
     /// Handles a message from the consumer of a reader.
     pub(super) async fn copy(
         &mut self,
@@ -281,15 +263,22 @@ impl Sources {
         };
         let runtime = self.account.runtime();
         let reader = &mut self.readers[index];
-        let copied = contents.positions().get(index).sequence;
+        let copied = position(&mut self.trial, contents, index).sequence;
         let received = reader.receive(message, copied, &self.account, committer.gate());
         let Some((sequence, time)) = received else {
             return Ok(());
         };
+        if self.trial.is_some() {
+            self.go_on_with_trial(message, sequence, time, contents, committer);
+            return Ok(());
+        }
+        let may_be_repeat = contents.rolled_back_at().is_some_and(|it| time < it);
         let position = contents.positions().get(index);
-        match position.passes(sequence, time, || reader.is_before_start(sequence, time)) {
-            Ok(false) => {}
-            Ok(true) => {
+        let is_repeat =
+            !reader.is_mirror() && position.passes_repeat(sequence, time, message.headers);
+        match reader.passes_imported(position, sequence, time) {
+            Ok(false) if !is_repeat => {}
+            Ok(_) => {
                 reader.note_copied(message, committer.gate());
                 return Ok(());
             }
@@ -298,13 +287,18 @@ impl Sources {
                 return Ok(());
             }
         }
+        let since = may_be_repeat.then(|| position.unchanged_since(sequence, time));
         let mut renamed = Vec::new();
         let subject = reader.subject(message.subject, runtime, &mut renamed);
         let mut record = contents.next_record(
             intake.transformed(subject, &mut buffers.subject),
-            reader.headers(message, sequence, &mut buffers.headers),
+            reader.headers(message, sequence, since, &mut buffers.headers),
             message.payload,
         );
+        let mut unmarked = Vec::new();
+        if since.is_some() && check_size(contents, &record).is_err() {
+            record.headers = reader.headers(message, sequence, None, &mut unmarked);
+        }
         if reader.is_mirror() {
             record = Record {
                 sequence,
@@ -319,13 +313,11 @@ impl Sources {
         }
         reader.note_copied(message, committer.gate());
         let position = contents.positions().get(index);
-        if position.sequence == 0 {
+        if !position.has_copies() {
             // From now on, the journal must know the origin.
             committer.demand_journal();
         }
-        position.sequence = sequence;
-        position.time = time;
-        position.origin.note_seen(time);
+        position.note_copied(sequence, time, message.headers);
         Ok(())
     }
 }

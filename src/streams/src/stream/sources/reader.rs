@@ -12,10 +12,10 @@ use sha2::{Digest, Sha256};
 use crate::api::source_keys::source_key;
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
-    SourceInfo, SubjectTransform, subjects,
+    SourceInfo, SubjectTransform, Time, subjects,
 };
 use crate::commit::Gate;
-use crate::contents::{Origin, SourcePosition};
+use crate::contents::{Origin, SINCE_FIELD, SourcePosition};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{self, Headers, Message};
@@ -100,6 +100,8 @@ pub(super) struct SourceReader {
     is_hurried: bool,
     /// Whether a copy on another server has the usual name of the consumer.
     has_rival: bool,
+    /// Whether the origin removes a message once its copy is confirmed.
+    is_origin_draining: bool,
     /// Whether the last attempt was an [inquiry](Self::inquire).
     has_inquired: bool,
     /// Time that the origin has taken for its last answer.
@@ -162,13 +164,20 @@ impl SourceReader {
         &self.source.name
     }
 
-    /// Returns whether a delivery precedes the configured start. A durable consumer keeps its
-    /// position when the start changes.
-    pub(super) fn is_before_start(&self, sequence: u64, time: Nanos) -> bool {
-        match (self.source.opt_start_seq, self.source.opt_start_time) {
+    /// See [`SourcePosition::passes_imported`].
+    #[inline]
+    pub(super) fn passes_imported(
+        &self,
+        position: &mut SourcePosition,
+        sequence: u64,
+        time: Nanos,
+    ) -> Result<bool, ApiError> {
+        // A durable consumer keeps its position when the start changes.
+        let is_before_start = || match (self.source.opt_start_seq, self.source.opt_start_time) {
             (0, Some(start)) => time < start.0,
             (start, _) => sequence < start,
-        }
+        };
+        position.passes_imported(sequence, time, self.is_origin_draining, is_before_start)
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -270,7 +279,8 @@ impl SourceReader {
 
     /// Tells the origin a new position as soon as the copies up to it are committed. A nats-server
     /// ignores this, and waits for the answer to its flow control.
-    pub(super) fn confirm(&mut self, sequence: u64, gate: &mut Gate) {
+    pub(super) fn confirm(&mut self, position: &SourcePosition, gate: &mut Gate) {
+        let sequence = position.sequence;
         if sequence <= self.confirmed
             || self.consumer.is_empty()
             || self.confirmation != Confirmation::FlowControl
@@ -278,11 +288,13 @@ impl SourceReader {
             return;
         }
         self.confirmed = sequence;
+        let epoch = position.origin().epoch().map(i64::cast_unsigned);
         let subject = subjects::flow_control(&self.source.name, &self.consumer, subjects::COPIED);
         Message {
             subject: subject.as_bytes(),
             headers: Headers::copy(&mut Vec::new(), b"", &[])
                 .number("Last-Stream", sequence)
+                .number("Stream-Epoch", epoch)
                 .end(),
             ..Message::default()
         }
@@ -304,7 +316,7 @@ impl SourceReader {
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
         }
-        if position.doubt().is_some() && self.confirmation == Confirmation::FlowControl {
+        if position.doubt_end().is_some() && self.confirmation == Confirmation::FlowControl {
             // The answer tells whether deliveries may be passed.
             self.confirmation = Confirmation::Unknown;
         }
@@ -312,7 +324,7 @@ impl SourceReader {
         let previous = std::mem::replace(&mut self.consumer, name);
         // The last confirmation may be lost, and a durable consumer would repeat its messages.
         self.confirmed = 0;
-        self.confirm(position.sequence, gate);
+        self.confirm(position, gate);
         let token = runtime.random_name(12);
         let (subject, mut config) = self.request(position, &token, runtime);
         if let Some(place) = owner
@@ -328,7 +340,7 @@ impl SourceReader {
         {
             config.set_copy_entry(own.number, &owner.name);
         }
-        let identity = position.origin.identity();
+        let identity = position.origin().identity();
         let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
         let body = json!({ "stream_name": self.source.name, "config": config }).to_string();
         let reply = subjects::server_reply(&token);
@@ -373,7 +385,7 @@ impl SourceReader {
         self.stop(account);
         if has_inquired
             || self.confirmation != Confirmation::Acknowledgements
-            || !matches!(position.origin, Origin::SeenAt(_))
+            || !matches!(position.origin(), Origin::SeenAt(_))
         {
             return false;
         }
@@ -476,18 +488,23 @@ impl SourceReader {
             config.ack_policy = AckPolicy::Explicit;
             config.ack_wait = ACK_WAIT;
         }
-        if position.sequence > 0 || source.opt_start_seq > 0 {
+        if let Some(end) = position.doubt_end().filter(|_| !config.sourcing) {
+            // The origin may be a work queue, so no message in doubt must be acknowledged.
+            config.deliver_policy = DeliverPolicy::ByStartTime;
+            config.opt_start_time = source.opt_start_time.max(Some(Time(end)));
+        } else if position.sequence > 0 || source.opt_start_seq > 0 {
             config.start_at(source.opt_start_seq.max(position.sequence + 1));
         } else if source.opt_start_time.is_some() {
             config.deliver_policy = DeliverPolicy::ByStartTime;
             config.opt_start_time = source.opt_start_time;
         }
-        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin {
+        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin() {
             config.set_origin_seen(time, self.is_mirror);
-            config.set_copied_time(position.time);
         }
-        if let Origin::CreatedAt(time) = position.origin {
+        config.set_copied_time(position.time);
+        if let Some(time) = position.origin().epoch() {
             config.set_origin_created(time);
+            config.set_copied_epochs(&position.copied_epochs());
         }
         let mut subject = subjects::consumer_create(&external.api, &source.name);
         match source.filters()[..] {
@@ -521,6 +538,7 @@ impl SourceReader {
         self.note_heard(account.runtime().now());
         self.error
             .take_if(|error| *error != ApiError::ORIGIN_SILENT);
+        self.is_origin_draining = info["config"]["ack_policy"] != "none";
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
@@ -659,11 +677,12 @@ impl SourceReader {
         if is_renamed { buffer } else { original }
     }
 
-    /// Returns the headers of a copy.
+    /// Returns the headers of a copy. `since` is the value for [`SINCE_FIELD`], if it gets that.
     pub(super) fn headers<'a>(
         &self,
         message: Message,
         sequence: u64,
+        since: Option<Nanos>,
         buffer: &'a mut Vec<u8>,
     ) -> &'a [u8] {
         if self.is_mirror {
@@ -684,9 +703,15 @@ impl SourceReader {
         let headers = Headers::copy(
             buffer,
             message.headers,
-            &["Nats-Expected-", "Nats-Batch-", "Nats-Stream-Source:"],
+            &[
+                "Nats-Expected-",
+                "Nats-Batch-",
+                "Nats-Stream-Source:",
+                "Nats-Stream-Source-Since:",
+            ],
         );
         headers
+            .number(SINCE_FIELD, since.map(i64::cast_unsigned))
             .with("Stream-Source", |out| {
                 words.iter().for_each(|word| out.extend_from_slice(word))
             })

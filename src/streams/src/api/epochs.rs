@@ -1,0 +1,88 @@
+//! What a copy and its origin tell each other about the histories of that origin.
+
+use std::fmt::{self, Display};
+
+use super::ApiError;
+use crate::format::SEQUENCE_MAX;
+use crate::interface::Nanos;
+
+/// Most epochs that are read from one text.
+const EPOCHS_MAX: usize = 32;
+
+/// Highest time and sequence in a list. A backup takes no higher ones.
+const NUMBER_MAX: u64 = SEQUENCE_MAX / 2 - 1;
+
+/// A sequence for each of some *epochs*, with the oldest first.
+///
+/// An epoch of a stream begins with its creation, a restore or a rescue, and is named by that time.
+/// Within an epoch, a sequence has only one message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Epochs(pub(crate) Vec<(Nanos, u64)>);
+
+impl Epochs {
+    /// Reads the text of [`Display`]. Returns `None` if it is invalid.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let number = |text: &str| text.parse::<u64>().ok().filter(|it| *it <= NUMBER_MAX);
+        let epoch = |word: &str| {
+            let (start, sequence) = word.split_once(':')?;
+            Some((number(start)?.cast_signed(), number(sequence)?))
+        };
+        let all = text.split(' ').take(EPOCHS_MAX + 1).map(epoch);
+        let all = all.collect::<Option<Vec<_>>>()?;
+        (all.len() <= EPOCHS_MAX).then_some(Self(all))
+    }
+
+    /// Returns the sequence of the epoch with this start.
+    pub(crate) fn get(&self, start: Nanos) -> Option<u64> {
+        self.0.iter().find(|it| it.0 == start).map(|it| it.1)
+    }
+
+    /// Returns the start of the last epoch.
+    pub(crate) fn present(&self) -> Option<Nanos> {
+        self.0.last().map(|it| it.0)
+    }
+}
+
+impl Display for Epochs {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, &(start, sequence)) in self.0.iter().enumerate() {
+            let blank = if index == 0 { "" } else { " " };
+            write!(formatter, "{blank}{start}:{}", sequence.min(NUMBER_MAX))?;
+        }
+        Ok(())
+    }
+}
+
+impl ApiError {
+    /// Returns the arguments of [`origin_changed`](Self::origin_changed).
+    pub(crate) fn changed_origin(&self) -> Option<(u64, Epochs)> {
+        let frame = Self::origin_changed("\n", "\n").description;
+        let mut words = frame.split('\n');
+        let rest = self.description.strip_prefix(words.next()?)?;
+        let (position, history) = rest.split_once(words.next()?)?;
+        let position = position.parse().ok().filter(|it| *it <= NUMBER_MAX)?;
+        Some((position, Epochs::parse(history)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_carries_a_position_and_a_history() {
+        let sent = Epochs(vec![(5, 2), (9, u64::MAX)]);
+        let received = Epochs(vec![(5, 2), (9, NUMBER_MAX)]);
+        let error = ApiError::origin_changed(7, sent);
+        assert_eq!(error.changed_origin(), Some((7, received)));
+        assert_eq!(ApiError::origin_rolled_back(7).changed_origin(), None);
+    }
+
+    #[test]
+    fn invalid_list_is_refused_as_a_whole() {
+        let long = ["1:1"; EPOCHS_MAX + 1].join(" ");
+        for text in ["", "1", "1:2 ", "-1:2", "1:9223372036854775807", &long] {
+            assert_eq!(Epochs::parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! What a copy knows of the identity of its origin.
+
+use std::collections::BTreeMap;
+
+use crate::interface::Nanos;
+
+/// Returns the keys under which the journal has the [numbers](Origin::numbers) of an origin.
+pub(super) fn origin_keys(key: &str) -> [String; 2] {
+    [format!("{key} created"), format!("{key} exact")]
+}
+
+/// What tells an origin from other streams that have had its name.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Origin {
+    #[default]
+    Unknown,
+    /// A time at which it existed. This relies on the clock, and serves until the origin answers.
+    SeenAt(Nanos),
+    /// The start of its present [epoch](crate::api::Epochs), as it has told it.
+    CreatedAt(Nanos),
+    /// The `Nats-Stream-Identity` of a nats-server, with 7 bits for each of its 8 characters.
+    Named(u64),
+}
+
+impl Origin {
+    /// Notes a time at which the origin existed.
+    #[inline]
+    pub(crate) fn note_seen(&mut self, time: Nanos) {
+        match self {
+            Self::Unknown if time > 0 => *self = Self::SeenAt(time),
+            Self::SeenAt(seen) => *seen = time.max(*seen),
+            _ => {}
+        }
+    }
+
+    /// Returns the start of the present epoch, if the origin has told it.
+    #[inline]
+    pub(crate) fn epoch(self) -> Option<Nanos> {
+        match self {
+            Self::CreatedAt(start) => Some(start),
+            _ => None,
+        }
+    }
+
+    /// Returns the origin with this `Nats-Stream-Identity`, if that has the usual form.
+    pub(crate) fn named(identity: &[u8]) -> Option<Self> {
+        let is_usual = identity.len() == 8 && identity.iter().all(u8::is_ascii_alphanumeric);
+        is_usual.then(|| {
+            Self::Named(
+                identity
+                    .iter()
+                    .fold(0, |bits, &it| bits << 7 | u64::from(it)),
+            )
+        })
+    }
+
+    /// Returns the argument of [`named`](Self::named).
+    pub(crate) fn identity(self) -> Option<String> {
+        let Self::Named(bits) = self else { return None };
+        Some(
+            (0..8)
+                .rev()
+                .map(|place| char::from((bits >> (7 * place)) as u8 & 0x7f))
+                .collect(),
+        )
+    }
+
+    /// Returns the stored form. An older server changes only the first number, which makes the
+    /// second one void.
+    pub(super) fn numbers(self) -> [u64; 2] {
+        match self {
+            Self::Unknown => [0, 0],
+            Self::Named(bits) => [0, bits],
+            Self::SeenAt(time) => [time.cast_unsigned(), 0],
+            Self::CreatedAt(time) => [time.cast_unsigned(); 2],
+        }
+    }
+
+    /// Takes the origin of the source with this key out of the stored numbers.
+    pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
+        match origin_keys(key).map(|key| stored.remove(&key).unwrap_or(0).cast_signed()) {
+            [0, bits @ (1..)] => Self::Named(bits.cast_unsigned()),
+            [..=0, _] => Self::Unknown,
+            [time, exact] if time == exact => Self::CreatedAt(time),
+            [time, _] => Self::SeenAt(time),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! How a copy follows an origin that is rescued, restored or created anew.
+//!
+//! A source moves to the position that the origin names. A mirror cannot go back, because it keeps
+//! the sequences. If the origin has sources, it may fetch the lost messages again, so the mirror
+//! makes a *trial*: it reads from that position without storing anything, and goes on if all
+//! deliveries up to its own end are repeats. Only the result of a trial is stored.
+
+use super::Sources;
+use crate::api::ApiError;
+use crate::commit::Committer;
+use crate::contents::Contents;
+use crate::interface::Nanos;
+use crate::links::protocol::Message;
+
+impl Sources {
+    /// Lets a reader follow a changed origin if it can. Otherwise it reports the error.
+    pub(super) fn handle_refusal(
+        &mut self,
+        index: usize,
+        mut error: Option<ApiError>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        let before = position.sequence;
+        let changed = error.as_ref().and_then(ApiError::changed_origin);
+        self.trial = None;
+        let is_following = match (changed, &error) {
+            (Some((next, history)), _) if next >= before || !reader.is_mirror() => {
+                position.enter(&history, next)
+            }
+            (Some((_, history)), _) if history.0.len() == 1 => {
+                error = Some(ApiError::ORIGIN_CREATED_ANEW);
+                false
+            }
+            (Some((next, history)), _) if position.may_get_repeats() => {
+                self.trial.insert(position.clone()).enter(&history, next)
+            }
+            (Some((next, _)), _) => {
+                error = Some(ApiError::origin_rolled_back(next));
+                false
+            }
+            (None, Some(it)) if *it == ApiError::ORIGIN_REPLACED => position.go_on_after(before),
+            (None, _) if reader.is_mirror() => false,
+            (None, Some(it)) if *it == ApiError::ORIGIN_CREATED_ANEW => position.go_on_after(0),
+            (None, other) => {
+                let kept = other.as_ref().and_then(ApiError::kept_sequence);
+                kept.is_some_and(|it| position.go_on_after(it))
+            }
+        };
+        if !is_following {
+            return reader.note_refused(error, &self.account);
+        }
+        let next = position.sequence;
+        if next < before {
+            log::warn!(
+                "{} goes back from {before} to {next} in its source {:?}, which uses these \
+                 sequences again",
+                contents.name(),
+                reader.origin()
+            );
+        }
+        reader.forget_consumer(&self.account);
+        // The next request waits until the journal has the new position.
+        committer.demand_sync();
+    }
+
+    /// Handles a delivery during the trial of a mirror.
+    #[cold]
+    pub(super) fn go_on_with_trial(
+        &mut self,
+        message: Message,
+        sequence: u64,
+        time: Nanos,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let Some(mut trial) = self.trial.take() else {
+            return;
+        };
+        let reader = &mut self.readers[0];
+        let last = contents.store().last();
+        let is_repeat = sequence <= last && trial.passes_repeat(sequence, time, message.headers);
+        if is_repeat && sequence < last {
+            reader.note_copied(message, committer.gate());
+            self.trial = Some(trial);
+            return;
+        }
+        let position = contents.positions().get(0);
+        if is_repeat || sequence > last {
+            trial.sequence = last;
+            *position = trial;
+            log::info!(
+                "{} goes on, because its origin has the same messages again",
+                contents.name()
+            );
+        } else {
+            // A later trial could miss this message, and would then hide the difference.
+            position.forget_inputs();
+        }
+        reader.forget_consumer(&self.account);
+        committer.demand_sync();
+    }
+}
