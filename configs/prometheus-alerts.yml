@@ -299,7 +299,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A stream keeps messages for an absent mirror or source{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Connect the server of the copy. If the copy is gone, delete the named consumer."
+          description: "Connect the server of the copy. If the copy is gone, delete the named consumer. Replace a mirror that has stopped with an error."
 
       - alert: GnatsdDeadLettersWaiting
         expr: gnatsd_health_cause{cause="dead_letters_waiting"} == 1
