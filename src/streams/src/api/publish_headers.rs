@@ -154,10 +154,11 @@ impl<'a> PublishHeaders<'a> {
         Some((String::from_utf8(key.concat()).ok()?, sequence))
     }
 
-    /// Works like [`origin`](Self::origin), but leaves the key in the two parts around the sequence.
+    /// Works like [`origin`](Self::origin), but leaves the key in two parts.
     pub(crate) fn origin_parts(&self) -> Option<([&'a [u8]; 2], u64)> {
         let mut words = self.source.split(|byte| *byte == b' ');
-        let (name, digits) = (words.next()?, words.next()?);
+        let name = words.next()?;
+        let digits = words.next()?;
         let sequence = protocol::number(digits).filter(|it| *it <= crate::format::SEQUENCE_MAX)?;
         let rules = &self.source[name.len() + 1 + digits.len()..];
         let mut end = words.next().map_or(0, |filters| 1 + filters.len());

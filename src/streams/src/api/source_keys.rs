@@ -18,9 +18,9 @@ pub(crate) fn source_key(source: &Source) -> String {
     )
 }
 
-/// Returns the keys for the *doubt* of an imported source, whose last copies nats-server has removed.
-/// They have the position to which the doubt applies, the most further messages that may have been
-/// copied, and the time from which none was.
+/// Returns the keys for the *doubt* of an imported source, whose last copies nats-server has
+/// removed. They have the position to which the doubt applies, the most further messages that may
+/// have been copied, and the time from which none was.
 pub(crate) fn doubt_keys(key: &str) -> [String; 3] {
     ["doubt", "unseen", "uncopied"].map(|name| format!("{key} {name}"))
 }

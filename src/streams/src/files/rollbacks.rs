@@ -60,7 +60,8 @@ impl Rollbacks {
         self.0.iter().filter(|it| it.0 > time).map(|it| it.1).min()
     }
 
-    /// Returns the *history*: for each epoch, the last sequence that the present one shares with it.
+    /// Returns the *history*: for each epoch, the last sequence that the present one shares with
+    /// it.
     pub(crate) fn history(&self) -> Epochs {
         let mut shared = u64::MAX;
         let mut all = self.0.clone();

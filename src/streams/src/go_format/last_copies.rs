@@ -1,9 +1,9 @@
 //! The positions of sources in a store of nats-server 2.12 or older, which has them only in the
 //! headers of the copies.
 //!
-//! If all copies from a source are removed, such a server goes on with the first message that is newer
-//! than its last one. An imported source does the same, but passes no more messages than the stream
-//! can have had.
+//! If all copies from a source are removed, such a server goes on with the first message that is
+//! newer than its last one. An imported source does the same, but passes no more messages than the
+//! stream can have had.
 
 use std::collections::BTreeMap;
 

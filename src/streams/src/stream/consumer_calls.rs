@@ -56,7 +56,7 @@ impl ConsumerCalls<'_> {
         self.contents.consumers().get(id)
     }
 
-    /// Creates or updates a consumer. A source can name the `identity` that it expects of the stream.
+    /// Creates or updates a consumer. A source can name the `identity` that it expects.
     pub(super) async fn create(
         &mut self,
         request: CreateConsumer,
@@ -85,19 +85,7 @@ impl ConsumerCalls<'_> {
         }
         let work = config.filters().len().pow(2);
         self.account.runtime().pace(work).await;
-        let server = self.account.services().options().limits;
-        config.check(
-            pedantic,
-            &server,
-            &self
-                .account
-                .tiers()
-                .limits(self.contents.config())
-                .unwrap_or_default(),
-            self.contents.config(),
-        )?;
-        config.check_dead_letters(self.contents.config())?;
-        config.check_replicas(self.contents.config())?;
+        self.check_config(&mut config, pedantic)?;
         let accepted = self.check_continuity(&mut config, identity).await?;
         self.check_allowance(&config, existing)?;
         if let Some(id) =
@@ -128,6 +116,16 @@ impl ConsumerCalls<'_> {
             identity: accepted.identity,
             ..created
         })
+    }
+
+    /// Checks a requested configuration, and adds the defaults.
+    fn check_config(&self, config: &mut ConsumerConfig, pedantic: bool) -> Result<(), ApiError> {
+        let stream = self.contents.config();
+        let server = self.account.services().options().limits;
+        let account = self.account.tiers().limits(stream).unwrap_or_default();
+        config.check(pedantic, &server, &account, stream)?;
+        config.check_dead_letters(stream)?;
+        config.check_replicas(stream)
     }
 
     /// Returns the durable consumer of a deleted copy whose place the owner of `config` has taken.

@@ -1,7 +1,8 @@
 //! What a copy has of the earlier [epochs](Epochs) of its origin.
 //!
 //! An operator can restore any backup, so the epochs form a tree. The copy remembers how far it has
-//! followed each branch, and the origin finds the highest sequence that its own branch has of these.
+//! followed each branch, and the origin finds the highest sequence that its own branch has of
+//! these.
 
 use crate::api::Epochs;
 use crate::interface::Nanos;
@@ -40,7 +41,8 @@ impl Branches {
         Self(all)
     }
 
-    /// Returns the last copied sequence of each epoch, if the present one is copied up to `position`.
+    /// Returns the last copied sequence of each epoch, if the present one is copied up to
+    /// `position`.
     pub(super) fn copied(&self, position: u64) -> Epochs {
         let copied = |it: &Branch| (it.start, it.copied.max(it.shared.min(position)));
         Epochs(self.0.iter().map(copied).collect())

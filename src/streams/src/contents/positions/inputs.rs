@@ -1,7 +1,8 @@
 //! What a copy has of the *inputs* of its origin, which are the sources of that stream.
 //!
-//! After a rollback, the origin fetches its lost messages again, and gives them new times and perhaps
-//! other sequences. A copy that has such a *repeat* already knows it by its place in the input.
+//! After a rollback, the origin fetches its lost messages again, and gives them new times and
+//! perhaps other sequences. A copy that has such a *repeat* already knows it by its place in the
+//! input.
 
 use crate::api::PublishHeaders;
 use crate::interface::Nanos;
@@ -61,7 +62,8 @@ impl Inputs {
         }
     }
 
-    /// Returns whether a message was copied before the origin's present epoch, which has this start.
+    /// Returns whether a message was copied before the origin's present epoch, which has this
+    /// start.
     pub(super) fn is_repeat(&self, headers: &[u8], epoch: Nanos) -> bool {
         let judge = || {
             let since = number(nats_field(headers, SINCE_FIELD)?)?;

@@ -187,7 +187,8 @@ impl SourcePosition {
         is_repeat
     }
 
-    /// Returns a time since which the origin has given the sequence of a delivery to no other message.
+    /// Returns a time since which the origin has given the sequence of a delivery to no other
+    /// message.
     pub(crate) fn unchanged_since(&self, sequence: u64, time: Nanos) -> Nanos {
         let Origin::CreatedAt(present) = self.origin else {
             return time;

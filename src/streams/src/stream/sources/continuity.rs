@@ -59,8 +59,8 @@ fn position(config: &ConsumerConfig) -> u64 {
     config.opt_start_seq.saturating_sub(1)
 }
 
-/// Returns whether the message at the position of a copy is the one that it has. The result is `None`
-/// if that message is gone, or if the copy does not know its time.
+/// Returns whether the message at the position of a copy is the one that it has. The result is
+/// `None` if that message is gone, or if the copy does not know its time.
 async fn has_last_copy(
     contents: &mut Contents,
     config: &ConsumerConfig,
@@ -73,7 +73,8 @@ async fn has_last_copy(
 /// Returns whether the stream is a mirror that is fetching the messages of a copy again. They keep
 /// their times, so a newer message before the position shows another history.
 async fn fetches_again(contents: &mut Contents, config: &ConsumerConfig) -> Result<bool, Fault> {
-    let (Some(_), Some(time)) = (&contents.config().mirror, config.copied_time()) else {
+    let is_mirroring = contents.config().mirror.is_some();
+    let Some(time) = config.copied_time().filter(|_| is_mirroring) else {
         return Ok(false);
     };
     let newer = contents
@@ -90,7 +91,7 @@ async fn common_end(contents: &mut Contents, copied: &Epochs) -> Result<Option<u
     let history = rollbacks.history();
     let common = |it: &(Nanos, u64)| Some(history.get(it.0)?.min(it.1));
     let exact = copied.0.iter().filter_map(common).max();
-    let (None, Some(inherited)) = (exact, rollbacks.inherited()) else {
+    let Some(inherited) = rollbacks.inherited().filter(|_| exact.is_none()) else {
         return Ok(exact);
     };
     // The backup has not named its epoch. That is the last one which had begun at its end.
@@ -102,8 +103,8 @@ async fn common_end(contents: &mut Contents, copied: &Epochs) -> Result<Option<u
 
 /// Returns the error for a copy that has last seen the epoch `known`, which is over.
 ///
-/// The copy must store the present epoch before it gets a message. Otherwise, a crash could leave it
-/// with the copies of one epoch and the name of another.
+/// The copy must store the present epoch before it gets a message. Otherwise, a crash could leave
+/// it with the copies of one epoch and the name of another.
 async fn refusal(
     contents: &mut Contents,
     config: &ConsumerConfig,
@@ -174,7 +175,8 @@ async fn check_time(
 
 /// Logs a copy in nats-server that may be ahead of a rollback. Nothing can make it go back.
 fn warn_of_skip(contents: &Contents, config: &ConsumerConfig) {
-    let (Some(time), None) = (contents.rolled_back_at(), config.copied_time()) else {
+    let is_foreign = config.copied_time().is_none();
+    let Some(time) = contents.rolled_back_at().filter(|_| is_foreign) else {
         return;
     };
     let kept = contents.rollbacks().kept_after(time - 1).unwrap_or(0);
@@ -218,7 +220,7 @@ fn check_identity(
     }
     let known = String::from_utf8_lossy(known);
     let mut parts = known.split('-');
-    let (last, shared, first) = (parts.next(), parts.next(), parts.next());
+    let [last, shared, first] = [(); 3].map(|()| parts.next());
     let common = |&(start, kept): &(Nanos, u64)| match Some(name(start)).as_deref() {
         it if it == last => Some(kept),
         it if it == first => Some(kept.min(shared?.parse().ok()?)),

@@ -274,11 +274,9 @@ impl Sources {
         }
         let may_be_repeat = contents.rolled_back_at().is_some_and(|it| time < it);
         let position = contents.positions().get(index);
-        let is_repeat =
-            !reader.is_mirror() && position.passes_repeat(sequence, time, message.headers);
-        match reader.passes_imported(position, sequence, time) {
-            Ok(false) if !is_repeat => {}
-            Ok(_) => {
+        match reader.passes(position, message, sequence, time) {
+            Ok(false) => {}
+            Ok(true) => {
                 reader.note_copied(message, committer.gate());
                 return Ok(());
             }

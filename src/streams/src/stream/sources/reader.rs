@@ -164,14 +164,21 @@ impl SourceReader {
         &self.source.name
     }
 
+    /// Returns whether a source has had the message of a delivery before a rollback or an import.
+    ///
+    /// # Errors
     /// See [`SourcePosition::passes_imported`].
     #[inline]
-    pub(super) fn passes_imported(
+    pub(super) fn passes(
         &self,
         position: &mut SourcePosition,
+        message: Message,
         sequence: u64,
         time: Nanos,
     ) -> Result<bool, ApiError> {
+        if !self.is_mirror && position.passes_repeat(sequence, time, message.headers) {
+            return Ok(true);
+        }
         // A durable consumer keeps its position when the start changes.
         let is_before_start = || match (self.source.opt_start_seq, self.source.opt_start_time) {
             (0, Some(start)) => time < start.0,
