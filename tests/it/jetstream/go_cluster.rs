@@ -117,6 +117,18 @@ fn expect_doubt(server: &Server, name: &str, reason: &str) {
     }
 }
 
+/// Gives the source of the work queue `EMPTIED` a start, which brings back its last finished job.
+fn fetch_skipped_job(server: &Server, client: &mut RawClient) {
+    let mut config = server.wait_stream("EMPTIED", |_| true)["config"].take();
+    config["sources"][0]["opt_start_seq"] = json!(10);
+    let answer = request(client, "$JS.API.STREAM.UPDATE.EMPTIED", &config.to_string());
+    assert!(answer["error"].is_null(), "{answer}");
+    assert_eq!(request(client, "SPREAD.0", "last")["seq"], 12);
+    server.wait_stream("EMPTIED", |it| it["state"]["last_seq"] == 13);
+    let copied = request(client, "$JS.API.STREAM.MSG.GET.EMPTIED", r#"{"seq":13}"#);
+    assert_eq!(copied["message"]["data"], "bGFzdA==");
+}
+
 fn take_over(version: &str) {
     let (members, expected) = volumes_of(version);
     let before = [0, 1, 2].map(|at| go_files(members.store(at)));
@@ -146,6 +158,9 @@ fn take_over(version: &str) {
         copied["message"]["data"], "bmV3",
         "finished jobs do not return"
     );
+    if version.starts_with("2.12") {
+        fetch_skipped_job(&all[1], client);
+    }
     all[1].move_leader("DELETED", 1);
     assert_eq!(request(client, "DELETED.0", "")["seq"], 11);
 

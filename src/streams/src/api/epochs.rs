@@ -20,6 +20,9 @@ const NUMBER_MAX: u64 = SEQUENCE_MAX / 2 - 1;
 pub(crate) struct Epochs(pub(crate) Vec<(Nanos, u64)>);
 
 impl Epochs {
+    /// The start that stands for the epoch of a backup which has not named it.
+    pub(crate) const UNNAMED: Nanos = 1;
+
     /// Reads the text of [`Display`]. Returns `None` if it is invalid.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let number = |text: &str| text.parse::<u64>().ok().filter(|it| *it <= NUMBER_MAX);

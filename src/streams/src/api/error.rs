@@ -121,7 +121,7 @@ constants! {
     NOT_EMPTY_REQUEST = 400 10038 "expected an empty request payload";
     NOT_ENABLED_FOR_ACCOUNT = 503 10039 "JetStream not enabled for account";
     ORIGIN_SILENT = 500 10045 "the origin sends neither messages nor heartbeats";
-    ORIGIN_CATCHES_UP = 500 10045 "the origin is a mirror that has lost messages, and has not reached the last copy again";
+    ORIGIN_CATCHES_UP = 500 10045 "the origin has lost messages that are copied here, and has not fetched all of them again";
     ORIGIN_BEHIND = 500 10045 "the origin ends before the last copy: if it was created anew, its first messages are skipped";
     DELIVERIES_LOST = 500 10045 "a delivery of the origin does not arrive: check max_payload and the permissions on its way";
     SOURCE_MESSAGE_SIZE = 400 10046 "stream source must have max message size >= target";

@@ -19,8 +19,7 @@ pub(crate) fn source_key(source: &Source) -> String {
 }
 
 /// Returns the keys for the *doubt* of an imported source, whose last copies nats-server has
-/// removed. They have the position to which the doubt applies, the most further messages that may
-/// have been copied, and the time from which none was.
+/// removed. An import sets the first two: the position, and the time from which nothing was copied.
 pub(crate) fn doubt_keys(key: &str) -> [String; 3] {
-    ["doubt", "unseen", "uncopied"].map(|name| format!("{key} {name}"))
+    ["doubt", "uncopied", "decided"].map(|name| format!("{key} {name}"))
 }

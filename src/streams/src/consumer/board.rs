@@ -177,7 +177,7 @@ impl Board {
         feeds
             .find(|(_, row)| is_absent(&row.0.borrow()))
             .map(|it| format!("its consumer is {}", it.0))
-            .or_else(|| is_refused.then(|| "a mirror or source in its account has stopped".into()))
+            .or_else(|| is_refused.then(|| "it refuses the position of a mirror or source".into()))
     }
 
     /// Returns the state of up to `most` consumers whose names are not before `first`.

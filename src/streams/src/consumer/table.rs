@@ -615,11 +615,12 @@ impl Consumers {
         }
     }
 
-    /// Keeps the messages for a mirror or source of this account whose request has been refused.
+    /// Keeps the messages for a mirror or source whose request has been refused.
     pub(crate) fn await_refused_copy(&mut self, context: &Context) {
         self.await_returns(context.now());
         if context.stream().retention != Retention::Limits {
             self.count_absent_copies(context);
+            self.absent_copies = self.absent_copies.max(1);
             self.board
                 .note_refusal(context.now(), context.now() + SOURCES_RETURN_WITHIN);
         }

@@ -39,7 +39,11 @@ impl Rollbacks {
     /// Returns the rollbacks of a stream that is `created` from a backup with these ones.
     pub(crate) fn restored(&self, created: Nanos, kept: u64) -> Self {
         let mut all = Self::default();
-        for &(time, kept) in self.0.iter().filter(|it| it.0 > 0 && it.0 != created) {
+        for &(time, kept) in self
+            .0
+            .iter()
+            .filter(|it| it.0 > Epochs::UNNAMED && it.0 != created)
+        {
             all.add(time, kept);
         }
         all.add(created, kept);
@@ -68,7 +72,8 @@ impl Rollbacks {
         for (_, kept) in all.iter_mut().rev() {
             shared = shared.min(std::mem::replace(kept, shared));
         }
-        Epochs(all)
+        let unnamed = self.inherited().map(|it| (Epochs::UNNAMED, it));
+        Epochs(unnamed.into_iter().chain(all).collect())
     }
 
     /// Returns the last sequence that the stream shares with an unknown predecessor, if it has one.
@@ -84,12 +89,13 @@ mod tests {
     #[test]
     fn forgotten_rollback_still_limits_the_epochs_before_it() {
         let mut rollbacks = Rollbacks::default();
-        (1..=40).for_each(|it| rollbacks.add(it, 10 * it.cast_unsigned()));
+        rollbacks.add(2, 0);
+        (3..=40).for_each(|it| rollbacks.add(it, 10 * it.cast_unsigned()));
         let history = rollbacks.history();
         assert_eq!(history.0.len(), ROLLBACKS_MAX);
         assert_eq!(
-            [1, 2, 38, 40].map(|it| history.get(it)),
-            [Some(20), None, Some(390), Some(u64::MAX)]
+            [2, 3, 38, 40].map(|it| history.get(it)),
+            [Some(30), None, Some(390), Some(u64::MAX)]
         );
     }
 

@@ -284,8 +284,6 @@ impl Content {
         )?;
         let config = &mut definition.config;
         config.name = name.into();
-        // A copy that still listens must learn of the new epoch before it gets a message.
-        config.interrupt_copy();
         config.num_replicas = config.num_replicas.min(stream.num_replicas.max(1));
         let stream = StreamConfig {
             subjects: stream.subjects.clone(),

@@ -2,10 +2,9 @@
 //! headers of the copies.
 //!
 //! If all copies from a source are removed, such a server goes on with the first message that is
-//! newer than its last one. An imported source does the same, but passes no more messages than the
-//! stream can have had.
+//! newer than its last one. An imported source does the same, but never skips more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::content::Content;
 use crate::api::source_keys::{doubt_keys, source_key};
@@ -82,20 +81,25 @@ impl<'a> LastCopies<'a> {
         self.skip_to(content.last_sequence, content.last_time);
         let has_first_message = content.copied.overlaps(1..2);
         let end = self.unseen_end.min(content.last_time.saturating_add(1));
+        // Version 2.15 stores the position of a source from its next copy on.
+        let stored = content.sources.iter().filter(|it| it.1 > 0);
+        let stored = BTreeSet::from_iter(stored.map(|it| it.0.clone()));
         for source in &self.config.sources {
             let key = source_key(source);
             let last = &self.found[&key];
+            if stored.contains(&key) {
+                continue;
+            }
             let unseen = self.unseen - last.unseen_before;
             // In the other cases, nats-server would skip no message either.
             if unseen > 0 && !last.has_message && !has_first_message {
-                let numbers = [last.position, unseen, end.max(0).cast_unsigned()];
+                let numbers = [last.position, end.max(1).cast_unsigned()];
                 content
                     .sources
                     .extend(std::iter::zip(doubt_keys(&key), numbers));
                 content.warnings.push(format!(
-                    "all copies from the source {:?} are removed, so it takes up to {unseen} \
-                     message(s) before {} for copied. If it was behind, give it a start",
-                    source.name,
+                    "all copies from the source {key:?} are removed, so it is not known which \
+                     messages before {} were copied. The source logs if it skips them",
                     Time(end)
                 ));
             }
@@ -140,10 +144,10 @@ mod tests {
     #[test]
     fn doubt_covers_the_sequences_without_a_record_after_the_last_copy() {
         let other = |sequence| (sequence, "N 1 > > a", false);
-        assert_eq!(numbers(&[]), [0, 9, 91]);
-        assert_eq!(numbers(&[(6, "O 40 > > a", true)]), [40, 3, 91, 40]);
-        assert_eq!(numbers(&[(6, "O 40", true), other(9)]), [40, 2, 91, 40]);
-        assert_eq!(numbers(&[other(8), other(9)]), [0, 7, 81]);
+        assert_eq!(numbers(&[]), [0, 91]);
+        assert_eq!(numbers(&[(6, "O 40 > > a", true)]), [40, 91, 40]);
+        assert_eq!(numbers(&[(6, "O 40", true), other(9)]), [40, 91, 40]);
+        assert_eq!(numbers(&[other(8), other(9)]), [0, 81]);
     }
 
     #[test]

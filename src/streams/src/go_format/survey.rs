@@ -287,9 +287,7 @@ impl Survey {
         })?;
         starts.finish();
         self.add_losses(&mut content, refused);
-        if self.origin == Origin::Store && self.sources.is_empty() {
-            copies.add_positions(&mut content);
-        }
+        copies.add_positions(&mut content);
         Ok(content)
     }
 

@@ -279,7 +279,8 @@ impl ConsumerCalls<'_> {
             return Ok(continuity::Accepted::default());
         }
         let result = continuity::check(self.contents, config, identity).await;
-        if result.is_err() && config.feeds_local_copy() {
+        let has_consumer = self.contents.consumers().find(&config.name).is_some();
+        if result.is_err() && (config.feeds_local_copy() || !has_consumer) {
             let (consumers, _, context) = self.parts();
             consumers.await_refused_copy(&context);
         }

@@ -11,8 +11,7 @@
 //! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
 //! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
 //! | `dead_letters.rs` | dead letters of other streams |
-//! | `get.rs`, `calls.rs`, `consumer_calls.rs` | requests |
-//! | `backup.rs` | backups |
+//! | `get.rs`, `calls.rs`, `consumer_calls.rs`, `backup.rs` | requests and backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
 
 mod backup;
@@ -526,9 +525,10 @@ impl Stream {
 
     /// Lets all parts of the stream, and the catalogue of its account, follow the configuration.
     fn apply_config(&mut self) {
+        let gate = self.committer.gate();
+        self.sources.configure(&mut self.contents, gate);
         let config = self.contents.config();
         self.intake.configure(config);
-        self.sources.configure(config, self.committer.gate());
         self.mailbox.set_silent(config.no_ack);
         let summary = self.committer.summary().clone();
         summary.borrow_mut().receipts = self.contents.receipts().clone();

@@ -1,6 +1,10 @@
 //! Backups, restores, and the names that a failed import reserves.
 
+use std::io::{Read, Write};
+
 use gnatsd_streams::simulated::Fault;
+use snap::read::FrameDecoder;
+use snap::write::FrameEncoder;
 
 use super::*;
 
@@ -52,6 +56,35 @@ pub(super) fn upload(server: &mut Server, request: &Value, archive: &[u8]) -> Me
 pub(super) fn restore(server: &mut Server, request: &Value, archive: &[u8]) -> u64 {
     let end = upload(server, request, archive);
     server.code(end)
+}
+
+/// Returns the archive with another `state.json`, which is its first entry.
+pub(super) fn with_state(archive: &[u8], change: impl FnOnce(&mut Value)) -> Vec<u8> {
+    let mut plain = Vec::new();
+    FrameDecoder::new(archive).read_to_end(&mut plain).unwrap();
+    let name = plain
+        .windows(10)
+        .position(|it| it == b"state.json")
+        .unwrap();
+    let mut values = serde_json::Deserializer::from_slice(&plain[name + 10..]).into_iter();
+    let mut state: Value = values.next().unwrap().unwrap();
+    change(&mut state);
+    let state = state.to_string();
+    // The head has the lengths of name, headers and payload, and a time and a sequence of 0.
+    let head = [
+        10,
+        0,
+        0,
+        0,
+        state.len() as u8 | 0x80,
+        (state.len() >> 7) as u8,
+    ];
+    let rest = &plain[name + 10 + values.byte_offset()..];
+    let mut encoder = FrameEncoder::new(Vec::new());
+    for part in [&plain[..8], &head, b"state.json", state.as_bytes(), rest] {
+        encoder.write_all(part).unwrap();
+    }
+    encoder.into_inner().unwrap()
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod disk;
 mod fairness;
 mod format;
 mod histories;
+mod imported_sources;
 mod isolation;
 mod lifetimes;
 mod limits;

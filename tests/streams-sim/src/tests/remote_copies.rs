@@ -153,6 +153,27 @@ fn source_is_moved_to_the_last_message_that_a_restored_origin_has_kept() {
 }
 
 #[test]
+fn source_keeps_its_position_only_if_the_origin_has_fetched_the_same_messages() {
+    for (retention, position) in [("limits", 2), ("workqueue", 0)] {
+        let mut server = Server::default();
+        server.add_stream("I", json!({"retention": retention}));
+        server.add_stream("S", json!({"subjects": [], "sources": [{"name": "I"}]}));
+        let (_, identity) = ask(&mut server, 0, "");
+        let origin = rollbacks::back_up(&mut server, "S");
+        server.put("i.a", "1");
+        server.put("i.a", "2");
+        server.advance(SECOND);
+        origin(&mut server);
+        server.advance(SECOND);
+        let ahead = request("to", 9).with("Nats-Stream-Identity", &identity);
+        assert_eq!(server.code(ahead), 10045);
+        server.put("i.a", "3");
+        server.advance(SECOND);
+        assert_eq!(ask(&mut server, 2, &identity).0, position);
+    }
+}
+
+#[test]
 fn restored_interest_stream_waits_for_its_copy() {
     let mut server = with_stream(json!({"retention": "interest"}));
     let inbox = server.start_source("first", 1);

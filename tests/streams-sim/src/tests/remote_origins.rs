@@ -199,3 +199,37 @@ fn older_origin_that_is_created_anew_is_copied_from_its_start() {
         assert_eq!(site.config()["opt_start_seq"].as_u64(), start);
     }
 }
+
+#[test]
+fn source_asks_by_time_where_an_origin_with_another_identity_goes_on() {
+    // The origin is restored with all messages or with fewer ones, or it is created anew.
+    for (place, start) in [(7, Some(8)), (3, Some(4)), (0, None)] {
+        let mut site = Site::new();
+        let answer = |site: &mut Site, identity, body: Value| {
+            let message = Message::new(&site.request.reply, body.to_string());
+            site.server
+                .send(&message.with("Nats-Stream-Identity", identity));
+            site.server.settle();
+        };
+        answer(&mut site, "AAAAAAAA", json!({"config": {"sourcing": true}}));
+        site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
+        assert!(site.asks_within(11));
+        site.answer(&json!({"error": {"err_code": 10225}}));
+        assert!(site.asks_within(0));
+        assert_eq!(
+            site.config()["opt_start_time"],
+            "1970-01-01T00:00:00.0000001Z"
+        );
+        answer(
+            &mut site,
+            "BBBBBBBB",
+            json!({"config": {}, "delivered": {"stream_seq": place}}),
+        );
+        assert!(site.asks_within(0));
+        assert_eq!(site.config()["opt_start_seq"].as_u64(), start);
+        assert_eq!(
+            site.request.header("Nats-Stream-Identity"),
+            start.map(|_| "BBBBBBBB")
+        );
+    }
+}

@@ -1,6 +1,6 @@
 //! Mirrors and sources whose origin is restored from a backup.
 
-use super::backups::{begin, download, receive, restore, save};
+use super::backups::{begin, download, receive, restore, save, with_state};
 use super::*;
 
 #[test]
@@ -324,4 +324,82 @@ fn copies_of_a_restored_mirror_go_on_if_their_last_message_is_replaced() {
     put_in_turn(&mut server, &[("s.b", "3")]);
     origin(&mut server);
     expect_copies(&mut server, &["1", "2", "3"], &["1", "2", "3"]);
+}
+
+#[test]
+fn backups_without_epochs_make_no_copy_skip() {
+    let mut server = with_stream(json!({}));
+    let [older, newer] = [1..=2, 3..=6].map(|numbers| {
+        server.fill(numbers);
+        let request = begin(&mut server);
+        let inbox = server.subscribe("to");
+        let archive = with_state(&receive(&mut server, inbox), |it| {
+            it["rollbacks"] = json!([])
+        });
+        server.unsubscribe(inbox);
+        move |server: &mut Server| {
+            server.api("STREAM.DELETE.S", Value::Null);
+            assert_eq!(restore(server, &request, &archive), 0);
+        }
+    });
+    older(&mut server);
+    server.fill(7..=8);
+    add_copies(&mut server, "S");
+    newer(&mut server);
+    let source = ["1", "2", "7", "8", "3", "4", "5", "6"];
+    expect_copies(&mut server, &source, &source[..4]);
+    assert!(mirror_error(&mut server).is_string());
+}
+
+#[test]
+fn newer_backup_brings_no_original_of_a_repeat_again() {
+    let mut server = with_aggregate("limits");
+    let copies = ["M", "T"].map(|it| put_away(&mut server, it));
+    let older = back_up(&mut server, "O");
+    put_in_turn(&mut server, &[("s.a", "1"), ("s.a", "2")]);
+    let newer = back_up(&mut server, "O");
+    older(&mut server);
+    copies.iter().for_each(|it| it(&mut server));
+    expect_copies(&mut server, &["1", "2"], &["1", "2"]);
+    newer(&mut server);
+    put_in_turn(&mut server, &[("s.a", "3")]);
+    expect_copies(&mut server, &["1", "2", "3"], &["1", "2", "3"]);
+}
+
+#[test]
+fn filtered_mirror_passes_repeats_beyond_its_last_sequence() {
+    let mut server = with_aggregate("limits");
+    server.add_stream(
+        "F",
+        json!({"mirror": {"name": "O", "filter_subject": "b.a"}}),
+    );
+    let origin = back_up(&mut server, "O");
+    put_in_turn(&mut server, &[("b.a", "1"), ("s.a", "2"), ("s.a", "3")]);
+    let input = put_away(&mut server, "B");
+    origin(&mut server);
+    server.advance(15 * SECOND);
+    assert_eq!(server.report().origin_errors.count, 3);
+    input(&mut server);
+    put_in_turn(&mut server, &[("b.a", "4")]);
+    server.advance(15 * SECOND);
+    assert_eq!(server.payloads("O"), ["2", "3", "1", "4"]);
+    assert_eq!(server.payloads("F"), ["1", "4"]);
+}
+
+#[test]
+fn interest_stream_keeps_its_messages_for_a_stopped_mirror_in_another_account() {
+    let mut server = with_stream(json!({"retention": "interest"}));
+    let origin = back_up(&mut server, "S");
+    server.use_account("B");
+    let external = json!({"api": "A.API", "deliver": "out"});
+    server.add_stream("M", json!({"mirror": {"name": "S", "external": external}}));
+    server.use_account("A");
+    server.advance(SECOND);
+    put_in_turn(&mut server, &[("s.a", "1")]);
+    origin(&mut server);
+    server.advance(15 * SECOND);
+    server.fill([2]);
+    server.advance(60 * SECOND);
+    assert_eq!(server.payloads("S"), ["2"]);
+    assert_eq!(server.report().absent_copies.count, 1);
 }

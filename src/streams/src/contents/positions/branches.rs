@@ -52,10 +52,24 @@ impl Branches {
         self.0.iter().any(|it| it.copied > 0)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether another message has been copied under a sequence in an earlier epoch.
+    pub(super) fn is_reused(&self, sequence: u64) -> bool {
+        self.named()
+            .any(|it| it.shared < sequence && sequence <= it.copied)
+    }
+
     /// Returns the start of the first earlier epoch that has had the present message of a sequence.
     pub(super) fn first_with(&self, sequence: u64) -> Option<Nanos> {
-        let first = self.0.iter().find(|it| sequence <= it.shared);
+        let first = self.named().find(|it| sequence <= it.shared);
         first.map(|it| it.start)
+    }
+
+    fn named(&self) -> impl Iterator<Item = &Branch> {
+        self.0.iter().filter(|it| it.start != Epochs::UNNAMED)
     }
 
     /// Returns the stored form.
@@ -80,12 +94,13 @@ mod tests {
 
     #[test]
     fn shared_messages_count_for_an_earlier_epoch() {
-        let copied = Epochs(vec![(1, 9), (2, 3)]);
-        let branches = Branches::new(&copied, &Epochs(vec![(2, 6), (3, 8), (4, 99)]));
-        assert_eq!(branches.copied(7).0, [(1, 9), (2, 6), (3, 7)]);
+        let copied = Epochs(vec![(10, 2), (20, 3)]);
+        let branches = Branches::new(&copied, &Epochs(vec![(20, 6), (30, 8), (40, 99)]));
+        assert_eq!(branches.copied(7).0, [(10, 2), (20, 6), (30, 7)]);
+        assert_eq!([2, 3].map(|it| branches.is_reused(it)), [true, false]);
         assert_eq!(
             [6, 7, 9].map(|it| branches.first_with(it)),
-            [Some(2), Some(3), None]
+            [Some(20), Some(30), None]
         );
         assert!(Branches::from_rows(branches.rows().collect()) == branches);
     }

@@ -9,17 +9,20 @@ use crate::interface::Nanos;
 use crate::links::protocol::{nats_field, number};
 
 /// Name of the field that marks a message which is fetched after a rollback, but is older. It has a
-/// time since which the input has given the sequence to no other message.
-pub(crate) const SINCE_FIELD: &str = "Stream-Source-Since";
+/// time since which the input has given the sequence to no other message. The name must not
+/// contain `Stream-Source`, for which nats-server 2.9 would take it.
+pub(crate) const SINCE_FIELD: &str = "Origin-Since";
 
-/// The last copied message from one input.
+/// The last run of copied messages from one input.
 #[derive(Clone, Copy)]
 struct Input {
     /// Hash of the key that the input has in the origin.
     id: u64,
-    /// Sequence of the message in the input.
-    sequence: u64,
-    /// Time of the message in the origin.
+    /// Sequence of the first message in the input.
+    first: u64,
+    /// Sequence of the last message in the input.
+    last: u64,
+    /// Time of the last message in the origin.
     time: Nanos,
 }
 
@@ -33,7 +36,12 @@ impl Input {
         // The hash is stored, so it must never change. This is FNV-1a, cut to fit into a backup.
         let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         let id = key.into_iter().flatten().fold(0xcbf2_9ce4_8422_2325, mix) << 4 >> 4;
-        Some(Self { id, sequence, time })
+        Some(Self {
+            id,
+            first: sequence,
+            last: sequence,
+            time,
+        })
     }
 }
 
@@ -56,6 +64,10 @@ impl Inputs {
             return;
         };
         match self.find(input.id) {
+            Ok(index) if self.0[index].last < input.last => {
+                let first = self.0[index].first;
+                self.0[index] = Input { first, ..input };
+            }
             Ok(index) => self.0[index] = input,
             Err(index) if self.0.len() < most => self.0.insert(index, input),
             Err(_) => {}
@@ -64,29 +76,36 @@ impl Inputs {
 
     /// Returns whether a message was copied before the origin's present epoch, which has this
     /// start.
-    pub(super) fn is_repeat(&self, headers: &[u8], epoch: Nanos) -> bool {
+    pub(super) fn is_repeat(&self, headers: &[u8], time: Nanos, epoch: Nanos) -> bool {
         let judge = || {
-            let since = number(nats_field(headers, SINCE_FIELD)?)?;
-            let input = Input::of(headers, 0)?;
-            let last = self.0[self.find(input.id).ok()?];
+            // A backup can bring back the original of a message that was copied as a repeat.
+            let original = (time < epoch).then_some(time.cast_unsigned().saturating_add(1));
+            let since = nats_field(headers, SINCE_FIELD).map_or(original, number)?;
+            let input = Input::of(headers, time)?;
+            let run = self.0[self.find(input.id).ok()?];
             // An input that was rolled back after the last copy can use its sequences again.
-            let has_same_messages = since <= last.time.cast_unsigned();
-            Some(last.time < epoch && has_same_messages && input.sequence <= last.sequence)
+            let has_same_messages = since <= run.time.cast_unsigned();
+            Some(
+                run.time < epoch
+                    && has_same_messages
+                    && (run.first..=run.last).contains(&input.last),
+            )
         };
         !self.is_empty() && judge() == Some(true)
     }
 
     /// Returns the stored form.
-    pub(super) fn rows(&self) -> impl Iterator<Item = [u64; 3]> {
-        let row = |it: &Input| [it.id, it.sequence, it.time.max(0).cast_unsigned()];
+    pub(super) fn rows(&self) -> impl Iterator<Item = [u64; 4]> {
+        let row = |it: &Input| [it.id, it.first, it.last, it.time.max(0).cast_unsigned()];
         self.0.iter().map(row)
     }
 
-    pub(super) fn from_rows(mut rows: Vec<[u64; 3]>) -> Self {
+    pub(super) fn from_rows(mut rows: Vec<[u64; 4]>) -> Self {
         rows.sort_unstable();
-        let input = |[id, sequence, time]: [u64; 3]| Input {
+        let input = |[id, first, last, time]: [u64; 4]| Input {
             id,
-            sequence,
+            first,
+            last,
             time: time.cast_signed(),
         };
         Self(rows.into_iter().map(input).collect())
@@ -105,7 +124,7 @@ mod tests {
     #[test]
     fn repeat_has_a_copied_sequence_of_an_unchanged_input() {
         let mut inputs = Inputs::default();
-        for source in ["A 7 > > a", "B 2 > > b", "C 2 > > c"] {
+        for source in ["A 7 > > a", "B 1 > > b", "B 2 > > b", "C 2 > > c"] {
             inputs.note(&headers(source, ""), 50, 2);
         }
         let inputs = Inputs::from_rows(inputs.rows().collect());
@@ -113,13 +132,14 @@ mod tests {
             ("A 7 > > other", "10", 60, true),
             ("B 1 > > b", "50", 60, true),
             ("A 8 > > a", "10", 60, false),
+            ("A 6 > > a", "10", 60, false),
             ("A 7 a > a", "10", 60, false),
             ("A 7 > > a", "51", 60, false),
             ("A 7 > > a", "", 60, false),
             ("A 7 > > a", "10", 40, false),
             ("C 1 > > c", "10", 60, false),
         ] {
-            let found = inputs.is_repeat(&headers(source, since), epoch);
+            let found = inputs.is_repeat(&headers(source, since), 70, epoch);
             assert_eq!(found, is_repeat, "{source} {since} {epoch}");
         }
     }

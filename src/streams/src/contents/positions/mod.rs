@@ -1,6 +1,7 @@
 //! How far a stream has copied its mirrored stream or its sources.
 
 mod branches;
+mod doubt;
 mod inputs;
 mod origin;
 mod position;

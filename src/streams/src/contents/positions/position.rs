@@ -5,34 +5,40 @@ use std::iter::{once, zip};
 
 use super::INPUTS_MAX;
 use super::branches::Branches;
+use super::doubt::Doubt;
 use super::inputs::Inputs;
 use super::origin::{Origin, origin_keys};
 use crate::api::source_keys::doubt_keys;
-use crate::api::{ApiError, Epochs, Time};
+use crate::api::{Epochs, SECOND, short_hash};
 use crate::interface::Nanos;
 
 /// Start of the keys of the stored tables. No name of a stream has this character.
 pub(super) const TABLE_START: char = '*';
+
+/// Time after the start of an epoch within which a delivery of the previous one can still be
+/// copied.
+const LATE_DELIVERY_MAX: Nanos = 10 * SECOND;
 
 /// Returns the key under which the journal has [`SourcePosition::time`].
 fn time_key(key: &str) -> String {
     format!("{key} time")
 }
 
-/// Returns the key for one number of the tables of a source. The first one has their lengths.
-fn table_key(key: &str, index: usize) -> String {
-    format!("{TABLE_START}{index} {key}")
+/// Returns the keys for the numbers of the tables of a source. The first one has their lengths.
+fn table_keys(key: &str) -> impl Iterator<Item = String> + use<> {
+    // The key of a source can be very long.
+    let name = short_hash(key);
+    (0..).map(move |index| format!("{TABLE_START}{name} {index}"))
 }
 
-/// What nats-server may have copied beyond the position of an imported source, and then removed.
-#[derive(Clone, Copy)]
-struct Doubt {
-    /// The position that these messages follow. The doubt ends with the first copy.
-    sequence: u64,
-    /// Most messages that were copied. It is 0 once an operator has set a new start.
-    unseen: u64,
-    /// Time from which no message of the origin was copied.
-    end: Nanos,
+/// Takes the rows of a table. A backup can claim any length, so a row without a name ends it.
+fn take_rows<const N: usize>(
+    length: u64,
+    numbers: &mut impl Iterator<Item = u64>,
+) -> Vec<[u64; N]> {
+    let rows =
+        (0..length.min(INPUTS_MAX as u64)).map(|_| [(); N].map(|()| numbers.next().unwrap_or(0)));
+    rows.take_while(|row| row[0] > 0).collect()
 }
 
 /// The progress of one mirror or source. The stream that it copies is its *origin*.
@@ -52,6 +58,10 @@ pub(crate) struct SourcePosition {
     /// Most inputs that are remembered.
     inputs_max: usize,
     doubt: Option<Doubt>,
+    /// Whether the journal can have a doubt, which only zeros replace.
+    has_had_doubt: bool,
+    /// Whether a new start has replaced the position, and the reader does not know that yet.
+    is_reset: bool,
 }
 
 impl SourcePosition {
@@ -65,19 +75,24 @@ impl SourcePosition {
         }
     }
 
-    /// Follows the configuration. While there is a doubt, a changed start replaces the position.
+    /// Follows the configuration. If there is a doubt, a new start replaces the position.
     pub(super) fn configure(&mut self, start: u64, inputs_max: usize) {
         self.inputs_max = inputs_max;
-        if std::mem::replace(&mut self.start, start) != start
-            && let Some(doubt) = self.doubt()
+        let is_new = std::mem::replace(&mut self.start, start) != start && start > 0;
+        if is_new
+            && self
+                .doubt
+                .as_mut()
+                .is_some_and(|it| it.decide(self.sequence))
         {
             self.move_to(0);
-            self.doubt = Some(Doubt {
-                sequence: 0,
-                unseen: 0,
-                ..doubt
-            });
+            self.is_reset = true;
         }
+    }
+
+    /// Returns `true` once after a new start has replaced the position.
+    pub(crate) fn take_reset(&mut self) -> bool {
+        std::mem::take(&mut self.is_reset)
     }
 
     pub(super) fn key(&self) -> &str {
@@ -102,6 +117,13 @@ impl SourcePosition {
         if std::mem::replace(&mut self.sequence, sequence) != sequence {
             self.time = 0;
         }
+    }
+
+    /// Works like [`move_to`](Self::move_to) for an origin whose sequences have changed their
+    /// meaning.
+    fn jump_to(&mut self, sequence: u64) {
+        self.doubt.take_if(|_| sequence != self.sequence);
+        self.move_to(sequence);
     }
 
     /// Prepares a request to the origin. The stream has last stored a message at `last_time`.
@@ -137,7 +159,7 @@ impl SourcePosition {
         let is_news = (origin, sequence) != (self.origin, self.sequence);
         self.branches = Branches::new(&self.copied_epochs(), history);
         self.origin = origin;
-        self.move_to(sequence);
+        self.jump_to(sequence);
         is_news
     }
 
@@ -148,7 +170,7 @@ impl SourcePosition {
             Origin::CreatedAt(time) => self.set_origin(Origin::SeenAt(time)),
             _ => kept < self.sequence,
         };
-        self.move_to(self.sequence.min(kept));
+        self.jump_to(self.sequence.min(kept));
         is_news
     }
 
@@ -176,10 +198,8 @@ impl SourcePosition {
     /// Returns whether a delivery is a [repeat](super::inputs), which then counts as copied.
     #[inline]
     pub(crate) fn passes_repeat(&mut self, sequence: u64, time: Nanos, headers: &[u8]) -> bool {
-        let is_repeat = self
-            .origin
-            .epoch()
-            .is_some_and(|it| self.inputs.is_repeat(headers, it));
+        let epoch = self.origin.epoch().filter(|_| !self.branches.is_empty());
+        let is_repeat = epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it));
         if is_repeat {
             self.sequence = sequence;
             self.time = time;
@@ -193,49 +213,42 @@ impl SourcePosition {
         let Origin::CreatedAt(present) = self.origin else {
             return time;
         };
-        time.min(self.branches.first_with(sequence).unwrap_or(present))
+        if self.branches.is_reused(sequence) {
+            return present.saturating_add(LATE_DELIVERY_MAX);
+        }
+        let start = self.branches.first_with(sequence).unwrap_or(present);
+        time.min(start.saturating_add(LATE_DELIVERY_MAX))
     }
 
+    /// Returns the time before which nats-server may have copied further messages before an import.
     #[inline]
-    fn doubt(&self) -> Option<Doubt> {
-        self.doubt.filter(|it| it.sequence == self.sequence)
-    }
-
-    /// Returns the time before which nats-server may have copied further messages, if there is one.
     pub(crate) fn doubt_end(&self) -> Option<Nanos> {
-        self.doubt().filter(|it| it.unseen > 0).map(|it| it.end)
+        self.doubt?.end(self.sequence)
     }
 
-    /// Returns whether a delivery needs no copy, because nats-server has probably made one.
-    ///
-    /// # Errors
-    /// It is in doubt, and the origin `removes` it after a confirmation.
+    /// Skips the messages in doubt, which end with the sequence `last`.
+    pub(crate) fn skip_doubt(&mut self, last: u64) {
+        self.move_to(self.sequence.max(last));
+        self.doubt = Some(Doubt::Skipped {
+            last: self.sequence,
+        });
+    }
+
+    /// Returns whether a delivery needs no copy although an operator has decided a doubt.
     #[inline]
-    pub(crate) fn passes_imported(
+    pub(crate) fn passes_decided(
         &mut self,
         sequence: u64,
-        time: Nanos,
-        removes: bool,
         is_before_start: impl FnOnce() -> bool,
-    ) -> Result<bool, ApiError> {
-        let Some(doubt) = self.doubt().filter(|it| time < it.end) else {
-            return Ok(false);
+    ) -> bool {
+        let Some(doubt) = self.doubt else {
+            return false;
         };
-        if is_before_start() {
-            return Ok(true);
-        } else if doubt.unseen == 0 {
-            return Ok(false);
-        } else if removes {
-            let times = [time, doubt.end].map(Time);
-            return Err(ApiError::position_in_doubt(sequence, times[0], times[1]));
-        }
-        self.move_to(sequence);
-        self.doubt = Some(Doubt {
-            sequence,
-            unseen: doubt.unseen - 1,
-            ..doubt
-        });
-        Ok(true)
+        (self.sequence == 0 && is_before_start())
+            || doubt
+                .position_after(sequence)
+                .map(|it| self.move_to(it))
+                .is_some()
     }
 
     /// Returns the keys and numbers that the journal has for the origin.
@@ -248,22 +261,22 @@ impl SourcePosition {
     /// Returns the keys and numbers that a source loses when it is removed.
     pub(super) fn stored_details(&self) -> impl Iterator<Item = (String, u64)> {
         let lengths = (self.branches.rows().count() << 16 | self.inputs.rows().count()) as u64;
-        let rows = self.branches.rows().chain(self.inputs.rows());
-        let tables = once(lengths).chain(rows.flatten()).enumerate();
-        let doubt = self.doubt.map(|it| {
-            let numbers = [it.sequence, it.unseen, it.end.cast_unsigned()];
-            zip(doubt_keys(&self.key), numbers)
-        });
-        tables
-            .map(|(index, number)| (table_key(&self.key, index), number))
-            .chain(doubt.into_iter().flatten())
+        let numbers = once(lengths)
+            .chain(self.branches.rows().flatten())
+            .chain(self.inputs.rows().flatten());
+        zip(table_keys(&self.key), numbers)
+            .chain(self.stored_doubt(self.doubt))
             .chain([(time_key(&self.key), self.time.max(0).cast_unsigned())])
+    }
+
+    fn stored_doubt(&self, doubt: Option<Doubt>) -> impl Iterator<Item = (String, u64)> {
+        let keys = self.has_had_doubt.then(|| doubt_keys(&self.key));
+        zip(keys.into_iter().flatten(), Doubt::numbers(doubt))
     }
 
     /// Returns the keys and numbers that make the journal forget the doubt of a removed source.
     pub(super) fn ended_doubt(&self) -> impl Iterator<Item = (String, u64)> {
-        let keys = self.doubt.map(|_| doubt_keys(&self.key));
-        keys.into_iter().flatten().map(|key| (key, 0))
+        self.stored_doubt(None)
     }
 
     /// Takes the sequence and the details out of the stored numbers.
@@ -274,22 +287,12 @@ impl SourcePosition {
         self.sequence = sequence.unwrap_or(0);
         let mut take = |key: String| stored.remove(&key).unwrap_or(0);
         self.time = take(time_key(&self.key)).cast_signed();
-        let [sequence, unseen, end] = doubt_keys(&self.key).map(&mut take);
-        self.doubt = (end > 0).then_some(Doubt {
-            sequence,
-            unseen,
-            end: end.cast_signed(),
-        });
-        let mut numbers = (0..).map(|index| take(table_key(&self.key, index)));
-        let lengths = numbers.next().unwrap_or(0) as usize;
-        // A backup can claim any length, so the first row without a name ends a table.
-        let [branches, inputs] = [lengths >> 16, lengths & 0xffff].map(|length| {
-            let rows =
-                (0..length.min(INPUTS_MAX)).map(|_| [(); 3].map(|()| numbers.next().unwrap_or(0)));
-            Vec::from_iter(rows.take_while(|row| row[0] > 0))
-        });
-        self.branches = Branches::from_rows(branches);
-        self.inputs = Inputs::from_rows(inputs);
+        self.doubt = Doubt::from_numbers(doubt_keys(&self.key).map(&mut take));
+        self.has_had_doubt = self.doubt.is_some();
+        let mut numbers = table_keys(&self.key).map(take);
+        let lengths = numbers.next().unwrap_or(0);
+        self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
+        self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
     }
 }
 
@@ -297,41 +300,9 @@ impl SourcePosition {
 mod tests {
     use super::*;
 
-    /// Returns a source of which nats-server may have copied two messages before the time 100.
-    fn imported() -> SourcePosition {
-        let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
-        position.resume(&mut zip(doubt_keys("O"), [0, 2, 100]).collect());
-        position
-    }
-
-    #[test]
-    fn imported_source_passes_only_as_many_old_messages_as_are_unseen() {
-        let mut position = imported();
-        assert_eq!(position.passes_imported(5, 100, false, || false), Ok(false));
-        let passed = [5, 8, 9].map(|it| position.passes_imported(it, 99, false, || false));
-        assert_eq!(passed, [Ok(true), Ok(true), Ok(false)]);
-        assert_eq!(position.sequence, 8);
-
-        let mut position = imported();
-        position.note_copied(5, 100, b"");
-        assert_eq!(position.passes_imported(6, 99, false, || false), Ok(false));
-    }
-
-    #[test]
-    fn imported_source_confirms_no_message_in_doubt_until_it_gets_a_start() {
-        let mut position = imported();
-        assert_eq!(
-            position.passes_imported(4, 99, true, || false),
-            Err(ApiError::position_in_doubt(4, Time(99), Time(100)))
-        );
-        position.configure(5, 1);
-        assert_eq!(position.passes_imported(4, 99, true, || true), Ok(true));
-        assert_eq!(position.passes_imported(5, 99, true, || false), Ok(false));
-    }
-
     #[test]
     fn tables_survive_a_restart_and_ignore_the_rows_of_longer_ones() {
-        let mut position = imported();
+        let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
         position.configure(0, 1);
         position.enter(&Epochs(vec![(10, 0)]), 0);
         position.note_copied(7, 20, b"NATS/1.0\r\nNats-Stream-Source: A 3 > > a\r\n\r\n");

@@ -10,8 +10,9 @@
 //! | nothing | a new copy, and any other one in nats-server |
 
 use crate::api::{self, ApiError, ConsumerConfig, Epochs, Retention, SECOND};
-use crate::contents::Contents;
+use crate::contents::{Contents, SINCE_FIELD};
 use crate::interface::Nanos;
+use crate::links::protocol::nats_field;
 use crate::store::Fault;
 use crate::stream::failure::{Failure, refuse_if};
 
@@ -43,20 +44,51 @@ pub(crate) async fn check(
             return Err(refusal.into());
         }
         (Some((time, is_mirror)), None) => check_time(contents, config, is_mirror, time).await?,
-        (None, _) if identity.is_empty() => warn_of_skip(contents, config),
+        (None, _) if identity.is_empty() => warn_of_skip(contents, config).await?,
         (None, _) => {}
     }
     if config.sourcing {
         config.set_origin_history(&history);
     }
     match config.feeds_external_copy() {
-        true => Ok(check_identity(contents, config, identity)?),
+        true => check_identity(contents, config, identity).await,
         false => Ok(Accepted::default()),
     }
 }
 
 fn position(config: &ConsumerConfig) -> u64 {
     config.opt_start_seq.saturating_sub(1)
+}
+
+/// What has become of the lost sequences up to the position of a copy that cannot tell repeats.
+#[derive(PartialEq, Eq)]
+enum Refill {
+    /// They have old messages of the only input, which are probably the lost ones.
+    Same,
+    /// They have no other messages so far, and some are unused.
+    Pending,
+    Different,
+}
+
+/// Judges the sequences after `kept` and up to `position` by the last one that is in use.
+async fn refill(contents: &mut Contents, kept: u64, position: u64) -> Result<Refill, Fault> {
+    let config = contents.config().clone();
+    let has_one_input = config.subjects.is_empty() && config.origins().count() == 1;
+    let Some(time) = contents.rolled_back_at().filter(|_| has_one_input) else {
+        return Ok(Refill::Different);
+    };
+    let last = position.min(contents.store().last());
+    if let Some(entry) = contents.search().entry(last).await?.filter(|_| last > kept) {
+        let headers = contents.search().read(&entry).await?.headers;
+        if entry.time >= time && nats_field(headers, SINCE_FIELD).is_none() {
+            return Ok(Refill::Different);
+        }
+    }
+    Ok(if last < position {
+        Refill::Pending
+    } else {
+        Refill::Same
+    })
 }
 
 /// Returns whether the message at the position of a copy is the one that it has. The result is
@@ -86,19 +118,26 @@ async fn fetches_again(contents: &mut Contents, config: &ConsumerConfig) -> Resu
 
 /// Returns the highest sequence up to which a copy has the stream's messages, if it has ever read
 /// this stream or a predecessor.
-async fn common_end(contents: &mut Contents, copied: &Epochs) -> Result<Option<u64>, Fault> {
-    let rollbacks = contents.rollbacks();
-    let history = rollbacks.history();
+async fn common_end(
+    contents: &mut Contents,
+    config: &ConsumerConfig,
+    copied: &Epochs,
+) -> Result<Option<u64>, Fault> {
+    let history = contents.rollbacks().history();
     let common = |it: &(Nanos, u64)| Some(history.get(it.0)?.min(it.1));
-    let exact = copied.0.iter().filter_map(common).max();
-    let Some(inherited) = rollbacks.inherited().filter(|_| exact.is_none()) else {
+    let named = copied.0.iter().filter(|it| it.0 != Epochs::UNNAMED);
+    let exact = named.filter_map(common).max();
+    let Some(inherited) = history.get(Epochs::UNNAMED).filter(|_| exact.is_none()) else {
         return Ok(exact);
     };
-    // The backup has not named its epoch. That is the last one which had begun at its end.
+    // The epoch of the backup is probably the last one that had begun at its end.
     let last = contents.search().entry(inherited).await?;
-    let end = last.map_or(history.0[0].0, |it| it.time);
+    let end = last.map_or(contents.created(), |it| it.time);
     let epoch = copied.0.iter().rfind(|it| it.0 <= end).or(copied.0.last());
-    Ok(epoch.map(|it| it.1.min(inherited)))
+    let guess = epoch.map_or(0, |it| it.1.min(inherited));
+    let is_wrong =
+        guess == position(config) && has_last_copy(contents, config).await? == Some(false);
+    Ok(Some(if is_wrong { 0 } else { guess }))
 }
 
 /// Returns the error for a copy that has last seen the epoch `known`, which is over.
@@ -114,7 +153,7 @@ async fn refusal(
 ) -> Result<ApiError, Fault> {
     let position = position(config);
     let only_known = Epochs(vec![(known, position)]);
-    let common = common_end(contents, copied.as_ref().unwrap_or(&only_known)).await?;
+    let common = common_end(contents, config, copied.as_ref().unwrap_or(&only_known)).await?;
     let is_related = common.is_some() || contents.is_restored();
     let mut next = common.unwrap_or(0);
     if next < position {
@@ -132,8 +171,13 @@ async fn refusal(
     Ok(match copied {
         Some(_) => ApiError::origin_changed(next, contents.rollbacks().history()),
         None if next == position => ApiError::ORIGIN_REPLACED,
-        None if is_related && next > 0 => ApiError::origin_rolled_back(next),
-        None => ApiError::ORIGIN_CREATED_ANEW,
+        None if !is_related => ApiError::ORIGIN_CREATED_ANEW,
+        None => match refill(contents, next, position).await? {
+            Refill::Same => ApiError::ORIGIN_REPLACED,
+            Refill::Pending => ApiError::ORIGIN_CATCHES_UP,
+            Refill::Different if next == 0 => ApiError::ORIGIN_CREATED_ANEW,
+            Refill::Different => ApiError::origin_rolled_back(next),
+        },
     })
 }
 
@@ -167,42 +211,45 @@ async fn check_time(
     let has_missed = (is_ahead || has_last_copy.is_some()) && contents.rolled_back_at().is_some();
     let kept = contents.rollbacks().kept_after(seen_at);
     match kept.filter(|it| has_missed && *it < position(config)) {
-        Some(_) if is_mirroring && is_ahead => Err(ApiError::ORIGIN_CATCHES_UP.into()),
+        Some(_) if is_ahead && is_mirroring => Err(ApiError::ORIGIN_CATCHES_UP.into()),
         Some(kept) => Err(ApiError::origin_rolled_back(kept).into()),
         None => Ok(()),
     }
 }
 
 /// Logs a copy in nats-server that may be ahead of a rollback. Nothing can make it go back.
-fn warn_of_skip(contents: &Contents, config: &ConsumerConfig) {
+async fn warn_of_skip(contents: &mut Contents, config: &ConsumerConfig) -> Result<(), Fault> {
     let is_foreign = config.copied_time().is_none();
     let Some(time) = contents.rolled_back_at().filter(|_| is_foreign) else {
-        return;
+        return Ok(());
     };
     let kept = contents.rollbacks().kept_after(time - 1).unwrap_or(0);
     let position = position(config);
     let is_recent = contents.runtime().time_of_day() < time.saturating_add(RETURN_WITHIN);
-    if position > kept && (is_recent || position > contents.store().last()) {
+    let may_be_ahead = position > kept && (is_recent || position > contents.store().last());
+    if may_be_ahead && refill(contents, kept, position).await? != Refill::Same {
         log::warn!(
-            "{} has used its sequences again after {kept}, and a mirror or source in nats-server goes on \
-             after {position}. If it had come so far before the rescue or restore, it skips the \
-             messages in between: create it again",
+            "{} uses its sequences after {kept} again, and a mirror or source in nats-server goes \
+             on after {position}. If it had come so far before the rescue or restore, it can skip \
+             the messages in between: create it again",
             contents.name()
         );
     }
+    Ok(())
 }
 
 /// Lets the source of a nats-server go on after the last message that it has of this stream.
 ///
 /// Such a source takes the start of its consumer as its position if the identity has changed. After
 /// the error, it starts from the beginning.
-fn check_identity(
-    contents: &Contents,
+async fn check_identity(
+    contents: &mut Contents,
     config: &mut ConsumerConfig,
     known: &[u8],
-) -> Result<Accepted, ApiError> {
+) -> Result<Accepted, Failure> {
     let rollbacks = contents.rollbacks();
-    let history = rollbacks.history();
+    let mut history = rollbacks.history();
+    history.0.retain(|it| it.0 != Epochs::UNNAMED);
     // An imported stream must keep the identity that nats-server has given it.
     let name = |start: Nanos| api::short_hash(&api::Time(start).to_string());
     let identity = match history.0[..] {
@@ -230,18 +277,28 @@ fn check_identity(
     let has_copied_messages = contents.config().retention == Retention::Limits;
     let inherited = rollbacks.inherited().filter(|_| has_copied_messages);
     let Some(kept) = history.0.iter().filter_map(common).max().or(inherited) else {
-        return Err(ApiError::identity_mismatch(identity));
+        return Err(ApiError::identity_mismatch(identity).into());
     };
-    if position(config) > kept {
-        // A source in gnatsd goes back only if it is told to.
-        refuse_if(
-            config.copied_time().is_some(),
-            ApiError::origin_rolled_back(kept),
-        )?;
-        config.start_at(kept + 1);
+    let position = position(config);
+    let is_foreign = config.copied_time().is_none();
+    if position > kept {
+        match refill(contents, kept, position).await? {
+            Refill::Same => {}
+            Refill::Pending => return Err(ApiError::ORIGIN_CATCHES_UP.into()),
+            Refill::Different if is_foreign => {
+                log::warn!(
+                    "{} uses its sequences after {kept} again, so a source in nats-server goes \
+                     back from {position}",
+                    contents.name()
+                );
+                config.start_at(kept + 1);
+            }
+            // A source in gnatsd goes back only if it is told to.
+            Refill::Different => return Err(ApiError::origin_rolled_back(kept).into()),
+        }
     }
     Ok(Accepted {
         identity,
-        is_start_binding: config.copied_time().is_none() && position(config) > 0,
+        is_start_binding: is_foreign && position > 0,
     })
 }

@@ -14,12 +14,12 @@ use std::rc::Rc;
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::reader::SourceReader;
+use self::reader::{Inquiry, SourceReader};
 use super::checks::check_size;
 use super::failure::Failure;
 use super::publish::{Buffers, Intake};
 use crate::api::source_keys::source_key;
-use crate::api::{ApiError, ConsumerConfig, SourceInfo, StreamConfig, Time};
+use crate::api::{ApiError, ConsumerConfig, SourceInfo, Time};
 use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, Origin, SourcePosition};
 use crate::format::{Record, SEQUENCE_MAX};
@@ -80,6 +80,12 @@ fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
         }
 }
 
+/// Returns the sequence after which a new consumer with this `info` starts.
+fn start_of(info: &Value) -> u64 {
+    let passed = info["delivered"]["stream_seq"].as_u64().unwrap_or(0);
+    passed.min(SEQUENCE_MAX / 2)
+}
+
 /// Returns the position from which the reader with this index goes on.
 #[inline]
 fn position<'a>(
@@ -111,7 +117,8 @@ impl Sources {
     }
 
     /// Starts and stops readers so that they match a configuration.
-    pub(super) fn configure(&mut self, config: &StreamConfig, gate: &mut Gate) {
+    pub(super) fn configure(&mut self, contents: &mut Contents, gate: &mut Gate) {
+        let config = contents.config().clone();
         if self.trial.is_some() {
             self.stop();
         }
@@ -124,6 +131,9 @@ impl Sources {
                 config.mirror.is_some(),
                 self.account.services().is_clustered(),
             );
+            if contents.positions().get(self.readers.len()).take_reset() {
+                reader.stop(&self.account);
+            }
             self.readers.push(reader);
         }
         for reader in old.values_mut() {
@@ -185,7 +195,11 @@ impl Sources {
 
     pub(super) fn infos(&self) -> Vec<SourceInfo> {
         let now = self.account.runtime().now();
-        Vec::from_iter(self.readers.iter().map(|reader| reader.info(now)))
+        let mut infos = Vec::from_iter(self.readers.iter().map(|reader| reader.info(now)));
+        if self.trial.is_some() {
+            infos[0].error.get_or_insert(ApiError::ORIGIN_CATCHES_UP);
+        }
+        infos
     }
 
     /// Returns the index of the reader whose current attempt has this id.
@@ -194,7 +208,7 @@ impl Sources {
         self.readers.iter().position(|it| it.has_attempt(id))
     }
 
-    /// Handles the answer to the creation of a consumer.
+    /// Handles the answer to an inquiry, or to the creation of a consumer.
     pub(super) fn handle_answer(
         &mut self,
         id: u64,
@@ -205,47 +219,65 @@ impl Sources {
         let Some(index) = self.find(id) else { return };
         self.account.runtime().charge(1000);
         let reader = &mut self.readers[index];
+        let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
+        let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
+        reader.note_answered(self.account.runtime().now());
+        let error = match (reader.inquiry(), answer.get("config")) {
+            (Some(Inquiry::State), _) => {
+                reader.note_state(&answer);
+                if !is_created_anew(&answer, contents.positions().get(index)) {
+                    return reader.stop(&self.account);
+                }
+                Some(ApiError::ORIGIN_CREATED_ANEW)
+            }
+            (Some(Inquiry::Place(_)), Some(_)) => {
+                return self.handle_place(index, start_of(&answer), named, contents, committer);
+            }
+            (None, Some(_)) => {
+                return self.handle_creation(index, &answer, named, contents, committer);
+            }
+            (_, None) => ApiError::deserialize(&answer["error"]).ok(),
+        };
+        self.handle_refusal(index, error, contents, committer);
+    }
+
+    /// Handles the `info` of a new consumer. A nats-server may have `named` the origin with it.
+    fn handle_creation(
+        &mut self,
+        index: usize,
+        info: &Value,
+        named: Option<Origin>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = position(&mut self.trial, contents, index);
-        let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
-        reader.note_answered(self.account.runtime().now());
-        if reader.has_inquired() {
-            if !is_created_anew(&answer, position) {
-                return reader.stop(&self.account);
-            }
-        } else if let Some(config) = answer.get("config") {
-            reader.note_created(&answer, &self.account);
-            let passed = answer["delivered"]["stream_seq"].as_u64().unwrap_or(0);
-            let passed = passed.min(SEQUENCE_MAX / 2);
-            let config = ConsumerConfig::deserialize(config).unwrap_or_default();
-            let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
-            let history = config.origin_history();
-            let is_told = history.is_some() || named.is_some();
-            if !is_told && !config.is_durable() && passed < position.sequence {
-                reader.note_behind();
-            }
-            let is_news = match history {
-                Some(history) => position.enter(&history, position.sequence),
-                None => named.is_some_and(|it| position.set_origin(it)),
-            };
-            if position.has_copies() {
-                if is_news {
-                    committer.demand_journal();
-                }
-            } else if reader.is_mirror() && passed > 0 && is_changeable {
-                // A new mirror has the last sequence of its origin even if that has no messages.
-                position.sequence = passed;
-                contents.skip_to(passed, 0);
+        reader.note_created(info, &self.account);
+        if position.doubt_end().is_some() && reader.may_skip() {
+            return reader.stop(&self.account);
+        }
+        let passed = start_of(info);
+        let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
+        let history = config.origin_history();
+        let is_told = history.is_some() || named.is_some();
+        if !is_told && !config.is_durable() && passed < position.sequence {
+            reader.note_behind();
+        }
+        let is_news = match history {
+            Some(history) => position.enter(&history, position.sequence),
+            None => named.is_some_and(|it| position.set_origin(it)),
+        };
+        if position.has_copies() {
+            if is_news {
                 committer.demand_journal();
             }
-            return;
+        } else if reader.is_mirror() && passed > 0 && is_changeable {
+            // A new mirror has the last sequence of its origin even if that has no messages.
+            position.sequence = passed;
+            contents.skip_to(passed, 0);
+            committer.demand_journal();
         }
-        let mut error = ApiError::deserialize(&answer["error"]).ok();
-        let mismatch = ApiError::identity_mismatch("").err_code;
-        if reader.has_inquired() || error.as_ref().is_some_and(|it| it.err_code == mismatch) {
-            error = Some(ApiError::ORIGIN_CREATED_ANEW);
-        }
-        self.handle_refusal(index, error, contents, committer);
     }
 
     /// Handles a message from the consumer of a reader.
@@ -261,7 +293,6 @@ impl Sources {
         let Some(index) = self.find(id) else {
             return Ok(());
         };
-        let runtime = self.account.runtime();
         let reader = &mut self.readers[index];
         let copied = position(&mut self.trial, contents, index).sequence;
         let received = reader.receive(message, copied, &self.account, committer.gate());
@@ -274,6 +305,7 @@ impl Sources {
         }
         let may_be_repeat = contents.rolled_back_at().is_some_and(|it| time < it);
         let position = contents.positions().get(index);
+        let since = may_be_repeat.then(|| position.unchanged_since(sequence, time));
         match reader.passes(position, message, sequence, time) {
             Ok(false) => {}
             Ok(true) => {
@@ -285,9 +317,8 @@ impl Sources {
                 return Ok(());
             }
         }
-        let since = may_be_repeat.then(|| position.unchanged_since(sequence, time));
         let mut renamed = Vec::new();
-        let subject = reader.subject(message.subject, runtime, &mut renamed);
+        let subject = reader.subject(message.subject, self.account.runtime(), &mut renamed);
         let mut record = contents.next_record(
             intake.transformed(subject, &mut buffers.subject),
             reader.headers(message, sequence, since, &mut buffers.headers),

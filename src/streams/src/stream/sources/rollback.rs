@@ -1,4 +1,5 @@
-//! How a copy follows an origin that is rescued, restored or created anew.
+//! How a copy follows an origin that is rescued, restored or created anew, or finds its
+//! position after an import.
 //!
 //! A source moves to the position that the origin names. A mirror cannot go back, because it keeps
 //! the sequences. If the origin has sources, it may fetch the lost messages again, so the mirror
@@ -6,9 +7,10 @@
 //! deliveries up to its own end are repeats. Only the result of a trial is stored.
 
 use super::Sources;
+use super::reader::Inquiry;
 use crate::api::ApiError;
 use crate::commit::Committer;
-use crate::contents::Contents;
+use crate::contents::{Contents, Origin};
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 
@@ -22,10 +24,20 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let reader = &mut self.readers[index];
+        let last_time = contents.store().last_time();
         let position = contents.positions().get(index);
         let before = position.sequence;
         let changed = error.as_ref().and_then(ApiError::changed_origin);
         self.trial = None;
+        let mismatch = ApiError::identity_mismatch("").err_code;
+        if error.as_ref().is_some_and(|it| it.err_code == mismatch) {
+            // A nats-server does not tell a restored origin from a new one, but the times do.
+            let time = Some(position.time)
+                .filter(|it| *it > 0)
+                .unwrap_or(last_time);
+            let inquiry = Inquiry::Place(time.saturating_add(1));
+            return reader.inquire(inquiry, &self.account, committer.gate());
+        }
         let is_following = match (changed, &error) {
             (Some((next, history)), _) if next >= before || !reader.is_mirror() => {
                 position.enter(&history, next)
@@ -52,13 +64,61 @@ impl Sources {
         if !is_following {
             return reader.note_refused(error, &self.account);
         }
-        let next = position.sequence;
+        self.go_on(index, before, contents, committer);
+    }
+
+    /// Handles the answer to [`Inquiry::Place`]: the origin has only newer messages after `place`.
+    pub(super) fn handle_place(
+        &mut self,
+        index: usize,
+        place: u64,
+        named: Option<Origin>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        let before = position.sequence;
+        if position.doubt_end().is_some() {
+            position.skip_doubt(place);
+        } else if place < before && reader.is_mirror() {
+            let error = match place {
+                0 => ApiError::ORIGIN_CREATED_ANEW,
+                _ => ApiError::origin_rolled_back(place),
+            };
+            return reader.note_refused(Some(error), &self.account);
+        } else {
+            position.go_on_after(place);
+        }
+        position.set_origin(named.unwrap_or_default());
+        if position.sequence > before {
+            log::warn!(
+                "{} skips the sequences {} to {place} of its source {:?}, as nats-server does after a \
+                 restart. If it has never copied some of them, set opt_start_seq of that source to the first",
+                contents.name(),
+                before + 1,
+                reader.key()
+            );
+        }
+        self.go_on(index, before, contents, committer);
+    }
+
+    /// Lets a reader go on from its changed position, which was the sequence `before`.
+    fn go_on(
+        &mut self,
+        index: usize,
+        before: u64,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let next = contents.positions().get(index).sequence;
         if next < before {
             log::warn!(
                 "{} goes back from {before} to {next} in its source {:?}, which uses these \
                  sequences again",
                 contents.name(),
-                reader.origin()
+                reader.key()
             );
         }
         reader.forget_consumer(&self.account);
@@ -92,7 +152,7 @@ impl Sources {
             trial.sequence = last;
             *position = trial;
             log::info!(
-                "{} goes on, because its origin has the same messages again",
+                "{} goes on, because it has all messages that its origin has fetched again",
                 contents.name()
             );
         } else {

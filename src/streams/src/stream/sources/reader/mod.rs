@@ -5,14 +5,17 @@
 //! (ADR-60). The reader confirms its committed copies on the subjects for flow control, which need
 //! no further import.
 
+mod inquiry;
+
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+pub(super) use self::inquiry::Inquiry;
 use crate::api::source_keys::source_key;
 use crate::api::{
-    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
-    SourceInfo, SubjectTransform, Time, subjects,
+    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, Retention, SECOND,
+    Source, SourceInfo, SubjectTransform, Time, subjects,
 };
 use crate::commit::Gate;
 use crate::contents::{Origin, SINCE_FIELD, SourcePosition};
@@ -100,10 +103,10 @@ pub(super) struct SourceReader {
     is_hurried: bool,
     /// Whether a copy on another server has the usual name of the consumer.
     has_rival: bool,
-    /// Whether the origin removes a message once its copy is confirmed.
-    is_origin_draining: bool,
-    /// Whether the last attempt was an [inquiry](Self::inquire).
-    has_inquired: bool,
+    /// The retention of the origin, as far as its answers tell it.
+    retention: Option<Retention>,
+    /// The question of the last attempt, if that was an inquiry.
+    inquiry: Option<Inquiry>,
     /// Time that the origin has taken for its last answer.
     round_trip: Nanos,
     /// Time of the last message, heartbeat or answer of the origin.
@@ -160,14 +163,11 @@ impl SourceReader {
         &self.key
     }
 
-    pub(super) fn origin(&self) -> &str {
-        &self.source.name
-    }
-
-    /// Returns whether a source has had the message of a delivery before a rollback or an import.
+    /// Returns whether the stream has had the message of a delivery before a rollback or an import.
     ///
     /// # Errors
-    /// See [`SourcePosition::passes_imported`].
+    /// The message is in doubt, and an interest stream may keep it for this source or for others.
+    /// A work queue has removed each job that nats-server has copied.
     #[inline]
     pub(super) fn passes(
         &self,
@@ -176,15 +176,22 @@ impl SourceReader {
         sequence: u64,
         time: Nanos,
     ) -> Result<bool, ApiError> {
-        if !self.is_mirror && position.passes_repeat(sequence, time, message.headers) {
-            return Ok(true);
-        }
         // A durable consumer keeps its position when the start changes.
         let is_before_start = || match (self.source.opt_start_seq, self.source.opt_start_time) {
             (0, Some(start)) => time < start.0,
             (start, _) => sequence < start,
         };
-        position.passes_imported(sequence, time, self.is_origin_draining, is_before_start)
+        if position.passes_repeat(sequence, time, message.headers)
+            || position.passes_decided(sequence, is_before_start)
+        {
+            return Ok(true);
+        }
+        match position.doubt_end() {
+            Some(end) if time < end && self.retention != Some(Retention::WorkQueue) => {
+                Err(ApiError::position_in_doubt(sequence, Time(time), Time(end)))
+            }
+            _ => Ok(false),
+        }
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -254,6 +261,7 @@ impl SourceReader {
     pub(super) fn forget_consumer(&mut self, account: &Account) {
         self.stop(account);
         self.consumer.clear();
+        self.inquiry = None;
         // No delivery may overtake the answer that names the origin.
         self.note_outage();
     }
@@ -262,7 +270,7 @@ impl SourceReader {
         self.stop(account);
         self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
         self.due = account.runtime().now() + self.retry_delay;
-        self.has_inquired = false;
+        self.inquiry = None;
         self.is_hurried = false;
         self.error = error;
     }
@@ -308,7 +316,7 @@ impl SourceReader {
         .publish(gate.events());
     }
 
-    /// Asks the origin for a new consumer.
+    /// Ends the last attempt, and asks the origin for a new consumer, or first makes an inquiry.
     pub(super) fn start(
         &mut self,
         position: &SourcePosition,
@@ -316,15 +324,16 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) {
-        if self.inquire(position, account, gate) {
-            return;
+        match self.next_inquiry(position) {
+            Some(inquiry) => return self.inquire(inquiry, account, gate),
+            None => self.stop(account),
         }
         let runtime = account.runtime();
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
         }
         if position.doubt_end().is_some() && self.confirmation == Confirmation::FlowControl {
-            // The answer tells whether deliveries may be passed.
+            // The answer tells whether the messages in doubt may be skipped.
             self.confirmation = Confirmation::Unknown;
         }
         let name = self.next_name(owner, runtime);
@@ -380,47 +389,6 @@ impl SourceReader {
         self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
     }
 
-    /// Ends the last attempt. An older nats-server does not tell its identity with a consumer, so
-    /// an *inquiry* for its state comes before the next one. Returns whether one has started.
-    fn inquire(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) -> bool {
-        // Permissions may leave an inquiry without an answer.
-        let has_inquired = std::mem::take(&mut self.has_inquired);
-        if self.attempt.is_some() && !has_inquired {
-            self.error = Some(ApiError::ORIGIN_SILENT);
-            self.note_outage();
-        }
-        self.stop(account);
-        if has_inquired
-            || self.confirmation != Confirmation::Acknowledgements
-            || !matches!(position.origin(), Origin::SeenAt(_))
-        {
-            return false;
-        }
-        let runtime = account.runtime();
-        let api = self.source.external.as_ref().map_or("", |it| &it.api);
-        let reply = subjects::server_reply(&runtime.random_name(12));
-        let attempt = self.attempt.insert(Attempt {
-            id: runtime.next_id(),
-            active_at: runtime.now(),
-            ..Attempt::default()
-        });
-        attempt.subscribe(Purpose::SourceAnswer, &reply, account);
-        Message {
-            subject: subjects::stream_info(api, &self.source.name).as_bytes(),
-            reply: reply.as_bytes(),
-            ..Message::default()
-        }
-        .publish(gate.events());
-        self.due = runtime.now() + SECOND + 2 * self.round_trip;
-        self.has_inquired = true;
-        true
-    }
-
-    /// Returns whether the next answer is that to an [inquiry](Self::inquire).
-    pub(super) fn has_inquired(&self) -> bool {
-        self.has_inquired
-    }
-
     /// Forgets what an external origin can do, because it may return with another version.
     fn note_outage(&mut self) {
         if self.is_external() {
@@ -469,6 +437,34 @@ impl SourceReader {
         }
     }
 
+    /// Returns the subject and the configuration for a consumer with the filters of the source.
+    fn plain_request(&self, name: &str, token: &str) -> (String, ConsumerConfig) {
+        let source = &self.source;
+        let external = source.external.clone().unwrap_or_default();
+        let mut config = ConsumerConfig {
+            deliver_subject: subjects::copies(&external.deliver, self.is_mirror, token),
+            name: name.to_owned(),
+            max_deliver: 1,
+            flow_control: true,
+            idle_heartbeat: SECOND,
+            direct: true,
+            mem_storage: !self.is_external(),
+            ..ConsumerConfig::default()
+        };
+        let mut subject = subjects::consumer_create(&external.api, &source.name);
+        match source.filters()[..] {
+            // An export can restrict the filter, because it is a part of the subject.
+            [filter] => {
+                subject = format!("{subject}.{name}.{filter}");
+                config.filter_subject = filter.into();
+            }
+            ref filters => {
+                config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
+            }
+        }
+        (subject, config)
+    }
+
     /// Returns the subject and the configuration for a consumer that begins after `position`.
     fn request(
         &self,
@@ -477,29 +473,15 @@ impl SourceReader {
         runtime: &Runtime,
     ) -> (String, ConsumerConfig) {
         let source = &self.source;
-        let external = source.external.clone().unwrap_or_default();
-        let mut config = ConsumerConfig {
-            deliver_subject: subjects::copies(&external.deliver, self.is_mirror, token),
-            name: self.consumer.clone(),
-            max_deliver: 1,
-            flow_control: true,
-            idle_heartbeat: SECOND,
-            direct: true,
-            sourcing: self.confirmation != Confirmation::Acknowledgements,
-            mem_storage: !self.is_external(),
-            ..ConsumerConfig::default()
-        };
+        let (subject, mut config) = self.plain_request(&self.consumer, token);
+        config.sourcing = self.confirmation != Confirmation::Acknowledgements;
         if !config.sourcing && runtime.mutant() != Some(Mutant::UnconfirmedCopies) {
             // Without a limit, the deliveries also go on if no acknowledgement reaches the origin.
             config.max_ack_pending = -1;
             config.ack_policy = AckPolicy::Explicit;
             config.ack_wait = ACK_WAIT;
         }
-        if let Some(end) = position.doubt_end().filter(|_| !config.sourcing) {
-            // The origin may be a work queue, so no message in doubt must be acknowledged.
-            config.deliver_policy = DeliverPolicy::ByStartTime;
-            config.opt_start_time = source.opt_start_time.max(Some(Time(end)));
-        } else if position.sequence > 0 || source.opt_start_seq > 0 {
+        if position.sequence > 0 || source.opt_start_seq > 0 {
             config.start_at(source.opt_start_seq.max(position.sequence + 1));
         } else if source.opt_start_time.is_some() {
             config.deliver_policy = DeliverPolicy::ByStartTime;
@@ -512,17 +494,6 @@ impl SourceReader {
         if let Some(time) = position.origin().epoch() {
             config.set_origin_created(time);
             config.set_copied_epochs(&position.copied_epochs());
-        }
-        let mut subject = subjects::consumer_create(&external.api, &source.name);
-        match source.filters()[..] {
-            // An export can restrict the filter, because it is a part of the subject.
-            [filter] => {
-                subject = format!("{subject}.{}.{filter}", self.consumer);
-                config.filter_subject = filter.into();
-            }
-            ref filters => {
-                config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
-            }
         }
         (subject, config)
     }
@@ -545,7 +516,15 @@ impl SourceReader {
         self.note_heard(account.runtime().now());
         self.error
             .take_if(|error| *error != ApiError::ORIGIN_SILENT);
-        self.is_origin_draining = info["config"]["ack_policy"] != "none";
+        if info["config"]["sourcing"] == true {
+            self.retention = match info["config"]["ack_policy"] == "none" {
+                true => Some(Retention::Limits),
+                false => self
+                    .retention
+                    .filter(|it| *it != Retention::Limits)
+                    .or(Some(Retention::Interest)),
+            };
+        }
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
@@ -561,6 +540,11 @@ impl SourceReader {
             }
             _ => {}
         }
+    }
+
+    /// Returns whether the origin keeps its messages whether or not they are copied.
+    pub(super) fn may_skip(&self) -> bool {
+        self.retention == Some(Retention::Limits)
     }
 
     /// Handles the error in the answer of the origin, or with `None` that nobody answers.
@@ -714,7 +698,7 @@ impl SourceReader {
                 "Nats-Expected-",
                 "Nats-Batch-",
                 "Nats-Stream-Source:",
-                "Nats-Stream-Source-Since:",
+                "Nats-Origin-Since:",
             ],
         );
         headers

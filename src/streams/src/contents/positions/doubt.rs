@@ -1,0 +1,105 @@
+//! What nats-server may have copied beyond the position of an imported source, and then removed.
+
+use crate::interface::Nanos;
+
+/// The state of the messages in doubt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    /// The messages after `position` that are older than `end` may have been copied. The first copy
+    /// ends this.
+    Open { position: u64, end: Nanos },
+    /// The source has skipped the messages in doubt, which end with `last`.
+    Skipped { last: u64 },
+    /// An operator has set a start, from which the source fetches the messages up to `last` after
+    /// all. It has those after them up to `copied`.
+    Decided { last: u64, copied: u64 },
+}
+
+impl Doubt {
+    /// Returns the numbers for [`doubt_keys`](crate::api::source_keys::doubt_keys).
+    pub(super) fn numbers(doubt: Option<Self>) -> [u64; 3] {
+        match doubt {
+            None => [0; 3],
+            Some(Self::Open { position, end }) => [position, end.cast_unsigned(), 0],
+            Some(Self::Skipped { last }) => [last, 0, 0],
+            Some(Self::Decided { last, copied }) => [last, 0, copied + 1],
+        }
+    }
+
+    pub(super) fn from_numbers(numbers: [u64; 3]) -> Option<Self> {
+        Some(match numbers {
+            [0, 0, 0] => return None,
+            [last, 0, 0] => Self::Skipped { last },
+            [last, 0, next] => Self::Decided {
+                last,
+                copied: next - 1,
+            },
+            [position, end, _] => Self::Open {
+                position,
+                end: end.cast_signed(),
+            },
+        })
+    }
+
+    /// Returns the time before which the next messages of a source at this `sequence` are in doubt.
+    pub(super) fn end(self, sequence: u64) -> Option<Nanos> {
+        match self {
+            Self::Open { position, end } if position == sequence => Some(end),
+            _ => None,
+        }
+    }
+
+    /// Notes a new start of a source at this `sequence`. Returns whether it must go on from there.
+    pub(super) fn decide(&mut self, sequence: u64) -> bool {
+        let last = match *self {
+            Self::Open { position, .. } if position == sequence => position,
+            Self::Skipped { last } => last,
+            // After the first copy, a further start could repeat it.
+            Self::Open { .. } | Self::Decided { .. } => return sequence == 0,
+        };
+        *self = Self::Decided {
+            last,
+            copied: sequence,
+        };
+        true
+    }
+
+    /// Returns the position after a delivery that the source has copied before its new start.
+    pub(super) fn position_after(self, sequence: u64) -> Option<u64> {
+        match self {
+            Self::Decided { last, copied } if last < sequence && sequence <= copied => Some(copied),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_fetches_the_skipped_messages_and_no_later_one() {
+        let mut doubt = Doubt::Skipped { last: 3 };
+        assert!(doubt.decide(7));
+        assert_eq!(
+            [3, 4, 8].map(|it| doubt.position_after(it)),
+            [None, Some(7), None]
+        );
+        assert!(!doubt.decide(8));
+    }
+
+    #[test]
+    fn each_state_has_its_own_numbers() {
+        for doubt in [
+            None,
+            Some(Doubt::Open {
+                position: 0,
+                end: 9,
+            }),
+            Some(Doubt::Skipped { last: 3 }),
+            Some(Doubt::Decided { last: 0, copied: 0 }),
+        ] {
+            assert_eq!(Doubt::from_numbers(Doubt::numbers(doubt)), doubt);
+        }
+    }
+}

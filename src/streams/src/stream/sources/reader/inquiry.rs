@@ -1,0 +1,99 @@
+//! *Inquiries*: what a reader asks its origin before it requests a consumer.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Attempt, Confirmation, SourceReader};
+use crate::api::{ApiError, DeliverPolicy, Retention, SECOND, Time, subjects};
+use crate::commit::Gate;
+use crate::contents::{Origin, SourcePosition};
+use crate::interface::Nanos;
+use crate::links::Purpose;
+use crate::links::protocol::Message;
+use crate::services::Account;
+
+/// The question of an inquiry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::stream::sources) enum Inquiry {
+    /// The state of the origin. It tells whether an older nats-server has created the origin anew,
+    /// and what its retention means for the messages in doubt. Permissions may leave it unanswered.
+    State,
+    /// The last sequence before a time. A consumer that nobody reads tells it with its start.
+    Place(Nanos),
+}
+
+impl SourceReader {
+    /// Returns the question that the next answer belongs to, or `None` for the creation of the
+    /// consumer.
+    pub(in crate::stream::sources) fn inquiry(&self) -> Option<Inquiry> {
+        self.inquiry
+    }
+
+    /// Returns the question that must precede the request for a consumer. An attempt that is still
+    /// open has timed out.
+    pub(super) fn next_inquiry(&mut self, position: &SourcePosition) -> Option<Inquiry> {
+        let last = self.inquiry.take();
+        if self.attempt.is_some() && last != Some(Inquiry::State) {
+            self.error = Some(ApiError::ORIGIN_SILENT);
+            self.note_outage();
+        }
+        let is_old = self.confirmation == Confirmation::Acknowledgements;
+        let lacks_identity = is_old && matches!(position.origin(), Origin::SeenAt(_));
+        // An origin that tells no retention keeps what a consumer starts behind.
+        let may_skip = self.retention.map_or(is_old, |it| it == Retention::Limits);
+        match position.doubt_end() {
+            Some(end) if may_skip && last.is_some() => Some(Inquiry::Place(end)),
+            Some(_) if last.is_none() => Some(Inquiry::State),
+            _ => (lacks_identity && last.is_none()).then_some(Inquiry::State),
+        }
+    }
+
+    /// Ends the attempt, and sends a question.
+    pub(in crate::stream::sources) fn inquire(
+        &mut self,
+        inquiry: Inquiry,
+        account: &Account,
+        gate: &mut Gate,
+    ) {
+        self.stop(account);
+        let runtime = account.runtime();
+        let token = runtime.random_name(12);
+        let mut body = String::new();
+        let subject = match inquiry {
+            Inquiry::State => {
+                self.due = runtime.now() + SECOND + 2 * self.round_trip;
+                let api = self.source.external.as_ref().map_or("", |it| &it.api);
+                subjects::stream_info(api, &self.source.name)
+            }
+            Inquiry::Place(time) => {
+                self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT);
+                let (subject, mut config) = self.plain_request(&token, &token);
+                config.deliver_policy = DeliverPolicy::ByStartTime;
+                config.opt_start_time = Some(Time(time));
+                body = json!({ "stream_name": self.source.name, "config": config }).to_string();
+                subject
+            }
+        };
+        let reply = subjects::server_reply(&token);
+        let attempt = self.attempt.insert(Attempt {
+            id: runtime.next_id(),
+            active_at: runtime.now(),
+            ..Attempt::default()
+        });
+        attempt.subscribe(Purpose::SourceAnswer, &reply, account);
+        Message {
+            subject: subject.as_bytes(),
+            reply: reply.as_bytes(),
+            payload: body.as_bytes(),
+            ..Message::default()
+        }
+        .publish(gate.events());
+        self.inquiry = Some(inquiry);
+    }
+
+    /// Notes the answer to [`Inquiry::State`].
+    pub(in crate::stream::sources) fn note_state(&mut self, info: &Value) {
+        let told = Retention::deserialize(&info["config"]["retention"]).ok();
+        self.retention = told.or(self.retention);
+    }
+}
