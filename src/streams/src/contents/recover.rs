@@ -532,7 +532,7 @@ impl Contents {
             if entry.flags.has(Flags::COPIED)
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
-                self.positions.advance(&key, sequence);
+                self.positions.advance(&key, sequence, entry.time);
             }
             if entry.flags.has(Flags::COPIED)
                 && self.config.mirror.is_none()

@@ -19,14 +19,15 @@ fn with_doubt(retention: &str) -> Server {
         it["source_positions"] = json!({"O > > uncopied": end})
     });
     server.put("o.a", "4");
-    request["config"]["sources"] = json!([{"name": "O"}]);
+    request["config"]["sources"] = json!([{"name": "O", "opt_start_time": time_text(SECOND)}]);
     assert_eq!(restore(&mut server, &request, &archive), 0);
     server.advance(5 * SECOND);
     server
 }
 
 fn set_start(server: &mut Server, start: u64) {
-    server.update(json!({"sources": [{"name": "O", "opt_start_seq": start}]}));
+    let source = json!({"name": "O", "opt_start_seq": start, "opt_start_time": time_text(SECOND)});
+    server.update(json!({"sources": [source]}));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Copying a stream of a nats-server, whose part the test plays.
 
 use super::*;
+use crate::client::parse_time;
 
 /// A server whose stream `M` has the source `S` behind the API `far`.
 struct Site {
@@ -42,6 +43,14 @@ impl Site {
         self.server.settle();
     }
 
+    /// Crashes the server. Without an identity, it first asks whether the origin can be reached.
+    fn crash(&mut self) {
+        self.server.crash();
+        assert!(self.asks_within(0));
+        assert_eq!(self.config()["deliver_policy"], "new");
+        self.answer(&json!({"config": {}}));
+    }
+
     fn accept(&mut self) {
         self.answer(&json!({"config": {"sourcing": true, "ack_policy": "flow_control"}}));
     }
@@ -61,7 +70,7 @@ fn source_skips_repeated_messages_and_confirms_after_its_commit() {
         let name = site.config()["name"].take();
         site.accept();
         site.deliver(&format!("$JS.ACK.{names}.1.7.1.99.0@s.a"), "7");
-        site.server.crash();
+        site.crash();
         assert!(site.asks_within(0));
         assert_eq!(site.config()["name"], name);
         site.accept();
@@ -187,9 +196,7 @@ fn older_origin_that_is_created_anew_is_copied_from_its_start() {
         site.answer(&json!({"config": {}}));
         assert!(site.asks_within(0));
         site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
-        site.server.crash();
-        assert!(site.asks_within(0));
-        site.answer(&json!({"config": {}}));
+        site.crash();
         site.request = site.server.received(inquiries).remove(0);
         if let Some([created, first]) = times {
             let state = json!({"messages": 9, "first_seq": 1, "first_ts": first});
@@ -213,6 +220,7 @@ fn source_asks_by_time_where_an_origin_with_another_identity_goes_on() {
         };
         answer(&mut site, "AAAAAAAA", json!({"config": {"sourcing": true}}));
         site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
+        site.server.put("m.a", "later");
         assert!(site.asks_within(11));
         site.answer(&json!({"error": {"err_code": 10225}}));
         assert!(site.asks_within(0));
@@ -232,4 +240,23 @@ fn source_asks_by_time_where_an_origin_with_another_identity_goes_on() {
             start.map(|_| "BBBBBBBB")
         );
     }
+}
+
+#[test]
+fn later_messages_of_a_killed_source_hide_none_of_a_new_origin() {
+    let mut site = Site::new();
+    let answer = Message::new(&site.request.reply, r#"{"config": {"sourcing": true}}"#);
+    site.server
+        .send(&answer.with("Nats-Stream-Identity", "AAAAAAAA"));
+    site.server.settle();
+    site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
+    site.deliver("$JS.ACK.S.C.1.8.2.100.0@s.a", "8");
+    site.server.crash();
+    let killed_at = site.server.time_of_day();
+    assert!(site.asks_within(5));
+    site.server.put("m.a", "later");
+    site.answer(&json!({"error": {"err_code": 10225}}));
+    assert!(site.asks_within(0));
+    let time = parse_time(site.config()["opt_start_time"].as_str().unwrap());
+    assert!((101..=killed_at).contains(&time.unwrap()));
 }

@@ -15,6 +15,7 @@ use self::position::TABLE_START;
 use crate::api::source_keys::source_key;
 use crate::api::{Source, StreamConfig};
 use crate::format::{Batch, SEQUENCE_MAX};
+use crate::interface::Nanos;
 
 /// Most sources whose positions are kept after their removal.
 const FORMER_MAX: usize = 64;
@@ -29,10 +30,10 @@ fn start_key(key: &str) -> String {
 
 /// Returns a number that tells the configured starts of a source apart. It is 0 if there is none.
 fn start_number(source: &Source) -> u64 {
-    let time = source
-        .opt_start_time
-        .map_or(0, |time| time.0.unsigned_abs());
-    source.opt_start_seq.max(time) % SEQUENCE_MAX
+    match (source.opt_start_seq, source.opt_start_time) {
+        (0, Some(time)) => time.0.unsigned_abs() % SEQUENCE_MAX,
+        (sequence, _) => sequence % SEQUENCE_MAX,
+    }
 }
 
 /// The positions of all sources of a stream.
@@ -110,10 +111,10 @@ impl Positions {
         self.count_state();
     }
 
-    /// Notes a stored copy that the journal does not know.
-    pub(crate) fn advance(&mut self, key: &str, sequence: u64) {
+    /// Notes a copy that the journal does not know, and that was stored at `time`.
+    pub(crate) fn advance(&mut self, key: &str, sequence: u64, time: Nanos) {
         match self.current.iter_mut().find(|it| it.key() == key) {
-            Some(position) => position.move_to(sequence),
+            Some(position) => position.advance(sequence, time),
             None => drop(self.former.insert(key.to_owned(), sequence)),
         }
     }

@@ -19,9 +19,10 @@ pub(super) const TABLE_START: char = '*';
 /// copied.
 const LATE_DELIVERY_MAX: Nanos = 10 * SECOND;
 
-/// Returns the key under which the journal has [`SourcePosition::time`].
-fn time_key(key: &str) -> String {
-    format!("{key} time")
+/// Returns the keys under which the journal has [`SourcePosition::time`] if it is exact, and if
+/// not.
+fn time_keys(key: &str) -> [String; 2] {
+    [format!("{key} time"), format!("{key} bound")]
 }
 
 /// Returns the keys for the numbers of the tables of a source. The first one has their lengths.
@@ -49,8 +50,10 @@ pub(crate) struct SourcePosition {
     start: u64,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
-    /// Time of that message in the origin, or 0 if it is unknown.
-    pub(crate) time: Nanos,
+    /// Time after which no message of the origin is copied, or 0 if that is unknown.
+    time: Nanos,
+    /// Whether `time` is that of the message with `sequence`.
+    is_time_exact: bool,
     /// The stream that `sequence` belongs to.
     pub(super) origin: Origin,
     branches: Branches,
@@ -112,11 +115,37 @@ impl SourcePosition {
         self.sequence > 0 || (self.origin.epoch().is_some() && self.branches.has_copies())
     }
 
-    /// Sets the position to a message whose time is unknown.
-    pub(super) fn move_to(&mut self, sequence: u64) {
-        if std::mem::replace(&mut self.sequence, sequence) != sequence {
-            self.time = 0;
+    /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
+    pub(crate) fn exact_time(&self) -> Nanos {
+        if self.is_time_exact { self.time } else { 0 }
+    }
+
+    /// Returns a time at which the origin existed, and after which none of its messages is copied.
+    pub(crate) fn seen_at(&self) -> Nanos {
+        match self.origin {
+            Origin::SeenAt(time) => time,
+            _ => self.time,
         }
+    }
+
+    /// Sets the position to a message of the origin.
+    #[inline]
+    pub(crate) fn set_last(&mut self, sequence: u64, time: Nanos) {
+        self.sequence = sequence;
+        self.time = time;
+        self.is_time_exact = true;
+    }
+
+    /// Sets the position to a message that the stream has stored at `time`.
+    pub(super) fn advance(&mut self, sequence: u64, time: Nanos) {
+        self.move_to(sequence);
+        self.time = self.time.max(time);
+    }
+
+    /// Sets the position to a message whose time is unknown.
+    fn move_to(&mut self, sequence: u64) {
+        self.is_time_exact &= self.sequence == sequence;
+        self.sequence = sequence;
     }
 
     /// Works like [`move_to`](Self::move_to) for an origin whose sequences have changed their
@@ -148,6 +177,9 @@ impl SourcePosition {
     /// Notes an origin whose epoch is unknown. Returns whether that is news.
     pub(crate) fn set_origin(&mut self, origin: Origin) -> bool {
         if origin != self.origin {
+            if !self.is_time_exact {
+                self.time = self.time.max(self.seen_at());
+            }
             self.branches = Branches::new(&self.copied_epochs(), &Epochs::default());
         }
         std::mem::replace(&mut self.origin, origin) != origin
@@ -177,8 +209,7 @@ impl SourcePosition {
     /// Notes that a delivery is copied.
     #[inline]
     pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
-        self.sequence = sequence;
-        self.time = time;
+        self.set_last(sequence, time);
         self.origin.note_seen(time);
         if !headers.is_empty() {
             self.inputs.note(headers, time, self.inputs_max);
@@ -201,8 +232,7 @@ impl SourcePosition {
         let epoch = self.origin.epoch().filter(|_| !self.branches.is_empty());
         let is_repeat = epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it));
         if is_repeat {
-            self.sequence = sequence;
-            self.time = time;
+            self.set_last(sequence, time);
         }
         is_repeat
     }
@@ -228,7 +258,7 @@ impl SourcePosition {
 
     /// Skips the messages in doubt, which end with the sequence `last`.
     pub(crate) fn skip_doubt(&mut self, last: u64) {
-        self.move_to(self.sequence.max(last));
+        self.advance(self.sequence.max(last), self.doubt_end().unwrap_or(0));
         self.doubt = Some(Doubt::Skipped {
             last: self.sequence,
         });
@@ -264,9 +294,13 @@ impl SourcePosition {
         let numbers = once(lengths)
             .chain(self.branches.rows().flatten())
             .chain(self.inputs.rows().flatten());
+        let times = [self.exact_time(), self.time - self.exact_time()];
         zip(table_keys(&self.key), numbers)
             .chain(self.stored_doubt(self.doubt))
-            .chain([(time_key(&self.key), self.time.max(0).cast_unsigned())])
+            .chain(zip(
+                time_keys(&self.key),
+                times.map(|it| it.max(0).cast_unsigned()),
+            ))
     }
 
     fn stored_doubt(&self, doubt: Option<Doubt>) -> impl Iterator<Item = (String, u64)> {
@@ -286,7 +320,9 @@ impl SourcePosition {
         let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
         self.sequence = sequence.unwrap_or(0);
         let mut take = |key: String| stored.remove(&key).unwrap_or(0);
-        self.time = take(time_key(&self.key)).cast_signed();
+        let [exact, bound] = time_keys(&self.key).map(&mut take);
+        self.time = exact.max(bound).cast_signed();
+        self.is_time_exact = exact > bound;
         self.doubt = Doubt::from_numbers(doubt_keys(&self.key).map(&mut take));
         self.has_had_doubt = self.doubt.is_some();
         let mut numbers = table_keys(&self.key).map(take);

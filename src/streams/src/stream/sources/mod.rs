@@ -65,9 +65,10 @@ fn place(account: &Account, contents: &Contents) -> Option<String> {
 
 /// Returns whether the `info` of an origin shows a new stream that uses copied sequences again.
 fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
-    let Origin::SeenAt(seen_at) = position.origin() else {
+    let seen_at = position.seen_at();
+    if seen_at == 0 || position.sequence == 0 || position.origin().epoch().is_some() {
         return false;
-    };
+    }
     let time = |value| Time::deserialize(value).unwrap_or_default().0;
     let state = &info["state"];
     let number = |name: &str| state[name].as_u64().unwrap_or(0);
@@ -183,8 +184,7 @@ impl Sources {
             let last_time = contents.store().last_time();
             let position = contents.positions().get(index);
             if reader.is_mirror() {
-                position.sequence = last;
-                position.time = last_time;
+                position.set_last(last, last_time);
             }
             position.prepare(reader.is_mirror(), last_time);
             let position = self.trial.as_ref().unwrap_or(position);
@@ -230,6 +230,7 @@ impl Sources {
                 }
                 Some(ApiError::ORIGIN_CREATED_ANEW)
             }
+            (Some(Inquiry::Contact), Some(_)) => return reader.stop(&self.account),
             (Some(Inquiry::Place(_)), Some(_)) => {
                 return self.handle_place(index, start_of(&answer), named, contents, committer);
             }

@@ -24,7 +24,6 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let reader = &mut self.readers[index];
-        let last_time = contents.store().last_time();
         let position = contents.positions().get(index);
         let before = position.sequence;
         let changed = error.as_ref().and_then(ApiError::changed_origin);
@@ -32,10 +31,7 @@ impl Sources {
         let mismatch = ApiError::identity_mismatch("").err_code;
         if error.as_ref().is_some_and(|it| it.err_code == mismatch) {
             // A nats-server does not tell a restored origin from a new one, but the times do.
-            let time = Some(position.time)
-                .filter(|it| *it > 0)
-                .unwrap_or(last_time);
-            let inquiry = Inquiry::Place(time.saturating_add(1));
+            let inquiry = Inquiry::Place(position.seen_at().max(0).saturating_add(1));
             return reader.inquire(inquiry, &self.account, committer.gate());
         }
         let is_following = match (changed, &error) {

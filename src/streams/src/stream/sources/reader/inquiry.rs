@@ -15,9 +15,13 @@ use crate::services::Account;
 /// The question of an inquiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::stream::sources) enum Inquiry {
-    /// The state of the origin. It tells whether an older nats-server has created the origin anew,
-    /// and what its retention means for the messages in doubt. Permissions may leave it unanswered.
+    /// The state of the origin. Without an identity to compare, it tells whether the origin is
+    /// created anew. It also tells what its retention means for the messages in doubt. Permissions
+    /// may leave it unanswered.
     State,
+    /// Whether the origin can be reached. Only after that, silence is an answer to
+    /// [`State`](Self::State). It is asked like [`Place`](Self::Place), which no permission denies.
+    Contact,
     /// The last sequence before a time. A consumer that nobody reads tells it with its start.
     Place(Nanos),
 }
@@ -32,19 +36,26 @@ impl SourceReader {
     /// Returns the question that must precede the request for a consumer. An attempt that is still
     /// open has timed out.
     pub(super) fn next_inquiry(&mut self, position: &SourcePosition) -> Option<Inquiry> {
-        let last = self.inquiry.take();
+        let mut last = self.inquiry.take();
         if self.attempt.is_some() && last != Some(Inquiry::State) {
             self.error = Some(ApiError::ORIGIN_SILENT);
             self.note_outage();
+            last = None;
         }
         let is_old = self.confirmation == Confirmation::Acknowledgements;
-        let lacks_identity = is_old && matches!(position.origin(), Origin::SeenAt(_));
         // An origin that tells no retention keeps what a consumer starts behind.
         let may_skip = self.retention.map_or(is_old, |it| it == Retention::Limits);
-        match position.doubt_end() {
-            Some(end) if may_skip && last.is_some() => Some(Inquiry::Place(end)),
-            Some(_) if last.is_none() => Some(Inquiry::State),
-            _ => (lacks_identity && last.is_none()).then_some(Inquiry::State),
+        if let Some(end) = position.doubt_end() {
+            return match last {
+                None => Some(Inquiry::State),
+                Some(_) => may_skip.then_some(Inquiry::Place(end)),
+            };
+        }
+        match (position.origin(), last) {
+            (Origin::SeenAt(_) | Origin::Named(_), None) if is_old => Some(Inquiry::State),
+            (Origin::SeenAt(_), None) if self.source.external.is_some() => Some(Inquiry::Contact),
+            (_, Some(Inquiry::Contact)) => Some(Inquiry::State),
+            _ => None,
         }
     }
 
@@ -65,11 +76,14 @@ impl SourceReader {
                 let api = self.source.external.as_ref().map_or("", |it| &it.api);
                 subjects::stream_info(api, &self.source.name)
             }
-            Inquiry::Place(time) => {
+            Inquiry::Contact | Inquiry::Place(_) => {
                 self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT);
                 let (subject, mut config) = self.plain_request(&token, &token);
-                config.deliver_policy = DeliverPolicy::ByStartTime;
-                config.opt_start_time = Some(Time(time));
+                config.deliver_policy = DeliverPolicy::New;
+                if let Inquiry::Place(time) = inquiry {
+                    config.deliver_policy = DeliverPolicy::ByStartTime;
+                    config.opt_start_time = Some(Time(time));
+                }
                 body = json!({ "stream_name": self.source.name, "config": config }).to_string();
                 subject
             }

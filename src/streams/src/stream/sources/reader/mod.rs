@@ -270,7 +270,6 @@ impl SourceReader {
         self.stop(account);
         self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
         self.due = account.runtime().now() + self.retry_delay;
-        self.inquiry = None;
         self.is_hurried = false;
         self.error = error;
     }
@@ -343,19 +342,7 @@ impl SourceReader {
         self.confirm(position, gate);
         let token = runtime.random_name(12);
         let (subject, mut config) = self.request(position, &token, runtime);
-        if let Some(place) = owner
-            .place
-            .as_ref()
-            .filter(|_| config.feeds_external_copy())
-        {
-            config.set_copy_place(self.digest(place), owner.is_in_memory);
-        }
-        if self.is_clustered
-            && self.source.external.is_none()
-            && let Some(own) = account.definitions().get(&owner.name)
-        {
-            config.set_copy_entry(own.number, &owner.name);
-        }
+        self.name_owner(&mut config, owner, account);
         let identity = position.origin().identity();
         let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
         let body = json!({ "stream_name": self.source.name, "config": config }).to_string();
@@ -387,6 +374,23 @@ impl SourceReader {
             }
         }
         self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
+    }
+
+    /// Adds to a request what tells the origin which stream the consumer belongs to.
+    fn name_owner(&self, config: &mut ConsumerConfig, owner: &Owner, account: &Account) {
+        if let Some(place) = owner
+            .place
+            .as_ref()
+            .filter(|_| config.feeds_external_copy())
+        {
+            config.set_copy_place(self.digest(place), owner.is_in_memory);
+        }
+        if self.is_clustered
+            && self.source.external.is_none()
+            && let Some(own) = account.definitions().get(&owner.name)
+        {
+            config.set_copy_entry(own.number, &owner.name);
+        }
     }
 
     /// Forgets what an external origin can do, because it may return with another version.
@@ -490,7 +494,7 @@ impl SourceReader {
         if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin() {
             config.set_origin_seen(time, self.is_mirror);
         }
-        config.set_copied_time(position.time);
+        config.set_copied_time(position.exact_time());
         if let Some(time) = position.origin().epoch() {
             config.set_origin_created(time);
             config.set_copied_epochs(&position.copied_epochs());
@@ -549,6 +553,7 @@ impl SourceReader {
 
     /// Handles the error in the answer of the origin, or with `None` that nobody answers.
     pub(super) fn note_refused(&mut self, error: Option<ApiError>, account: &Account) {
+        self.inquiry = None;
         if error.is_none() {
             self.note_outage();
         }
