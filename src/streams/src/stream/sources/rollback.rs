@@ -89,8 +89,9 @@ impl Sources {
         position.set_origin(named.unwrap_or_default());
         if position.sequence > before {
             log::warn!(
-                "{} skips the sequences {} to {place} of its source {:?}, as nats-server does after a \
-                 restart. If it has never copied some of them, set opt_start_seq of that source to the first",
+                "{} skips the sequences {} to {place} of its source {:?}, as nats-server does \
+                 after a restart. If it has never copied some of them, set opt_start_seq of that \
+                 source to the first",
                 contents.name(),
                 before + 1,
                 reader.key()

@@ -1,0 +1,122 @@
+//! The keys and numbers under which the journal and a backup have a position.
+
+use std::collections::BTreeMap;
+use std::iter::{once, zip};
+
+use super::SourcePosition;
+use crate::api::short_hash;
+use crate::api::source_keys::doubt_keys;
+use crate::contents::positions::INPUTS_MAX;
+use crate::contents::positions::branches::Branches;
+use crate::contents::positions::doubt::Doubt;
+use crate::contents::positions::inputs::Inputs;
+use crate::contents::positions::origin::origin_keys;
+
+/// Start of the keys of the stored tables. No name of a stream has this character.
+pub(in crate::contents::positions) const TABLE_START: char = '*';
+
+/// Returns the keys under which the journal has [`SourcePosition::time`] if it is exact, and if
+/// not.
+fn time_keys(key: &str) -> [String; 2] {
+    [format!("{key} time"), format!("{key} bound")]
+}
+
+/// Returns the keys for the numbers of the tables of a source. The first one has their lengths.
+fn table_keys(key: &str) -> impl Iterator<Item = String> + use<> {
+    // The key of a source can be very long.
+    let name = short_hash(key);
+    (0..).map(move |index| format!("{TABLE_START}{name} {index}"))
+}
+
+/// Takes the rows of a table. A backup can claim any length, so a row without a name ends it.
+fn take_rows<const N: usize>(
+    length: u64,
+    numbers: &mut impl Iterator<Item = u64>,
+) -> Vec<[u64; N]> {
+    let rows =
+        (0..length.min(INPUTS_MAX as u64)).map(|_| [(); N].map(|()| numbers.next().unwrap_or(0)));
+    rows.take_while(|row| row[0] > 0).collect()
+}
+
+impl SourcePosition {
+    /// Returns the keys and numbers that the journal has for the origin.
+    pub(in crate::contents::positions) fn stored_origin(
+        &self,
+    ) -> impl Iterator<Item = (String, u64)> {
+        // The first copies may come from a later stream, and reach the disk before their batch.
+        let origin = Some(self.origin).filter(|_| self.has_copies());
+        zip(origin_keys(&self.key), origin.unwrap_or_default().numbers())
+    }
+
+    /// Returns the keys and numbers that a source loses when it is removed.
+    pub(in crate::contents::positions) fn stored_details(
+        &self,
+    ) -> impl Iterator<Item = (String, u64)> {
+        let lengths = (self.branches.rows().count() << 16 | self.inputs.rows().count()) as u64;
+        let numbers = once(lengths)
+            .chain(self.branches.rows().flatten())
+            .chain(self.inputs.rows().flatten());
+        let times = [self.exact_time(), self.time - self.exact_time()];
+        zip(table_keys(&self.key), numbers)
+            .chain(self.stored_doubt(self.doubt))
+            .chain(zip(
+                time_keys(&self.key),
+                times.map(|it| it.max(0).cast_unsigned()),
+            ))
+    }
+
+    fn stored_doubt(&self, doubt: Option<Doubt>) -> impl Iterator<Item = (String, u64)> {
+        let keys = self.has_had_doubt.then(|| doubt_keys(&self.key));
+        zip(keys.into_iter().flatten(), Doubt::numbers(doubt))
+    }
+
+    /// Returns the keys and numbers that make the journal forget the doubt of a removed source.
+    pub(in crate::contents::positions) fn ended_doubt(
+        &self,
+    ) -> impl Iterator<Item = (String, u64)> {
+        self.stored_doubt(None)
+    }
+
+    /// Takes the sequence and the details out of the stored numbers.
+    pub(in crate::contents::positions) fn resume(&mut self, stored: &mut BTreeMap<String, u64>) {
+        // The copies of nats-server 2.9 name only their origin.
+        let name = self.key.split(' ').next().unwrap_or_default();
+        let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
+        self.sequence = sequence.unwrap_or(0);
+        let mut take = |key: String| stored.remove(&key).unwrap_or(0);
+        let [exact, bound] = time_keys(&self.key).map(&mut take);
+        self.time = exact.max(bound).cast_signed();
+        self.is_time_exact = exact > bound;
+        self.doubt = Doubt::from_numbers(doubt_keys(&self.key).map(&mut take));
+        self.has_had_doubt = self.doubt.is_some();
+        let mut numbers = table_keys(&self.key).map(take);
+        let lengths = numbers.next().unwrap_or(0);
+        self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
+        self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Epochs;
+    use crate::contents::Origin;
+
+    #[test]
+    fn tables_survive_a_restart_and_ignore_the_rows_of_longer_ones() {
+        let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
+        position.configure(0, 1);
+        position.enter(&Epochs(vec![(10, 0)]), 0);
+        position.note_copied(7, 20, b"NATS/1.0\r\nNats-Stream-Source: A 3 > > a\r\n\r\n");
+        position.enter(&Epochs(vec![(10, 4), (30, 0)]), 4);
+        let mut journal = BTreeMap::from_iter(position.stored_details());
+        for has_inputs in [true, false] {
+            let mut resumed = SourcePosition::new("O".into(), 0, 0, position.origin);
+            resumed.resume(&mut journal.clone());
+            assert_eq!(resumed.copied_epochs().0, [(10, 7), (30, 0)]);
+            assert_eq!(resumed.may_get_repeats(), has_inputs);
+            position.forget_inputs();
+            journal.extend(position.stored_details());
+        }
+    }
+}
