@@ -117,7 +117,8 @@ fn expect_doubt(server: &Server, name: &str, reason: &str) {
     }
 }
 
-/// Gives the source of the work queue `EMPTIED` a start, which brings back its last finished job.
+/// Sets `opt_start_seq` for the source of the imported stream `EMPTIED`. Checks that the source
+/// fetches the one skipped message from there, and repeats no later one.
 fn fetch_skipped_job(server: &Server, client: &mut RawClient) {
     let mut config = server.wait_stream("EMPTIED", |_| true)["config"].take();
     config["sources"][0]["opt_start_seq"] = json!(10);

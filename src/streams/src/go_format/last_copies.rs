@@ -15,7 +15,7 @@ use crate::interface::Nanos;
 /// The last copy from one source that the blocks have, even if it is removed.
 #[derive(Default)]
 struct LastCopy {
-    /// Its sequence in the origin, or 0.
+    /// Sequence that the copied message has in the origin, or 0 if no copy was found.
     position: u64,
     /// Number of sequences before it that have no record.
     unseen_before: u64,

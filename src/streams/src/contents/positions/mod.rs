@@ -98,7 +98,7 @@ impl Positions {
         &mut self.current[index]
     }
 
-    /// Takes over the positions that the journal has.
+    /// Loads the positions of all mirrors and sources from the stored keys and numbers.
     pub(crate) fn resume(&mut self, stored: &BTreeMap<String, u64>) {
         self.former.clone_from(stored);
         for position in &mut self.current {

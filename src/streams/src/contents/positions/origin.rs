@@ -76,7 +76,7 @@ impl Origin {
         }
     }
 
-    /// Takes the origin of the source with this key out of the stored numbers.
+    /// Removes the entries that identify the origin of a source from `stored`, and decodes them.
     pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
         match origin_keys(key).map(|key| stored.remove(&key).unwrap_or(0).cast_signed()) {
             [0, bits @ (1..)] => Self::Named(bits.cast_unsigned()),

@@ -28,7 +28,8 @@ fn table_keys(key: &str) -> impl Iterator<Item = String> + use<> {
     (0..).map(move |index| format!("{TABLE_START}{name} {index}"))
 }
 
-/// Takes the rows of a table. A backup can claim any length, so a row without a name ends it.
+/// Reads up to `length` rows of `N` stored numbers each. A backup can claim any length, so reading
+/// stops at a row whose first number is 0.
 fn take_rows<const N: usize>(
     length: u64,
     numbers: &mut impl Iterator<Item = u64>,
@@ -77,7 +78,8 @@ impl SourcePosition {
         self.stored_doubt(None)
     }
 
-    /// Takes the sequence and the details out of the stored numbers.
+    /// Loads the sequence, time, doubt, epochs and inputs of this source, and removes their entries
+    /// from `stored`.
     pub(in crate::contents::positions) fn resume(&mut self, stored: &mut BTreeMap<String, u64>) {
         // The copies of nats-server 2.9 name only their origin.
         let name = self.key.split(' ').next().unwrap_or_default();
