@@ -18,8 +18,9 @@ pub(crate) struct Position {
     pub(crate) replica: u64,
     /// The voters that it knows, with their ids.
     pub(crate) voters: Vec<(Member, u64)>,
-    /// Whether its log has a later change of the members, after which others can commit without it.
-    pub(crate) may_be_bypassed: bool,
+    /// The ids of the voters after each later change of the members in its log. Others may know
+    /// that such a change is committed. One that cannot be read has no voters.
+    pub(crate) later_voters: Vec<Vec<u64>>,
 }
 
 impl Group {
@@ -37,11 +38,11 @@ impl Group {
                 .voters()
                 .map(|it| (it.member.clone(), it.replica))
                 .collect(),
-            may_be_bypassed: node.open_changes().any(|members| {
-                members.is_none_or(|it| {
-                    it.voters().count() > 2 || it.voters().all(|seat| seat.replica != node.id())
-                })
-            }),
+            later_voters: node
+                .open_changes()
+                .map(Option::unwrap_or_default)
+                .map(|members| members.voters().map(|it| it.replica).collect())
+                .collect(),
         })
     }
 

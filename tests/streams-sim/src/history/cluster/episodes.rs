@@ -108,6 +108,11 @@ const PLOTS: &[Plot] = &[
     ),
     ("emptied disks", |it| it.fewest_replicas > 2, emptied_disk),
     (
+        "emptied disks during a creation",
+        |it| it.theme == Theme::Names && it.fewest_replicas > 2,
+        emptied_disk_in_creation,
+    ),
+    (
         "deletions without a holder",
         |it| it.theme == Theme::Names,
         absent_holder,
@@ -308,6 +313,24 @@ fn emptied_disk(world: &mut World, leader: usize) {
     };
     world.empty_disk(victim);
     world.traffic(2 * SECOND);
+}
+
+/// Members lose their disks, each at any step of the growth of a new group.
+fn emptied_disk_in_creation(world: &mut World, _: usize) {
+    for _ in 0..4 {
+        let member = world.any();
+        world.request(member, Intent::Delete("X"));
+        world.request(member, Intent::Delete("Y"));
+        world.recover();
+        world.ask(member, Intent::Create("X", "a"));
+        world.members.run_turns(world.random.below(600), SECOND);
+        let victim = world.any();
+        world.members.kill(victim, world.random.chance(50));
+        let time = world.millis(&[0, 3000, 6000]);
+        world.members.advance(time);
+        world.empty_disk(victim);
+        world.recover();
+    }
 }
 
 /// Another stream asks for the name or subject of one whose holder misses its deletion.
