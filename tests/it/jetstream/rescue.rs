@@ -105,6 +105,18 @@ fn expect_rescued(server: &Server) {
     assert_eq!(request(&mut login(server, ""), "S", "3")["seq"], 3);
 }
 
+/// Asks for a consumer as a mirror in nats-server does that has copied lost messages.
+fn expect_warning_of_foreign_copy(server: &Server) {
+    let config = json!({"direct": true, "deliver_subject": "$JS.M.x", "ack_policy": "none",
+        "deliver_policy": "by_start_sequence", "opt_start_seq": 6});
+    let body = json!({"stream_name": "S", "config": config}).to_string();
+    request(&mut login(server, ""), "$JS.API.CONSUMER.CREATE.S", &body);
+    server.wait_log(
+        "after 2 again, and a mirror or source in nats-server goes on after 5",
+        TIMEOUT,
+    );
+}
+
 fn bring_back(members: &Members, survivor: &Server) {
     let lost = members.member(1).start();
     lost.wait_log("Degraded (member_superseded)", TIMEOUT);
@@ -124,6 +136,7 @@ fn reload_rescues_one_of_three() {
     rescue(&members, 0, "n1,n2");
     all[0].signal(Signal::HUP);
     expect_rescued(&all[0]);
+    expect_warning_of_foreign_copy(&all[0]);
     bring_back(&members, &all[0]);
 }
 

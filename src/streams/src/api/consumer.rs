@@ -26,6 +26,9 @@ const PROGRESS_KEY: &str = "_nats.copy.epochs";
 /// Key in the metadata of an answer for the history of an origin.
 const HISTORY_KEY: &str = "_nats.origin.epochs";
 
+/// Key in the metadata of an answer for the last epoch that has not begun with a rescue.
+const BASE_KEY: &str = "_nats.origin.base";
+
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
 
@@ -234,17 +237,26 @@ impl ConsumerConfig {
         Epochs::parse(&self.metadata.remove(PROGRESS_KEY)?)
     }
 
-    /// Adds the history of an origin to its answer.
-    pub(crate) fn set_origin_history(&mut self, history: &Epochs) {
+    /// Adds the history of an origin to its answer, and when it was `created` or last restored.
+    pub(crate) fn set_origin_history(&mut self, history: &Epochs, created: Nanos) {
         self.set_origin_created(history.present().unwrap_or_default());
-        self.metadata.remove(HISTORY_KEY);
-        if history.0.len() > 1 {
-            self.metadata
-                .insert(HISTORY_KEY.into(), history.to_string());
+        for (key, value) in [
+            (HISTORY_KEY, history.to_string()),
+            (BASE_KEY, created.to_string()),
+        ] {
+            self.metadata.remove(key);
+            if history.0.len() > 1 {
+                self.metadata.insert(key.into(), value);
+            }
         }
     }
 
-    /// Returns the argument of [`set_origin_history`](Self::set_origin_history), if it was called.
+    /// Returns when an origin with several epochs was created or last restored.
+    pub(crate) fn origin_base(&self) -> Option<Nanos> {
+        self.metadata.get(BASE_KEY)?.parse().ok()
+    }
+
+    /// Returns the history from [`set_origin_history`](Self::set_origin_history), if it was called.
     pub(crate) fn origin_history(&self) -> Option<Epochs> {
         let told = self
             .metadata

@@ -3,14 +3,11 @@
 use std::fmt::{self, Display};
 
 use super::ApiError;
-use crate::format::SEQUENCE_MAX;
+use crate::format::NUMBER_MAX;
 use crate::interface::Nanos;
 
 /// Most epochs that are read from one text.
 const EPOCHS_MAX: usize = 32;
-
-/// Highest time and sequence in a list. A backup takes no higher ones.
-const NUMBER_MAX: u64 = SEQUENCE_MAX / 2 - 1;
 
 /// A sequence for each of some *epochs*, with the oldest first.
 ///

@@ -242,7 +242,6 @@ constructors! {
     sequence_not_found(seq) = 400 10043 "sequence {} not found";
     origin_rolled_back(kept) = 500 10029 "the origin has lost copied messages, and uses their sequences again after {}";
     origin_changed(position, history) = 500 10029 "the origin has changed, so the copy must go on after {} in the epochs {}";
-    position_in_doubt(sequence, time, end) = 500 10045 "nats-server has not stored whether this source has copied sequence {}: to copy from there, replace its start by the opt_start_time {}, and to repeat nothing, by {}";
     source_setup_failed(reason) = 500 10045 "{}";
     identity_mismatch(identity) = 400 10225 "consumer's stream identity does not match: {}";
     stream_create(reason) = 500 10049 "{}";

@@ -117,6 +117,9 @@ impl Contents {
         self.receipts
             .resume(&mut journal.sources, self.runtime.now());
         self.positions.resume(&journal.sources);
+        if journal.missing_batches > 0 {
+            self.positions.forget_inputs();
+        }
         self.lost.clone_from(&journal.lost);
         self.unjournaled.mark = journal.mark;
     }
@@ -529,7 +532,11 @@ impl Contents {
             self.note_run(&headers);
         }
         if is_after_mark {
-            if entry.flags.has(Flags::COPIED)
+            if entry.flags.has(Flags::COPIED) && self.config.mirror.is_some() {
+                self.positions
+                    .get(0)
+                    .note_copied(entry.sequence, entry.time, &headers);
+            } else if entry.flags.has(Flags::COPIED)
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
                 self.positions.advance(&key, sequence, entry.time);

@@ -120,7 +120,7 @@ impl Contents {
         self.lifetimes.schedules.take_changes(&mut batch);
         self.consumers.take_changes(&mut batch);
         self.receipts.take_changes(&mut batch);
-        self.positions.write(&mut batch);
+        self.positions.take_changes(&mut batch);
         self.unjournaled.mark = self.store.last();
         self.unjournaled.has_unrepeatable_removals = false;
         self.unjournaled.has_displacements = false;
@@ -166,7 +166,7 @@ impl Contents {
         self.lifetimes.schedules.write_all(&mut batch);
         self.consumers.write_all(&mut batch);
         self.receipts.write_all(&mut batch);
-        self.positions.write(&mut batch);
+        self.positions.write_all(&mut batch);
         batch
     }
 

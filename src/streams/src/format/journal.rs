@@ -33,6 +33,9 @@ const INTERLEAVED: &[u8] = b"3";
 /// Start of the keys of receipts among the sources. No name of a stream has this character.
 pub(crate) const RECEIPT_START: char = '>';
 
+/// Start of the keys for the tables of the sources. No name of a stream has this character.
+pub(crate) const TABLE_START: char = '*';
+
 /// How far a consumer has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
@@ -454,9 +457,9 @@ impl Journal {
         effects: &Effects,
         removed: &mut Vec<Range<u64>>,
     ) -> Option<()> {
-        // Each batch has the positions of all sources.
+        // Each batch has the positions of all sources, but only the changes of receipts and tables.
         self.sources
-            .retain(|key, last| key.starts_with(RECEIPT_START) && *last > 0);
+            .retain(|key, last| key.starts_with([RECEIPT_START, TABLE_START]) && *last > 0);
         self.apply_batch(effects.batch, false, removed).ok()?;
         self.notes
             .removed_ids

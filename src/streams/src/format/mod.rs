@@ -19,15 +19,16 @@ mod tests;
 pub(crate) use dictionary::Dictionary;
 pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
 pub(crate) use journal::{
-    Batch, Death, Journal, Position, Progress, RECEIPT_START, StoredConsumer, Unacknowledged,
+    Batch, Death, Journal, Position, Progress, RECEIPT_START, StoredConsumer, TABLE_START,
+    Unacknowledged,
 };
 pub(crate) use ledger::Ledger;
 pub(crate) use notes::{ConsumerNote, Losses, RemovedId};
 pub(crate) use numbers::{Reader, Runs, put, put_all, put_bytes};
 pub(crate) use packed::{GAIN_BYTES_MIN, Packer, Unpacked, Unpacker};
 pub(crate) use record::{
-    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, PAGE_BYTES, Record, Records, SEGMENT_BYTES,
-    SEQUENCE_MAX, Salt, Version, decode_messages, stored_length, unknown,
+    FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, NUMBER_MAX, PAGE_BYTES, Record, Records,
+    SEGMENT_BYTES, SEQUENCE_MAX, Salt, Version, decode_messages, stored_length, unknown,
 };
 pub(crate) use replica::{Checkpoint, Effects, Lineage, Membership, Revision};
 pub(crate) use summary::{IndexHead, SegmentSummary};

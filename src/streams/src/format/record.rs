@@ -33,6 +33,10 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// Largest sequence. The room above it keeps sums of sequences from overflowing.
 pub(crate) const SEQUENCE_MAX: u64 = 1 << 63;
 
+/// Largest sequence, count or time in a backup or in a store of nats-server, which uses the bits
+/// above it as flags.
+pub(crate) const NUMBER_MAX: u64 = (1 << 62) - 1;
+
 /// Random start value of all checksums of a stream, so that no payload can pass for a record.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Salt(pub(crate) u32);

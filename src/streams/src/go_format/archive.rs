@@ -11,9 +11,7 @@ use std::io::{self, Read, Write};
 use serde::{Deserialize, Serialize};
 use snap::write::FrameEncoder;
 
-use super::content::{
-    CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, SavedConsumer, Sink, State, check_message,
-};
+use super::content::{CONSUMERS_BYTES_MAX, Content, SavedConsumer, Sink, State, check_message};
 use super::feeds;
 use super::input::{Input, ensure, invalid, open, signed};
 use super::s2::Decoder;
@@ -21,7 +19,7 @@ use super::survey::{Origin, Survey};
 use super::tree::{Visitor, walk_tar};
 use crate::api::{self, ConsumerConfig, Retention, StreamConfig, StreamState, Time};
 use crate::files::{ConsumerDefinition, Rollbacks};
-use crate::format::{Record, put};
+use crate::format::{NUMBER_MAX, Record, put};
 use crate::interface::{Disk, Nanos};
 use crate::services::Receipts;
 

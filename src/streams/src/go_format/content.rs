@@ -11,11 +11,8 @@ use crate::api::{
     is_valid_name,
 };
 use crate::files::{ConsumerDefinition, Rollbacks};
-use crate::format::{Death, Position, Record, Runs, Unacknowledged};
+use crate::format::{Death, NUMBER_MAX, Position, Record, Runs, Unacknowledged};
 use crate::interface::Nanos;
-
-/// Limit for sequences, counts and times. nats-server uses the bits above it as flags.
-pub(super) const NUMBER_MAX: u64 = (1 << 62) - 1;
 
 /// Limit for the definitions and states of all consumers in an archive.
 pub(super) const CONSUMERS_BYTES_MAX: u64 = 128 << 20;

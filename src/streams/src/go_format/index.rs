@@ -6,9 +6,8 @@ use std::ops::Range;
 
 use highway::{HighwayHash, HighwayHasher};
 
-use super::content::NUMBER_MAX;
 use super::input::{Input, ensure, hasher, signed};
-use crate::format::Runs;
+use crate::format::{NUMBER_MAX, Runs};
 use crate::interface::Nanos;
 
 /// Limit for the number of blocks of a stream.

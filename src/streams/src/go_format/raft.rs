@@ -6,11 +6,11 @@ use highway::HighwayHash;
 use serde::{Deserialize, Serialize};
 
 use super::block::Block;
-use super::content::NUMBER_MAX;
 use super::input::{Input, ensure, hasher, invalid, open};
 use super::s2;
 use super::tree::{list, walk_directory};
 use crate::api::is_valid_name;
+use crate::format::NUMBER_MAX;
 use crate::interface::Disk;
 
 /// Most bytes of a snapshot or an operation, also after its decompression.

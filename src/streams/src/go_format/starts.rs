@@ -5,9 +5,9 @@
 
 use std::cmp::Reverse;
 
-use super::content::{NUMBER_MAX, SavedConsumer};
+use super::content::SavedConsumer;
 use crate::api::DeliverPolicy;
-use crate::format::Record;
+use crate::format::{NUMBER_MAX, Record};
 use crate::subjects::Filter;
 
 /// Puts each such consumer before the message that was the last one at its creation.

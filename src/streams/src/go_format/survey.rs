@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::block::{Block, ERASED, TOMBSTONE};
-use super::content::{CONSUMERS_BYTES_MAX, Content, NUMBER_MAX, Sink, State, check_message};
+use super::content::{CONSUMERS_BYTES_MAX, Content, Sink, State, check_message};
 use super::feeds;
 use super::index::{Bitmap, Index, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
@@ -23,6 +23,7 @@ use super::starts::Starts;
 use super::tree::Visitor;
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
+use crate::format::NUMBER_MAX;
 use crate::interface::Nanos;
 
 /// Function that visits all files, with the blocks in their order.

@@ -86,10 +86,7 @@ impl History {
             }
             50..65 if self.rollbacks < ROLLBACKS_MAX => self.roll_back(),
             65..72 => self.pause_or_resume(),
-            72..77 => {
-                self.may_double |= self.has_inputs;
-                self.server.crash();
-            }
+            72..77 => self.server.crash(),
             77..85 if self.paused.is_empty() => self.check(),
             _ => self
                 .server

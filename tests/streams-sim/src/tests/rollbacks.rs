@@ -403,3 +403,37 @@ fn interest_stream_keeps_its_messages_for_a_stopped_mirror_in_another_account() 
     assert_eq!(server.payloads("S"), ["2"]);
     assert_eq!(server.report().absent_copies.count, 1);
 }
+
+#[test]
+fn copies_know_the_repeats_of_their_last_messages_before_a_crash() {
+    let mut server = with_aggregate("limits");
+    put_in_turn(&mut server, &[("s.a", "1")]);
+    let origin = back_up(&mut server, "O");
+    server.advance(5 * SECOND);
+    server.put("s.a", "2");
+    server.put("b.a", "3");
+    server.advance(10 * MILLISECOND);
+    assert_eq!(server.payloads("T"), ["1", "2", "3"]);
+    server.crash();
+    origin(&mut server);
+    expect_copies(&mut server, &["1", "2", "3"], &["1", "2", "3"]);
+    assert_eq!(mirror_error(&mut server), Value::Null);
+}
+
+#[test]
+fn old_messages_of_an_input_that_has_forked_are_no_repeats() {
+    let mut server = with_aggregate("limits");
+    let origin = put_away(&mut server, "O");
+    let older = back_up(&mut server, "S");
+    put_in_turn(&mut server, &[("s.a", "1")]);
+    let newer = back_up(&mut server, "S");
+    older(&mut server);
+    origin(&mut server);
+    put_in_turn(&mut server, &[("s.a", "2")]);
+    expect_copies(&mut server, &["2"], &["2"]);
+    server.api("STREAM.DELETE.O", Value::Null);
+    newer(&mut server);
+    origin(&mut server);
+    expect_copies(&mut server, &["2", "1"], &["2"]);
+    assert!(mirror_error(&mut server).is_string());
+}

@@ -64,7 +64,7 @@ impl Branches {
 
     /// Returns the start of the first earlier epoch that has had the present message of a sequence.
     pub(super) fn first_with(&self, sequence: u64) -> Option<Nanos> {
-        let first = self.named().find(|it| sequence <= it.shared);
+        let first = self.0.iter().find(|it| sequence <= it.shared);
         first.map(|it| it.start)
     }
 

@@ -5,16 +5,17 @@ mod doubt;
 mod inputs;
 mod origin;
 mod position;
+mod tables;
 
 use std::collections::BTreeMap;
 
 pub(crate) use self::inputs::SINCE_FIELD;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
-use self::position::TABLE_START;
+use self::tables::Tables;
 use crate::api::source_keys::source_key;
 use crate::api::{Source, StreamConfig};
-use crate::format::{Batch, SEQUENCE_MAX};
+use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX, TABLE_START};
 use crate::interface::Nanos;
 
 /// Most sources whose positions are kept after their removal.
@@ -46,6 +47,7 @@ pub(crate) struct Positions {
     former: BTreeMap<String, u64>,
     /// Approximate memory of `former` in bytes, as of the last configuration.
     state_bytes: u64,
+    tables: Tables,
 }
 
 impl Positions {
@@ -108,7 +110,15 @@ impl Positions {
             position.resume(&mut self.former);
         }
         self.former.retain(|key, _| !key.starts_with(TABLE_START));
+        self.tables = Tables::resumed(&self.current);
         self.count_state();
+    }
+
+    /// Lets no delivery count as a repeat, because the journal has lost changes of the tables.
+    pub(super) fn forget_inputs(&mut self) {
+        self.current
+            .iter_mut()
+            .for_each(SourcePosition::forget_inputs);
     }
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.
@@ -125,18 +135,33 @@ impl Positions {
         for position in &self.current {
             all.insert(position.key().to_owned(), position.sequence);
             all.extend(position.stored_details());
+            all.extend(position.stored_table());
             // A nats-server would take its restored stream for a new one.
             if position.origin.epoch().is_some() {
                 all.extend(position.stored_origin());
             }
         }
         // A restore would refuse the time of an origin whose clock is far ahead.
-        all.retain(|_, number| *number < SEQUENCE_MAX / 2);
+        all.retain(|_, number| *number <= NUMBER_MAX);
         all
     }
 
-    /// Adds all positions to a batch of the journal.
-    pub(super) fn write(&self, batch: &mut Batch) {
+    /// Adds all positions to a snapshot of the journal.
+    pub(super) fn write_all(&self, batch: &mut Batch) {
+        self.write_without_tables(batch);
+        for (key, number) in self.current.iter().flat_map(SourcePosition::stored_table) {
+            batch.source(&key, number);
+        }
+    }
+
+    /// Adds all positions to a batch, and the changes of their tables since the last call.
+    pub(super) fn take_changes(&mut self, batch: &mut Batch) {
+        self.write_without_tables(batch);
+        self.tables
+            .take_changes(&self.current, |key, number| batch.source(key, number));
+    }
+
+    fn write_without_tables(&self, batch: &mut Batch) {
         for position in &self.current {
             batch.source(position.key(), position.sequence);
             position

@@ -48,7 +48,7 @@ pub(crate) async fn check(
         (None, _) => {}
     }
     if config.sourcing {
-        config.set_origin_history(&history);
+        config.set_origin_history(&history, contents.created());
     }
     match config.feeds_external_copy() {
         true => check_identity(contents, config, identity).await,

@@ -222,13 +222,21 @@ impl Sources {
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
         let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
         reader.note_answered(self.account.runtime().now());
+        let is_refused_by_queue =
+            answer["error"]["err_code"] == ApiError::WORK_QUEUE_NEEDS_EXPLICIT_ACK.err_code;
         let error = match (reader.inquiry(), answer.get("config")) {
-            (Some(Inquiry::State), _) => {
-                reader.note_state(&answer);
-                if !is_created_anew(&answer, contents.positions().get(index)) {
-                    return reader.stop(&self.account);
-                }
+            (Some(Inquiry::State), None) => return reader.stop(&self.account),
+            (Some(Inquiry::State), _)
+                if is_created_anew(&answer, contents.positions().get(index)) =>
+            {
                 Some(ApiError::ORIGIN_CREATED_ANEW)
+            }
+            (Some(Inquiry::State | Inquiry::Retention), Some(config)) => {
+                let is_queue = config["retention"] == "workqueue";
+                return self.handle_retention(index, is_queue, contents, committer);
+            }
+            (Some(Inquiry::Retention), None) if is_refused_by_queue => {
+                return self.handle_retention(index, true, contents, committer);
             }
             (Some(Inquiry::Contact), Some(_)) => return reader.stop(&self.account),
             (Some(Inquiry::Place(_)), Some(_)) => {
@@ -255,9 +263,6 @@ impl Sources {
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = position(&mut self.trial, contents, index);
         reader.note_created(info, &self.account);
-        if position.doubt_end().is_some() && reader.may_skip() {
-            return reader.stop(&self.account);
-        }
         let passed = start_of(info);
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
         let history = config.origin_history();
@@ -269,6 +274,7 @@ impl Sources {
             Some(history) => position.enter(&history, position.sequence),
             None => named.is_some_and(|it| position.set_origin(it)),
         };
+        position.set_base(config.origin_base());
         if position.has_copies() {
             if is_news {
                 committer.demand_journal();
@@ -307,16 +313,9 @@ impl Sources {
         let may_be_repeat = contents.rolled_back_at().is_some_and(|it| time < it);
         let position = contents.positions().get(index);
         let since = may_be_repeat.then(|| position.unchanged_since(sequence, time));
-        match reader.passes(position, message, sequence, time) {
-            Ok(false) => {}
-            Ok(true) => {
-                reader.note_copied(message, committer.gate());
-                return Ok(());
-            }
-            Err(error) => {
-                reader.note_not_copied(error, &self.account);
-                return Ok(());
-            }
+        if reader.passes(position, message, sequence, time) {
+            reader.note_copied(message, committer.gate());
+            return Ok(());
         }
         let mut renamed = Vec::new();
         let subject = reader.subject(message.subject, self.account.runtime(), &mut renamed);
@@ -348,6 +347,10 @@ impl Sources {
             committer.demand_journal();
         }
         position.note_copied(sequence, time, message.headers);
+        if position.may_get_repeats() && !reader.is_mirror() {
+            // The record of a source has lost the field that names its input.
+            committer.request_batch();
+        }
         Ok(())
     }
 }

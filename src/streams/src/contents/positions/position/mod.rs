@@ -2,7 +2,7 @@
 
 mod stored;
 
-pub(super) use self::stored::TABLE_START;
+pub(super) use self::stored::table_key;
 use super::branches::Branches;
 use super::doubt::Doubt;
 use super::inputs::Inputs;
@@ -28,6 +28,8 @@ pub(crate) struct SourcePosition {
     is_time_exact: bool,
     /// The stream that `sequence` belongs to.
     pub(super) origin: Origin,
+    /// When the origin was created or last restored, if it has told that. This is not stored.
+    base: Option<Nanos>,
     branches: Branches,
     inputs: Inputs,
     /// Most inputs that are remembered.
@@ -163,8 +165,14 @@ impl SourcePosition {
         let is_news = (origin, sequence) != (self.origin, self.sequence);
         self.branches = Branches::new(&self.copied_epochs(), history);
         self.origin = origin;
+        self.base = None;
         self.jump_to(sequence);
         is_news
+    }
+
+    /// Notes when the origin was created or last restored. Its later epochs come from rescues.
+    pub(crate) fn set_base(&mut self, time: Option<Nanos>) {
+        self.base = time;
     }
 
     /// Adapts to an origin that has kept the sequences up to `kept`, but has not told its epoch.
@@ -215,17 +223,25 @@ impl SourcePosition {
         let Origin::CreatedAt(present) = self.origin else {
             return time;
         };
-        if self.branches.is_reused(sequence) {
-            return present.saturating_add(LATE_DELIVERY_MAX);
+        let created = self.base.unwrap_or(present);
+        let settled = |start: Nanos| start.saturating_add(LATE_DELIVERY_MAX);
+        match self.branches.first_with(sequence).unwrap_or(present) {
+            _ if self.branches.is_reused(sequence) => settled(present),
+            // A backup does not know the epochs that have followed it.
+            start if start < created => settled(created),
+            start => time.min(settled(start)),
         }
-        let start = self.branches.first_with(sequence).unwrap_or(present);
-        time.min(start.saturating_add(LATE_DELIVERY_MAX))
     }
 
     /// Returns the time before which nats-server may have copied further messages before an import.
     #[inline]
     pub(crate) fn doubt_end(&self) -> Option<Nanos> {
         self.doubt?.end(self.sequence)
+    }
+
+    /// Lets the messages in doubt be copied.
+    pub(crate) fn end_doubt(&mut self) {
+        self.doubt = None;
     }
 
     /// Skips the messages in doubt, which end with the sequence `last`.

@@ -11,9 +11,7 @@ use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::inputs::Inputs;
 use crate::contents::positions::origin::origin_keys;
-
-/// Start of the keys of the stored tables. No name of a stream has this character.
-pub(in crate::contents::positions) const TABLE_START: char = '*';
+use crate::format::TABLE_START;
 
 /// Returns the keys under which the journal has [`SourcePosition::time`] if it is exact, and if
 /// not.
@@ -21,11 +19,16 @@ fn time_keys(key: &str) -> [String; 2] {
     [format!("{key} time"), format!("{key} bound")]
 }
 
-/// Returns the keys for the numbers of the tables of a source. The first one has their lengths.
+/// Returns the key for one number of a [table](SourcePosition::table). `name` is the hash of the
+/// key of its source, which can be very long.
+pub(in crate::contents::positions) fn table_key(name: &str, index: usize) -> String {
+    format!("{TABLE_START}{name} {index}")
+}
+
+/// Returns the keys for all numbers of the table of a source.
 fn table_keys(key: &str) -> impl Iterator<Item = String> + use<> {
-    // The key of a source can be very long.
     let name = short_hash(key);
-    (0..).map(move |index| format!("{TABLE_START}{name} {index}"))
+    (0..).map(move |index| table_key(&name, index))
 }
 
 /// Reads up to `length` rows of `N` stored numbers each. A backup can claim any length, so reading
@@ -49,21 +52,36 @@ impl SourcePosition {
         zip(origin_keys(&self.key), origin.unwrap_or_default().numbers())
     }
 
-    /// Returns the keys and numbers that a source loses when it is removed.
+    /// Returns the *table*: a number with the counts of the epochs and inputs, and their rows.
+    pub(in crate::contents::positions) fn table(&self) -> Vec<u64> {
+        let lengths = (self.branches.rows().count() << 16 | self.inputs.rows().count()) as u64;
+        once(lengths)
+            .chain(self.branches.rows().flatten())
+            .chain(self.inputs.rows().flatten())
+            .collect()
+    }
+
+    /// Returns the index at which the inputs start in the [table](Self::table).
+    pub(in crate::contents::positions) fn inputs_at(&self) -> usize {
+        1 + self.branches.rows().flatten().count()
+    }
+
+    /// Returns the [table](Self::table) with its keys.
+    pub(in crate::contents::positions) fn stored_table(
+        &self,
+    ) -> impl Iterator<Item = (String, u64)> {
+        zip(table_keys(&self.key), self.table())
+    }
+
+    /// Returns the keys and numbers of the time and the doubt, which a removed source loses.
     pub(in crate::contents::positions) fn stored_details(
         &self,
     ) -> impl Iterator<Item = (String, u64)> {
-        let lengths = (self.branches.rows().count() << 16 | self.inputs.rows().count()) as u64;
-        let numbers = once(lengths)
-            .chain(self.branches.rows().flatten())
-            .chain(self.inputs.rows().flatten());
         let times = [self.exact_time(), self.time - self.exact_time()];
-        zip(table_keys(&self.key), numbers)
-            .chain(self.stored_doubt(self.doubt))
-            .chain(zip(
-                time_keys(&self.key),
-                times.map(|it| it.max(0).cast_unsigned()),
-            ))
+        self.stored_doubt(self.doubt).chain(zip(
+            time_keys(&self.key),
+            times.map(|it| it.max(0).cast_unsigned()),
+        ))
     }
 
     fn stored_doubt(&self, doubt: Option<Doubt>) -> impl Iterator<Item = (String, u64)> {
@@ -111,14 +129,14 @@ mod tests {
         position.enter(&Epochs(vec![(10, 0)]), 0);
         position.note_copied(7, 20, b"NATS/1.0\r\nNats-Stream-Source: A 3 > > a\r\n\r\n");
         position.enter(&Epochs(vec![(10, 4), (30, 0)]), 4);
-        let mut journal = BTreeMap::from_iter(position.stored_details());
+        let mut journal = BTreeMap::from_iter(position.stored_table());
         for has_inputs in [true, false] {
             let mut resumed = SourcePosition::new("O".into(), 0, 0, position.origin);
             resumed.resume(&mut journal.clone());
             assert_eq!(resumed.copied_epochs().0, [(10, 7), (30, 0)]);
             assert_eq!(resumed.may_get_repeats(), has_inputs);
             position.forget_inputs();
-            journal.extend(position.stored_details());
+            journal.extend(position.stored_table());
         }
     }
 }

@@ -1,10 +1,9 @@
 //! *Inquiries*: what a reader asks its origin before it requests a consumer.
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Attempt, Confirmation, SourceReader};
-use crate::api::{ApiError, DeliverPolicy, Retention, SECOND, Time, subjects};
+use crate::api::{ApiError, DeliverPolicy, SECOND, Time, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
@@ -16,9 +15,11 @@ use crate::services::Account;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::stream::sources) enum Inquiry {
     /// The state of the origin. Without an identity to compare, it tells whether the origin is
-    /// created anew. It also tells what its retention means for the messages in doubt. Permissions
-    /// may leave it unanswered.
+    /// created anew. It also tells its retention. Permissions may leave it unanswered.
     State,
+    /// Whether the origin is a work queue, if [`State`](Self::State) has not told that. Only a work
+    /// queue refuses an ordinary consumer without acknowledgements.
+    Retention,
     /// Whether the origin can be reached. Only after that, silence is an answer to
     /// [`State`](Self::State). It is asked like [`Place`](Self::Place), which no permission denies.
     Contact,
@@ -43,13 +44,8 @@ impl SourceReader {
             last = None;
         }
         let is_old = self.confirmation == Confirmation::Acknowledgements;
-        // An origin that tells no retention keeps what a consumer starts behind.
-        let may_skip = self.retention.map_or(is_old, |it| it == Retention::Limits);
-        if let Some(end) = position.doubt_end() {
-            return match last {
-                None => Some(Inquiry::State),
-                Some(_) => may_skip.then_some(Inquiry::Place(end)),
-            };
+        if position.doubt_end().is_some() {
+            return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         match (position.origin(), last) {
             (Origin::SeenAt(_) | Origin::Named(_), None) if is_old => Some(Inquiry::State),
@@ -76,10 +72,11 @@ impl SourceReader {
                 let api = self.source.external.as_ref().map_or("", |it| &it.api);
                 subjects::stream_info(api, &self.source.name)
             }
-            Inquiry::Contact | Inquiry::Place(_) => {
+            Inquiry::Contact | Inquiry::Retention | Inquiry::Place(_) => {
                 self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT);
                 let (subject, mut config) = self.plain_request(&token, &token);
                 config.deliver_policy = DeliverPolicy::New;
+                config.direct = inquiry != Inquiry::Retention;
                 if let Inquiry::Place(time) = inquiry {
                     config.deliver_policy = DeliverPolicy::ByStartTime;
                     config.opt_start_time = Some(Time(time));
@@ -103,11 +100,5 @@ impl SourceReader {
         }
         .publish(gate.events());
         self.inquiry = Some(inquiry);
-    }
-
-    /// Notes the answer to [`Inquiry::State`].
-    pub(in crate::stream::sources) fn note_state(&mut self, info: &Value) {
-        let told = Retention::deserialize(&info["config"]["retention"]).ok();
-        self.retention = told.or(self.retention);
     }
 }

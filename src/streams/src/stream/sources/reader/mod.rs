@@ -14,8 +14,8 @@ use sha2::{Digest, Sha256};
 pub(super) use self::inquiry::Inquiry;
 use crate::api::source_keys::source_key;
 use crate::api::{
-    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, Retention, SECOND,
-    Source, SourceInfo, SubjectTransform, Time, subjects,
+    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
+    SourceInfo, SubjectTransform, subjects,
 };
 use crate::commit::Gate;
 use crate::contents::{Origin, SINCE_FIELD, SourcePosition};
@@ -103,8 +103,6 @@ pub(super) struct SourceReader {
     is_hurried: bool,
     /// Whether a copy on another server has the usual name of the consumer.
     has_rival: bool,
-    /// The retention of the origin, as far as its answers tell it.
-    retention: Option<Retention>,
     /// The question of the last attempt, if that was an inquiry.
     inquiry: Option<Inquiry>,
     /// Time that the origin has taken for its last answer.
@@ -164,10 +162,6 @@ impl SourceReader {
     }
 
     /// Returns whether the stream has had the message of a delivery before a rollback or an import.
-    ///
-    /// # Errors
-    /// The message is in doubt, and an interest stream may keep it for this source or for others.
-    /// A work queue has removed each job that nats-server has copied.
     #[inline]
     pub(super) fn passes(
         &self,
@@ -175,23 +169,14 @@ impl SourceReader {
         message: Message,
         sequence: u64,
         time: Nanos,
-    ) -> Result<bool, ApiError> {
+    ) -> bool {
         // A durable consumer keeps its position when the start changes.
         let is_before_start = || match (self.source.opt_start_seq, self.source.opt_start_time) {
             (0, Some(start)) => time < start.0,
             (start, _) => sequence < start,
         };
-        if position.passes_repeat(sequence, time, message.headers)
+        position.passes_repeat(sequence, time, message.headers)
             || position.passes_decided(sequence, is_before_start)
-        {
-            return Ok(true);
-        }
-        match position.doubt_end() {
-            Some(end) if time < end && self.retention != Some(Retention::WorkQueue) => {
-                Err(ApiError::position_in_doubt(sequence, Time(time), Time(end)))
-            }
-            _ => Ok(false),
-        }
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -330,10 +315,6 @@ impl SourceReader {
         let runtime = account.runtime();
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
-        }
-        if position.doubt_end().is_some() && self.confirmation == Confirmation::FlowControl {
-            // The answer tells whether the messages in doubt may be skipped.
-            self.confirmation = Confirmation::Unknown;
         }
         let name = self.next_name(owner, runtime);
         let previous = std::mem::replace(&mut self.consumer, name);
@@ -520,15 +501,6 @@ impl SourceReader {
         self.note_heard(account.runtime().now());
         self.error
             .take_if(|error| *error != ApiError::ORIGIN_SILENT);
-        if info["config"]["sourcing"] == true {
-            self.retention = match info["config"]["ack_policy"] == "none" {
-                true => Some(Retention::Limits),
-                false => self
-                    .retention
-                    .filter(|it| *it != Retention::Limits)
-                    .or(Some(Retention::Interest)),
-            };
-        }
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
@@ -544,11 +516,6 @@ impl SourceReader {
             }
             _ => {}
         }
-    }
-
-    /// Returns whether the origin keeps its messages whether or not they are copied.
-    pub(super) fn may_skip(&self) -> bool {
-        self.retention == Some(Retention::Limits)
     }
 
     /// Handles the error in the answer of the origin, or with `None` that nobody answers.
