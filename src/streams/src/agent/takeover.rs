@@ -197,6 +197,7 @@ impl Takeover {
                 .map(|it| Some((it.0.clone(), self.volume(it)?)))
                 .collect::<Option<_>>()?;
             let terms = Terms {
+                domain: self.cluster.services().options().domain.clone(),
                 spare_bytes: headroom_bytes(self.cluster.services()),
                 are_others_overdue: self.last_arrival + PATIENCE <= now,
             };

@@ -1,7 +1,7 @@
 //! The names under which the journal has the progress of a mirror or source.
 
-use super::Source;
 use super::names::short_hash;
+use super::{Source, StreamConfig};
 
 /// Returns the *key* of a source: its name with its filters and destinations.
 ///
@@ -22,4 +22,91 @@ pub(crate) fn source_key(source: &Source) -> String {
 /// removed. An import sets the first two: the position, and the time from which nothing was copied.
 pub(crate) fn doubt_keys(key: &str) -> [String; 3] {
     ["doubt", "uncopied", "decided"].map(|name| format!("{key} {name}"))
+}
+
+/// Returns the keys for a time at which the origin existed, and for its epoch or identity.
+pub(crate) fn origin_keys(key: &str) -> [String; 2] {
+    [format!("{key} created"), format!("{key} exact")]
+}
+
+/// Returns the keys for the time of the last copied message, and for an upper bound of that time.
+pub(crate) fn time_keys(key: &str) -> [String; 2] {
+    [format!("{key} time"), format!("{key} bound")]
+}
+
+/// Returns the key for the [`GoConsumer`] of an imported mirror or source.
+pub(crate) fn go_consumer_key(key: &str) -> String {
+    format!("{key} consumer")
+}
+
+/// Returns a `Nats-Stream-Identity` with 7 bits for each character, if it has the usual form.
+pub(crate) fn identity_number(identity: &[u8]) -> Option<u64> {
+    let is_usual = identity.len() == 8 && identity.iter().all(u8::is_ascii_alphanumeric);
+    is_usual.then(|| {
+        identity
+            .iter()
+            .fold(0, |bits, &it| bits << 7 | u64::from(it))
+    })
+}
+
+/// The kind of durable consumer that nats-server may have had on the external origin of an imported
+/// copy. The copy must go on with it, or the origin would keep all messages for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GoConsumer {
+    /// The origin has said that it has none.
+    Missing = 0,
+    Mirror = 1,
+    Source = 2,
+    /// The consumer of one of several sources with the same name.
+    Namesake = 3,
+}
+
+impl GoConsumer {
+    pub(crate) fn of(source: &Source, config: &StreamConfig) -> Self {
+        match config
+            .sources
+            .iter()
+            .filter(|it| it.name == source.name)
+            .count()
+        {
+            0 => Self::Mirror,
+            1 => Self::Source,
+            _ => Self::Namesake,
+        }
+    }
+
+    /// Decodes the stored number. A missing consumer gives `None`.
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
+        [Self::Mirror, Self::Source, Self::Namesake]
+            .into_iter()
+            .find(|it| *it as u64 == number)
+    }
+
+    /// Returns the name that nats-server gives the consumer for the source `key` of a stream.
+    pub(crate) fn name(
+        self,
+        stream: &str,
+        account: &str,
+        domain: &str,
+        key: &str,
+    ) -> Option<String> {
+        let owner = short_hash(format!("{stream} {account} {domain}").trim_end());
+        Some(match self {
+            Self::Missing => return None,
+            Self::Mirror => format!("JS_MIRROR_{owner}"),
+            Self::Source => format!("JS_SRC_{}", short_hash(&owner)),
+            Self::Namesake => format!("JS_SRC_{}", short_hash(&format!("{owner} {key}"))),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumer_has_the_name_that_nats_server_2_15_gives_it() {
+        let name = GoConsumer::Source.name("Cworkqueue", "A", "edge", "");
+        assert_eq!(name.unwrap(), "JS_SRC_1KEyWKkf");
+    }
 }

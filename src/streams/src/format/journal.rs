@@ -33,9 +33,6 @@ const INTERLEAVED: &[u8] = b"3";
 /// Start of the keys of receipts among the sources. No name of a stream has this character.
 pub(crate) const RECEIPT_START: char = '>';
 
-/// Start of the keys for the tables of the sources. No name of a stream has this character.
-pub(crate) const TABLE_START: char = '*';
-
 /// How far a consumer has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
@@ -457,9 +454,8 @@ impl Journal {
         effects: &Effects,
         removed: &mut Vec<Range<u64>>,
     ) -> Option<()> {
-        // Each batch has the positions of all sources, but only the changes of receipts and tables.
         self.sources
-            .retain(|key, last| key.starts_with([RECEIPT_START, TABLE_START]) && *last > 0);
+            .retain(|key, last| *last > 0 || !key.starts_with(RECEIPT_START));
         self.apply_batch(effects.batch, false, removed).ok()?;
         self.notes
             .removed_ids
@@ -566,7 +562,12 @@ impl Journal {
         removed: &mut Vec<Range<u64>>,
     ) -> Option<()> {
         match reader.number()? {
-            tag::STREAM => self.definition = reader.bytes()?.to_vec(),
+            tag::STREAM => {
+                self.definition = reader.bytes()?.to_vec();
+                // In the entry of a group, the positions of all sources follow a definition.
+                self.sources
+                    .retain(|key, _| may_nest || key.starts_with(RECEIPT_START));
+            }
             tag::PROGRESS => {
                 self.mark = sequence(reader)?;
                 self.last_time = reader.number()?.cast_signed();

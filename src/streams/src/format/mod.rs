@@ -19,8 +19,7 @@ mod tests;
 pub(crate) use dictionary::Dictionary;
 pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
 pub(crate) use journal::{
-    Batch, Death, Journal, Position, Progress, RECEIPT_START, StoredConsumer, TABLE_START,
-    Unacknowledged,
+    Batch, Death, Journal, Position, Progress, RECEIPT_START, StoredConsumer, Unacknowledged,
 };
 pub(crate) use ledger::Ledger;
 pub(crate) use notes::{ConsumerNote, Losses, RemovedId};

@@ -145,7 +145,7 @@ fn restored_config(json: &[u8], stream: &StreamConfig) -> io::Result<Option<Cons
     let mut request =
         feeds::durable_request(json).filter(|_| stream.retention == Retention::Interest);
     request.iter_mut().for_each(ConsumerConfig::interrupt_copy);
-    Ok(request.filter(|it| feeds::possibly_local_copy(it).is_none()))
+    Ok(request.filter(|it| feeds::go_copy(it).is_none()))
 }
 
 fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io::Result<Content> {

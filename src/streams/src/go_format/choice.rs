@@ -81,8 +81,8 @@ impl<'a> Volumes<'a> {
             .map(|it| it.0)
     }
 
-    /// Decides about all streams in files.
-    pub(super) fn choose_all(&self) -> Vec<Choice<'a>> {
+    /// Decides about all streams in files. `domain` is that of the cluster.
+    pub(super) fn choose_all(&self, domain: &str) -> Vec<Choice<'a>> {
         let keys = BTreeSet::from_iter(
             self.all
                 .iter()
@@ -90,6 +90,7 @@ impl<'a> Volumes<'a> {
                 .chain(self.assigned("file")),
         );
         let mut choices = Vec::from_iter(keys.iter().map(|key| self.choose(key)));
+        let local = BTreeSet::from_iter(self.assigned("memory").chain(keys));
         choices.sort_by_key(|it| it.definition.created);
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {
@@ -107,9 +108,8 @@ impl<'a> Volumes<'a> {
                     .get_or_insert("a later stream has its subjects".to_owned());
             }
             choice.consumers.retain(|_, it| {
-                possibly_local_copy(&it.definition.config)
-                    .map(|[account, name]| format!("{account}/{name}"))
-                    .is_none_or(|key| key == choice.key || !keys.contains(&key))
+                possibly_local_copy(&it.definition.config, domain)
+                    .is_none_or(|key| key == choice.key || !local.contains(&key))
             });
         }
         choices
@@ -463,7 +463,7 @@ mod tests {
         let all = ["a", "b"].map(|it| (Member::from(it), &volume));
         assert!(Volumes::new(&all, false).is_err());
         assert!(Volumes::new(&all[..1], true).is_err());
-        let choices = Volumes::new(&all, true).unwrap().choose_all();
+        let choices = Volumes::new(&all, true).unwrap().choose_all("");
         assert!(choices[0].doubt.is_some());
         assert_eq!(choices[0].holders.len(), 1);
     }

@@ -6,7 +6,9 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::ConsumerConfig;
+use super::content::Content;
+use crate::api::source_keys::{GoConsumer, go_consumer_key, source_key};
+use crate::api::{ConsumerConfig, StreamConfig};
 
 /// Returns whether the JSON of a consumer describes one that has fed a mirror or source.
 pub(super) fn feeds_a_copy(config: &[u8]) -> bool {
@@ -28,15 +30,47 @@ pub(super) fn durable_request(config: &[u8]) -> Option<ConsumerConfig> {
     })
 }
 
-/// Returns the account and the name of a consumer's copy, if both may have been on one nats-server.
-/// Such a copy asks for another consumer here, so the old one would hold all messages.
-pub(super) fn possibly_local_copy(config: &ConsumerConfig) -> Option<[&String; 2]> {
+/// Lets the copies of external origins ask for the consumers that nats-server has had there.
+pub(super) fn add_external_consumers(config: &StreamConfig, content: &mut Content) {
+    let external = || config.origins().filter(|it| it.external.is_some());
+    let entry = |it| {
+        (
+            go_consumer_key(&source_key(it)),
+            GoConsumer::of(it, config) as u64,
+        )
+    };
+    content.sources.extend(external().map(entry));
+    content.warnings.extend(external().next().map(|_| {
+        "if an external origin is a work queue or interest stream on a nats-server before 2.14, \
+         $JS.ACK.> must reach it. Otherwise it keeps the copied messages"
+            .to_owned()
+    }));
+}
+
+/// Returns the domain, the account and the name of a consumer's copy, if nats-server runs that.
+pub(super) fn go_copy(config: &ConsumerConfig) -> Option<[&str; 3]> {
     let names = ["src", "mirror"].into_iter().find_map(|kind| {
-        let field = |name| config.metadata.get(&format!("_nats.{kind}.{name}"));
-        Some([field("acc")?, field("stream")?])
+        let field = |name| {
+            config
+                .metadata
+                .get(&format!("_nats.{kind}.{name}"))
+                .map(String::as_str)
+        };
+        Some([
+            field("domain").unwrap_or_default(),
+            field("acc")?,
+            field("stream")?,
+        ])
     })?;
     let is_ours = config.origin_created().is_some();
     (config.sourcing && !is_ours).then_some(names)
+}
+
+/// Returns the [key](super::GoStream::key) of a consumer's copy, if nats-server runs that in
+/// `domain`. A local copy asks for another consumer here, so the old one would hold all messages.
+pub(super) fn possibly_local_copy(config: &ConsumerConfig, domain: &str) -> Option<String> {
+    let [_, account, name] = go_copy(config).filter(|it| it[0] == domain)?;
+    Some(format!("{account}/{name}"))
 }
 
 /// Returns the JSON of a consumer for a backup. nats-server refuses each request of a copy whose
@@ -60,9 +94,10 @@ mod tests {
         let json = br#"{"durable_name": "C", "sourcing": true, "ack_policy": "flow_control",
             "metadata": {"_nats.mirror.acc": "A", "_nats.mirror.stream": "M"}}"#;
         let mut config = durable_request(json).unwrap();
-        assert_eq!(possibly_local_copy(&config).unwrap(), ["A", "M"]);
+        assert_eq!(possibly_local_copy(&config, "").unwrap(), "A/M");
+        assert_eq!(possibly_local_copy(&config, "edge"), None);
         assert_eq!(archived(&config)["ack_policy"], "flow_control");
         config.set_origin_created(1);
-        assert_eq!(possibly_local_copy(&config), None);
+        assert_eq!(possibly_local_copy(&config, ""), None);
     }
 }

@@ -228,7 +228,12 @@ impl GoStream {
     }
 
     /// Leaves out the consumers of the mirrors and sources that are in the same store.
-    fn drop_local_feeds(&self, disk: &dyn Disk, content: &mut Content) -> io::Result<()> {
+    fn drop_local_feeds(
+        &self,
+        disk: &dyn Disk,
+        domain: &str,
+        content: &mut Content,
+    ) -> io::Result<()> {
         if content
             .consumers
             .values()
@@ -237,10 +242,8 @@ impl GoStream {
             let mut others = Self::find(disk)?;
             others.retain(|it| it.path() != self.path());
             content.consumers.retain(|_, saved| {
-                let copy = possibly_local_copy(&saved.definition.config);
-                others
-                    .iter()
-                    .all(|it| copy != Some([&it.account, &it.name]))
+                let copy = possibly_local_copy(&saved.definition.config, domain);
+                others.iter().all(|it| copy != Some(it.key()))
             });
         }
         Ok(())
@@ -252,6 +255,7 @@ impl GoStream {
         &self,
         disk: &dyn Disk,
         id: u64,
+        domain: &str,
         others: &[StreamConfig],
         progress: &ImportProgress,
     ) -> io::Result<Directory> {
@@ -274,7 +278,7 @@ impl GoStream {
             content
                 .consumers
                 .retain(|_, it| !it.definition.config.mem_storage);
-            self.drop_local_feeds(disk, &mut content)?;
+            self.drop_local_feeds(disk, domain, &mut content)?;
             self.receipt_file().prepare(disk, &receipt)?;
             Ok(content)
         })

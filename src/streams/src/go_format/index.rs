@@ -7,6 +7,7 @@ use std::ops::Range;
 use highway::{HighwayHash, HighwayHasher};
 
 use super::input::{Input, ensure, hasher, signed};
+use crate::api::source_keys::identity_number;
 use crate::format::{NUMBER_MAX, Runs};
 use crate::interface::Nanos;
 
@@ -209,11 +210,21 @@ impl Index {
     }
 }
 
-/// Reads `sources.db`, which has the key and the last copied sequence of each source.
-pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<Vec<(String, u64)>> {
+/// What nats-server 2.15 stores of a source from its first copy on.
+#[derive(Clone, Copy)]
+pub(super) struct StoredSource {
+    /// The last copied sequence.
+    pub(super) position: u64,
+    /// The [identity](identity_number) of the origin, if that has told one.
+    pub(super) identity: Option<u64>,
+}
+
+/// Reads `sources.db`, and returns the sources with a position by their keys.
+pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<BTreeMap<String, StoredSource>> {
     let mut file = file.take(1 << 20);
     let mut key = Vec::new();
-    let mut sources = Vec::new();
+    let mut identity = Vec::new();
+    let mut sources = BTreeMap::new();
     ensure(file.array()? == [1], "unknown version")?;
     let count = u64::from_le_bytes(file.array()?);
     file.pass(8)?;
@@ -221,8 +232,14 @@ pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<Vec<(String, u64)>
         let length = file.unsigned()?;
         file.load(length, u64::MAX, &mut key)?;
         let [sequence, identity_length] = file.numbers()?;
-        file.pass(identity_length)?;
-        sources.push((String::from_utf8_lossy(&key).into(), sequence & NUMBER_MAX));
+        file.load(identity_length, u64::MAX, &mut identity)?;
+        if let position @ 1.. = sequence & NUMBER_MAX {
+            let identity = identity_number(&identity);
+            sources.insert(
+                String::from_utf8_lossy(&key).into(),
+                StoredSource { position, identity },
+            );
+        }
     }
     Ok(sources)
 }

@@ -4,12 +4,14 @@
 //! If all copies from a source are removed, such a server goes on with the first message that is
 //! newer than its last one. An imported source does the same, but never skips more.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::iter::zip;
 
 use super::content::Content;
-use crate::api::source_keys::{doubt_keys, source_key};
+use super::index::StoredSource;
+use crate::api::source_keys::{doubt_keys, origin_keys, source_key, time_keys};
 use crate::api::{PublishHeaders, StreamConfig, Time};
-use crate::format::Record;
+use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
 /// The last copy from one source that the blocks have, even if it is removed.
@@ -17,10 +19,36 @@ use crate::interface::Nanos;
 struct LastCopy {
     /// Sequence that the copied message has in the origin, or 0 if no copy was found.
     position: u64,
+    /// Time of the copy, at which its origin existed.
+    time: Nanos,
     /// Number of sequences before it that have no record.
     unseen_before: u64,
     /// Whether any copy from this source is not removed.
     has_message: bool,
+}
+
+impl LastCopy {
+    /// Returns the keys and numbers by which the source `key` notices an origin that is created
+    /// anew. After a kill, the `stored` source can be older than this copy.
+    fn origin(
+        &self,
+        key: &str,
+        stored: Option<&StoredSource>,
+    ) -> impl Iterator<Item = (String, u64)> {
+        let time = self.time.max(0).cast_unsigned().min(NUMBER_MAX);
+        let [seen, named] = origin_keys(key);
+        let [_, bound] = time_keys(key);
+        let numbers = match stored.filter(|it| it.position >= self.position) {
+            Some(&StoredSource {
+                identity: Some(identity),
+                ..
+            }) => [0, identity, time],
+            // The copy may come from an earlier origin than the position.
+            Some(it) if it.position > self.position => [0; 3],
+            _ => [time, 0, 0],
+        };
+        zip([seen, named, bound], numbers).filter(|it| it.1 > 0)
+    }
 }
 
 /// The last copies of all sources.
@@ -71,32 +99,35 @@ impl<'a> LastCopies<'a> {
         let first = self.found.range_mut(key.clone()..).next();
         if let Some((_, last)) = first.filter(|it| is_meant(it.0)) {
             last.position = position;
+            last.time = record.time;
             last.unseen_before = self.unseen;
             last.has_message |= !is_removed;
         }
     }
 
-    /// Adds the positions that only removed copies tell, and the doubts about later copies.
-    pub(super) fn add_positions(mut self, content: &mut Content) {
+    /// Adds the position and the origin of each source, and the doubts about later copies.
+    pub(super) fn add_positions(
+        mut self,
+        stored: &BTreeMap<String, StoredSource>,
+        content: &mut Content,
+    ) {
         self.skip_to(content.last_sequence, content.last_time);
         let has_first_message = content.copied.overlaps(1..2);
         let end = self.unseen_end.min(content.last_time.saturating_add(1));
-        // Version 2.15 stores the position of a source from its next copy on.
-        let stored = content.sources.iter().filter(|it| it.1 > 0);
-        let stored = BTreeSet::from_iter(stored.map(|it| it.0.clone()));
+        let positions = stored.iter().map(|(key, it)| (key.clone(), it.position));
+        content.sources.extend(positions);
         for source in &self.config.sources {
             let key = source_key(source);
             let last = &self.found[&key];
-            if stored.contains(&key) {
+            content.sources.extend(last.origin(&key, stored.get(&key)));
+            if stored.contains_key(&key) {
                 continue;
             }
             let unseen = self.unseen - last.unseen_before;
-            // In the other cases, nats-server would skip no message either.
+            // Otherwise, the blocks have all copies, or nats-server would skip nothing either.
             if unseen > 0 && !last.has_message && !has_first_message {
                 let numbers = [last.position, end.max(1).cast_unsigned()];
-                content
-                    .sources
-                    .extend(std::iter::zip(doubt_keys(&key), numbers));
+                content.sources.extend(zip(doubt_keys(&key), numbers));
                 content.warnings.push(format!(
                     "all copies from the source {key:?} are removed, so it is not known which \
                      messages before {} were copied. The source logs if it skips them",
@@ -137,8 +168,29 @@ mod tests {
                 content.copied.push(sequence..sequence + 1);
             }
         }
-        copies.add_positions(&mut content);
+        copies.add_positions(&BTreeMap::new(), &mut content);
+        content.sources.retain(|it| !it.0.ends_with("created"));
         content.sources.iter().map(|it| it.1).collect()
+    }
+
+    #[test]
+    fn origin_is_known_by_a_current_identity_or_by_the_time_of_its_last_copy() {
+        let last = LastCopy {
+            position: 5,
+            time: 70,
+            ..LastCopy::default()
+        };
+        let origin = |position, identity| {
+            let stored = StoredSource { position, identity };
+            Vec::from_iter(
+                last.origin("K", Some(&stored))
+                    .map(|(key, it)| format!("{key} {it}")),
+            )
+        };
+        assert_eq!(origin(5, Some(9)), ["K exact 9", "K bound 70"]);
+        assert_eq!(origin(4, Some(9)), ["K created 70"]);
+        assert_eq!(origin(5, None), ["K created 70"]);
+        assert_eq!(origin(6, None), [""; 0]);
     }
 
     #[test]

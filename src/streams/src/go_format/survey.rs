@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use super::block::{Block, ERASED, TOMBSTONE};
 use super::content::{CONSUMERS_BYTES_MAX, Content, Sink, State, check_message};
 use super::feeds;
-use super::index::{Bitmap, Index, read_sources};
+use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
@@ -87,7 +87,7 @@ pub(super) struct Survey {
     /// The indexes of single blocks, which count only without `index`.
     old_index: Index,
     tombstones: Bitmap,
-    sources: Vec<(String, u64)>,
+    sources: BTreeMap<String, StoredSource>,
     /// Highest sequence of any record, and its time.
     last: (u64, Nanos),
     /// Number and last hash of the last block.
@@ -247,7 +247,6 @@ impl Survey {
                 false => last_sequence.max(self.suspects.last()).min(NUMBER_MAX),
             },
             last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
-            sources: self.sources.clone(),
             ..Content::default()
         };
         self.add_consumers(config, &mut content)?;
@@ -288,7 +287,10 @@ impl Survey {
         })?;
         starts.finish();
         self.add_losses(&mut content, refused);
-        copies.add_positions(&mut content);
+        copies.add_positions(&self.sources, &mut content);
+        if self.origin == Origin::Store {
+            feeds::add_external_consumers(config, &mut content);
+        }
         Ok(content)
     }
 

@@ -61,6 +61,8 @@ pub(crate) struct GoStore {
 
 /// The circumstances of an import.
 pub(crate) struct Terms {
+    /// The JetStream domain of the cluster.
+    pub(crate) domain: String,
     /// Bytes that the disk must keep free.
     pub(crate) spare_bytes: u64,
     /// Whether the servers that have not come as members may be taken for lost.
@@ -127,7 +129,7 @@ pub(crate) fn take_over(
         .expect("the own volume")
         .1;
     let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
-    let choices = volumes.choose_all();
+    let choices = volumes.choose_all(&terms.domain);
     let mut wanted = Vec::from_iter(
         choices
             .iter()

@@ -57,6 +57,7 @@ impl Start {
                 )
             }));
         }
+        let domain = services.options().domain.clone();
         Self::Finding(services.runtime().spawn(move |disk| {
             let found = files::replica::check_single(disk)
                 .and_then(|()| files::find_streams(disk, Trust::AfterSync))
@@ -64,7 +65,7 @@ impl Start {
                     if mutant != Some(Mutant::FirstDirectoryWins) {
                         set_duplicates_aside(disk, &mut directories);
                     }
-                    let refused = go_format::import_all(disk, &mut directories, seed)
+                    let refused = go_format::import_all(disk, &mut directories, seed, &domain)
                         .inspect_err(|error| log::error!("{error}"));
                     Some((directories, refused.ok()?))
                 });

@@ -69,6 +69,7 @@ impl ConsumerCalls<'_> {
             ..
         } = request;
         let may_repeat = action != Action::Create || !self.needs_default_threshold(&config);
+        let is_from_copy = config.direct;
         let existing = self.contents.consumers().find(&config.name);
         if let Some(id) = existing
             && action != Action::Create
@@ -91,7 +92,10 @@ impl ConsumerCalls<'_> {
         if let Some(id) =
             existing.filter(|id| config.sourcing && self.consumer(*id).config().sourcing)
         {
-            refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
+            refuse_if(
+                action == Action::Update && !is_from_copy,
+                ApiError::CONSUMER_DOES_NOT_EXIST,
+            )?;
             refuse_if(
                 config.is_rival_of(self.consumer(id).config()),
                 ApiError::CONSUMER_NAME_IN_USE,
@@ -103,8 +107,9 @@ impl ConsumerCalls<'_> {
                 new_push_consumer: None,
                 identity: accepted.identity,
             });
+        } else {
+            refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
         }
-        refuse_if(action == Action::Update, ApiError::CONSUMER_DOES_NOT_EXIST)?;
         let predecessor = self.predecessor(&config);
         let created = self.add(config).await?;
         if let Some(id) = predecessor {

@@ -3,13 +3,18 @@
 use super::backups::{begin, download, restore, with_state};
 use super::*;
 
-/// The stream `S` of a server has the source `O`, whose messages 1 to 3 are in doubt.
-fn with_doubt(retention: &str) -> Server {
-    with_doubt_about(retention, &Value::Null, "O")
+/// The name that nats-server gives the consumer for a source of `S`.
+const GO_CONSUMER: &str = "JS_SRC_iSAYfije";
+
+/// Returns the configuration of `S`, whose source `O` may be behind the API `far`.
+fn sources(is_far: bool, start: u64) -> Value {
+    let external = is_far.then(|| json!({"api": "far"}));
+    json!([{"name": "O", "external": external, "opt_start_seq": start,
+        "opt_start_time": time_text(SECOND)}])
 }
 
-/// Works like [`with_doubt`] for a source with this field `external`, and this start of its key.
-fn with_doubt_about(retention: &str, external: &Value, key: &str) -> Server {
+/// The stream `S` of a server has the source `O`, whose messages 1 to 3 are in doubt.
+fn with_doubt(retention: &str, is_far: bool) -> Server {
     let mut server = with_stream(json!({}));
     server.add_stream("O", json!({"retention": retention}));
     server.add_consumer("O", "slow", json!({}));
@@ -20,62 +25,88 @@ fn with_doubt_about(retention: &str, external: &Value, key: &str) -> Server {
     }
     server.advance(SECOND);
     let end = server.time_of_day();
-    let archive = with_state(&archive, |it| {
-        it["source_positions"] = json!({format!("{key} > > uncopied"): end})
-    });
+    let positions = match is_far {
+        true => json!({"O:Jkm8KtMT > > uncopied": end, "O:Jkm8KtMT > > consumer": 2}),
+        false => json!({"O > > uncopied": end}),
+    };
+    let archive = with_state(&archive, |it| it["source_positions"] = positions.clone());
     server.put("o.a", "4");
-    request["config"]["sources"] =
-        json!([{"name": "O", "opt_start_time": time_text(SECOND), "external": external}]);
+    request["config"]["sources"] = sources(is_far, 0);
     assert_eq!(restore(&mut server, &request, &archive), 0);
     server.advance(5 * SECOND);
     server
 }
 
-fn set_start(server: &mut Server, start: u64) {
-    let source = json!({"name": "O", "opt_start_seq": start, "opt_start_time": time_text(SECOND)});
-    server.update(json!({"sources": [source]}));
+/// Connects the API `far` for some time. It has only the calls for consumers.
+fn connect(server: &mut Server) {
+    let requests = server.subscribe("far.CONSUMER.>");
+    for _ in 0..45 {
+        for mut request in server.received(requests) {
+            request.subject = request.subject.replacen("far", "$JS.API", 1);
+            server.send(&request);
+        }
+        server.advance(SECOND);
+    }
+    server.unsubscribe(requests);
+}
+
+fn consumers(server: &mut Server) -> Value {
+    server.api("CONSUMER.NAMES.O", Value::Null)["consumers"].take()
 }
 
 #[test]
 fn later_start_fetches_exactly_the_skipped_messages() {
-    for crashes in 0..8 {
-        let mut server = with_doubt(["limits", "interest"][crashes / 4]);
+    for case in 0..16 {
+        let is_far = case & 4 != 0;
+        let mut server = with_doubt(["limits", "interest"][case / 8], is_far);
+        connect(&mut server);
         assert_eq!(server.payloads("S"), ["4"]);
-        if crashes & 1 != 0 {
+        let count = consumers(&mut server).as_array().unwrap().len();
+        if case & 1 != 0 {
             server.crash();
         }
-        set_start(&mut server, 2);
-        if crashes & 2 != 0 {
+        server.update(json!({"sources": sources(is_far, 2)}));
+        if case & 2 != 0 {
             server.crash();
         }
         server.put("o.a", "5");
-        server.advance(5 * SECOND);
-        set_start(&mut server, 1);
+        connect(&mut server);
+        server.update(json!({"sources": sources(is_far, 1)}));
         server.restart();
-        server.advance(5 * SECOND);
-        assert_eq!(server.payloads("S"), ["4", "2", "3", "5"], "{crashes}");
+        connect(&mut server);
+        assert_eq!(server.payloads("S"), ["4", "2", "3", "5"], "{case}");
+        assert_eq!(
+            consumers(&mut server).as_array().unwrap().len(),
+            count,
+            "{case}"
+        );
     }
 }
 
 #[test]
 fn jobs_that_a_work_queue_still_has_are_copied() {
-    assert_eq!(with_doubt("workqueue").payloads("S"), ["1", "2", "3", "4"]);
+    for is_far in [false, true] {
+        let mut server = with_doubt("workqueue", is_far);
+        connect(&mut server);
+        assert_eq!(server.payloads("S"), ["1", "2", "3", "4"]);
+        assert_ne!(consumers(&mut server)[0], GO_CONSUMER);
+    }
 }
 
 #[test]
-fn origin_that_tells_no_state_is_asked_whether_it_is_a_work_queue() {
-    for (retention, skipped) in [("limits", 3), ("interest", 3), ("workqueue", 0)] {
-        let mut server = with_doubt_about(retention, &json!({"api": "far"}), "O:Jkm8KtMT");
-        let requests = server.subscribe("far.CONSUMER.CREATE.O");
-        for _ in 0..20 {
-            for mut request in server.received(requests) {
-                request.subject = "$JS.API.CONSUMER.CREATE.O".to_owned();
-                server.send(&request);
-            }
-            server.advance(SECOND);
-        }
-        let all = ["1", "2", "3", "4"];
-        assert_eq!(server.payloads("S"), all[skipped..], "{retention}");
-        assert_eq!(server.payloads("O"), all, "{retention}");
-    }
+fn source_goes_on_with_the_durable_consumer_of_nats_server() {
+    let mut server = with_doubt("interest", true);
+    let config = json!({"name": GO_CONSUMER, "deliver_subject": "old", "direct": true,
+        "sourcing": true, "ack_policy": "none", "flow_control": true, "idle_heartbeat": SECOND,
+        "deliver_policy": "by_start_sequence", "opt_start_seq": 3});
+    server.api(
+        "CONSUMER.CREATE.O",
+        json!({"stream_name": "O", "config": config}),
+    );
+    connect(&mut server);
+    server.crash();
+    server.put("o.a", "5");
+    connect(&mut server);
+    assert_eq!(server.payloads("S"), ["3", "4", "5"]);
+    assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
 }

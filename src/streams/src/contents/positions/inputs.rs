@@ -14,7 +14,7 @@ use crate::links::protocol::{nats_field, number};
 pub(crate) const SINCE_FIELD: &str = "Origin-Since";
 
 /// The last run of copied messages from one input.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Input {
     /// Hash of the key that the input has in the origin.
     id: u64,
@@ -46,7 +46,7 @@ impl Input {
 }
 
 /// The inputs of one origin, in the order of their ids.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Inputs(Vec<Input>);
 
 impl Inputs {

@@ -5,17 +5,16 @@ mod doubt;
 mod inputs;
 mod origin;
 mod position;
-mod tables;
 
 use std::collections::BTreeMap;
 
 pub(crate) use self::inputs::SINCE_FIELD;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
-use self::tables::Tables;
+use self::position::TABLE_START;
 use crate::api::source_keys::source_key;
 use crate::api::{Source, StreamConfig};
-use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX, TABLE_START};
+use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX};
 use crate::interface::Nanos;
 
 /// Most sources whose positions are kept after their removal.
@@ -47,7 +46,10 @@ pub(crate) struct Positions {
     former: BTreeMap<String, u64>,
     /// Approximate memory of `former` in bytes, as of the last configuration.
     state_bytes: u64,
-    tables: Tables,
+    /// The positions as the journal has them, or `None` if its next batch needs all.
+    written: Option<Vec<SourcePosition>>,
+    /// Index of the position that the last batch has had, even without a change.
+    repeated: usize,
 }
 
 impl Positions {
@@ -78,6 +80,7 @@ impl Positions {
             self.former.insert(start_key(&key), position.start());
             self.former.insert(key, position.sequence);
         }
+        self.written = None;
         self.count_state();
     }
 
@@ -110,7 +113,7 @@ impl Positions {
             position.resume(&mut self.former);
         }
         self.former.retain(|key, _| !key.starts_with(TABLE_START));
-        self.tables = Tables::resumed(&self.current);
+        self.written = None;
         self.count_state();
     }
 
@@ -135,7 +138,7 @@ impl Positions {
         for position in &self.current {
             all.insert(position.key().to_owned(), position.sequence);
             all.extend(position.stored_details());
-            all.extend(position.stored_table());
+            all.extend(position.stored_table(None));
             // A nats-server would take its restored stream for a new one.
             if position.origin.epoch().is_some() {
                 all.extend(position.stored_origin());
@@ -146,33 +149,73 @@ impl Positions {
         all
     }
 
-    /// Adds all positions to a snapshot of the journal.
+    /// Adds all positions to a batch.
     pub(super) fn write_all(&self, batch: &mut Batch) {
-        self.write_without_tables(batch);
-        for (key, number) in self.current.iter().flat_map(SourcePosition::stored_table) {
-            batch.source(&key, number);
-        }
-    }
-
-    /// Adds all positions to a batch, and the changes of their tables since the last call.
-    pub(super) fn take_changes(&mut self, batch: &mut Batch) {
-        self.write_without_tables(batch);
-        self.tables
-            .take_changes(&self.current, |key, number| batch.source(key, number));
-    }
-
-    fn write_without_tables(&self, batch: &mut Batch) {
         for position in &self.current {
-            batch.source(position.key(), position.sequence);
-            position
-                .stored_details()
-                .for_each(|(key, number)| batch.source(&key, number));
+            position.write(None, batch);
         }
         for (key, number) in &self.former {
             batch.source(key, *number);
         }
-        for (key, number) in self.current.iter().flat_map(SourcePosition::stored_origin) {
-            batch.source(&key, number);
+    }
+
+    /// Adds the changed positions to a batch, or all if it has a definition. One more position is
+    /// added in turn, so that the loss of a batch matters only for a short time.
+    pub(super) fn take_changes(&mut self, batch: &mut Batch) {
+        let Some(written) = self.written.as_mut().filter(|_| !batch.has_definition()) else {
+            self.written = Some(self.current.clone());
+            return self.write_all(batch);
+        };
+        self.repeated = self
+            .repeated
+            .checked_sub(1)
+            .unwrap_or(written.len().saturating_sub(1));
+        for (index, (position, old)) in self.current.iter().zip(written).enumerate() {
+            if position != old || index == self.repeated {
+                position.write(Some(old), batch);
+                old.clone_from(position);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::{Journal, Salt};
+
+    /// Returns the keys and numbers that `write` adds to a batch.
+    fn entries(write: impl FnOnce(&mut Batch)) -> BTreeMap<String, u64> {
+        let mut batch = Batch::default();
+        write(&mut batch);
+        batch.define_stream(b"{}");
+        let salt = Salt::default();
+        Journal::decode(&batch.encode(1, salt), salt)
+            .unwrap()
+            .sources
+    }
+
+    #[test]
+    fn batches_stay_small_with_many_sources_and_inputs() {
+        let source = |number| Source {
+            name: format!("O{number}"),
+            ..Source::default()
+        };
+        let mut positions = Positions::default();
+        positions.configure(&StreamConfig {
+            sources: (0..20).map(source).collect(),
+            ..StreamConfig::default()
+        });
+        let mut journal = BTreeMap::new();
+        for sequence in 1..200_u64 {
+            let input = sequence % 47;
+            let headers = format!("NATS/1.0\r\nNats-Stream-Source: S{input} {sequence}\r\n\r\n");
+            let position = positions.get(sequence as usize % 3);
+            position.note_copied(sequence, sequence.cast_signed(), headers.as_bytes());
+            let changes = entries(|batch| positions.take_changes(batch));
+            assert!(sequence <= 3 * 47 || changes.len() <= 14, "{changes:?}");
+            journal.extend(changes);
+            assert_eq!(journal, entries(|batch| positions.write_all(batch)));
         }
     }
 }

@@ -2,12 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::api::source_keys::{identity_number, origin_keys};
 use crate::interface::Nanos;
-
-/// Returns the keys under which the journal has the [numbers](Origin::numbers) of an origin.
-pub(super) fn origin_keys(key: &str) -> [String; 2] {
-    [format!("{key} created"), format!("{key} exact")]
-}
 
 /// What tells an origin from other streams that have had its name.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -44,14 +40,7 @@ impl Origin {
 
     /// Returns the origin with this `Nats-Stream-Identity`, if that has the usual form.
     pub(crate) fn named(identity: &[u8]) -> Option<Self> {
-        let is_usual = identity.len() == 8 && identity.iter().all(u8::is_ascii_alphanumeric);
-        is_usual.then(|| {
-            Self::Named(
-                identity
-                    .iter()
-                    .fold(0, |bits, &it| bits << 7 | u64::from(it)),
-            )
-        })
+        identity_number(identity).map(Self::Named)
     }
 
     /// Returns the argument of [`named`](Self::named).

@@ -50,7 +50,7 @@ pub(crate) async fn check(
     if config.sourcing {
         config.set_origin_history(&history, contents.created());
     }
-    match config.feeds_external_copy() {
+    match config.feeds_external_copy() || !identity.is_empty() {
         true => check_identity(contents, config, identity).await,
         false => Ok(Accepted::default()),
     }

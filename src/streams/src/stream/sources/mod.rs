@@ -186,6 +186,9 @@ impl Sources {
             if reader.is_mirror() {
                 position.set_last(last, last_time);
             }
+            if reader.has_old_origin() {
+                position.forget_go_consumer();
+            }
             position.prepare(reader.is_mirror(), last_time);
             let position = self.trial.as_ref().unwrap_or(position);
             reader.start(position, &owner, &self.account, gate);
@@ -222,21 +225,29 @@ impl Sources {
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
         let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
         reader.note_answered(self.account.runtime().now());
-        let is_refused_by_queue =
-            answer["error"]["err_code"] == ApiError::WORK_QUEUE_NEEDS_EXPLICIT_ACK.err_code;
+        let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
+        let position = contents.positions().get(index);
         let error = match (reader.inquiry(), answer.get("config")) {
-            (Some(Inquiry::State), None) => return reader.stop(&self.account),
-            (Some(Inquiry::State), _)
-                if is_created_anew(&answer, contents.positions().get(index)) =>
-            {
+            (Some(Inquiry::State), _) if is_created_anew(&answer, position) => {
                 Some(ApiError::ORIGIN_CREATED_ANEW)
             }
-            (Some(Inquiry::State | Inquiry::Retention), Some(config)) => {
-                let is_queue = config["retention"] == "workqueue";
-                return self.handle_retention(index, is_queue, contents, committer);
+            (Some(Inquiry::State), _) => return reader.stop(&self.account),
+            // A work queue has removed each job that nats-server has copied.
+            (Some(Inquiry::Retention), _) if has_error(ApiError::PULL_WITHOUT_ACK) => {
+                position.end_doubt();
+                return reader.stop(&self.account);
             }
-            (Some(Inquiry::Retention), None) if is_refused_by_queue => {
-                return self.handle_retention(index, true, contents, committer);
+            (Some(Inquiry::Retention), _) if has_error(ApiError::DIRECT_PULL) => {
+                let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
+                return reader.inquire(place, &self.account, committer.gate());
+            }
+            (None, None)
+                if has_error(ApiError::CONSUMER_DOES_NOT_EXIST)
+                    && position.forget_go_consumer() =>
+            {
+                self.trial = None;
+                committer.demand_journal();
+                return reader.forget_consumer(&self.account);
             }
             (Some(Inquiry::Contact), Some(_)) => return reader.stop(&self.account),
             (Some(Inquiry::Place(_)), Some(_)) => {
@@ -245,7 +256,7 @@ impl Sources {
             (None, Some(_)) => {
                 return self.handle_creation(index, &answer, named, contents, committer);
             }
-            (_, None) => ApiError::deserialize(&answer["error"]).ok(),
+            _ => ApiError::deserialize(&answer["error"]).ok(),
         };
         self.handle_refusal(index, error, contents, committer);
     }
@@ -262,9 +273,12 @@ impl Sources {
         let reader = &mut self.readers[index];
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = position(&mut self.trial, contents, index);
-        reader.note_created(info, &self.account);
+        reader.note_created(info, &self.account, committer.gate());
         let passed = start_of(info);
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
+        if position.go_consumer().is_some() && !reader.has_old_origin() {
+            position.end_doubt();
+        }
         let history = config.origin_history();
         let is_told = history.is_some() || named.is_some();
         if !is_told && !config.is_durable() && passed < position.sequence {

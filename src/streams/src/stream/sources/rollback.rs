@@ -63,25 +63,6 @@ impl Sources {
         self.go_on(index, before, contents, committer);
     }
 
-    /// Decides about the messages in doubt, if there are any. A work queue has removed each job
-    /// that nats-server has copied. Any other origin keeps them, so the source skips them.
-    pub(super) fn handle_retention(
-        &mut self,
-        index: usize,
-        is_work_queue: bool,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        let position = contents.positions().get(index);
-        reader.stop(&self.account);
-        match position.doubt_end() {
-            Some(_) if is_work_queue => position.end_doubt(),
-            Some(end) => reader.inquire(Inquiry::Place(end), &self.account, committer.gate()),
-            None => {}
-        }
-    }
-
     /// Handles the answer to [`Inquiry::Place`]: the origin has only newer messages after `place`.
     pub(super) fn handle_place(
         &mut self,

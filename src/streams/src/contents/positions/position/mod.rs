@@ -2,11 +2,12 @@
 
 mod stored;
 
-pub(super) use self::stored::table_key;
+pub(super) use self::stored::TABLE_START;
 use super::branches::Branches;
 use super::doubt::Doubt;
 use super::inputs::Inputs;
 use super::origin::Origin;
+use crate::api::source_keys::GoConsumer;
 use crate::api::{Epochs, SECOND};
 use crate::interface::Nanos;
 
@@ -15,7 +16,7 @@ use crate::interface::Nanos;
 const LATE_DELIVERY_MAX: Nanos = 10 * SECOND;
 
 /// The progress of one mirror or source. The stream that it copies is its *origin*.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct SourcePosition {
     key: String,
     /// A number that tells the configured starts apart.
@@ -34,6 +35,7 @@ pub(crate) struct SourcePosition {
     inputs: Inputs,
     /// Most inputs that are remembered.
     inputs_max: usize,
+    go_consumer: Option<GoConsumer>,
     doubt: Option<Doubt>,
     /// Whether the journal can have a doubt, which only zeros replace.
     has_had_doubt: bool,
@@ -125,7 +127,11 @@ impl SourcePosition {
     /// Works like [`move_to`](Self::move_to) for an origin whose sequences have changed their
     /// meaning.
     fn jump_to(&mut self, sequence: u64) {
-        self.doubt.take_if(|_| sequence != self.sequence);
+        if sequence != self.sequence {
+            self.doubt = self
+                .is_decided()
+                .then_some(Doubt::Decided { last: 0, copied: 0 });
+        }
         self.move_to(sequence);
     }
 
@@ -239,9 +245,24 @@ impl SourcePosition {
         self.doubt?.end(self.sequence)
     }
 
+    /// Returns whether an operator has set a start for the messages in doubt.
+    pub(crate) fn is_decided(&self) -> bool {
+        matches!(self.doubt, Some(Doubt::Decided { .. }))
+    }
+
+    /// Returns the consumer that nats-server may have left on the origin.
+    pub(crate) fn go_consumer(&self) -> Option<GoConsumer> {
+        self.go_consumer.filter(|it| *it != GoConsumer::Missing)
+    }
+
+    /// Notes that the origin has no consumer of nats-server. Returns whether that is news.
+    pub(crate) fn forget_go_consumer(&mut self) -> bool {
+        self.go_consumer().is_some() && self.go_consumer.replace(GoConsumer::Missing).is_some()
+    }
+
     /// Lets the messages in doubt be copied.
     pub(crate) fn end_doubt(&mut self) {
-        self.doubt = None;
+        self.doubt.take_if(|it| matches!(it, Doubt::Open { .. }));
     }
 
     /// Skips the messages in doubt, which end with the sequence `last`.

@@ -5,30 +5,21 @@ use std::iter::{once, zip};
 
 use super::SourcePosition;
 use crate::api::short_hash;
-use crate::api::source_keys::doubt_keys;
+use crate::api::source_keys::{GoConsumer, doubt_keys, go_consumer_key, origin_keys, time_keys};
 use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::inputs::Inputs;
-use crate::contents::positions::origin::origin_keys;
-use crate::format::TABLE_START;
+use crate::format::Batch;
 
-/// Returns the keys under which the journal has [`SourcePosition::time`] if it is exact, and if
-/// not.
-fn time_keys(key: &str) -> [String; 2] {
-    [format!("{key} time"), format!("{key} bound")]
-}
+/// Start of the keys of the stored tables. No name of a stream has this character.
+pub(in crate::contents::positions) const TABLE_START: char = '*';
 
-/// Returns the key for one number of a [table](SourcePosition::table). `name` is the hash of the
-/// key of its source, which can be very long.
-pub(in crate::contents::positions) fn table_key(name: &str, index: usize) -> String {
-    format!("{TABLE_START}{name} {index}")
-}
-
-/// Returns the keys for all numbers of the table of a source.
-fn table_keys(key: &str) -> impl Iterator<Item = String> + use<> {
+/// Returns the function that gives the key for each index in the table of a source.
+fn table_keys(key: &str) -> impl Fn(usize) -> String + use<> {
+    // The key of a source can be very long.
     let name = short_hash(key);
-    (0..).map(move |index| table_key(&name, index))
+    move |index| format!("{TABLE_START}{name} {index}")
 }
 
 /// Reads up to `length` rows of `N` stored numbers each. A backup can claim any length, so reading
@@ -52,25 +43,39 @@ impl SourcePosition {
         zip(origin_keys(&self.key), origin.unwrap_or_default().numbers())
     }
 
-    /// Returns the *table*: a number with the counts of the epochs and inputs, and their rows.
-    pub(in crate::contents::positions) fn table(&self) -> Vec<u64> {
+    /// Adds the position to a batch of a journal that may have an `old` state of it.
+    pub(in crate::contents::positions) fn write(&self, old: Option<&Self>, batch: &mut Batch) {
+        batch.source(&self.key, self.sequence);
+        let go_consumer = self
+            .go_consumer
+            .map(|it| (go_consumer_key(&self.key), it as u64));
+        self.stored_table(old)
+            .chain(self.stored_details())
+            .chain(self.stored_origin())
+            .chain(go_consumer)
+            .for_each(|(key, number)| batch.source(&key, number));
+    }
+
+    /// Returns a number with the counts of the epochs and inputs, and then their rows.
+    fn table(&self) -> impl Iterator<Item = u64> {
         let lengths = (self.branches.rows().count() << 16 | self.inputs.rows().count()) as u64;
         once(lengths)
             .chain(self.branches.rows().flatten())
             .chain(self.inputs.rows().flatten())
-            .collect()
     }
 
-    /// Returns the index at which the inputs start in the [table](Self::table).
-    pub(in crate::contents::positions) fn inputs_at(&self) -> usize {
-        1 + self.branches.rows().flatten().count()
-    }
-
-    /// Returns the [table](Self::table) with its keys.
+    /// Returns the keys and numbers of the epochs, and those of the inputs that differ from `old`.
     pub(in crate::contents::positions) fn stored_table(
         &self,
+        old: Option<&Self>,
     ) -> impl Iterator<Item = (String, u64)> {
-        zip(table_keys(&self.key), self.table())
+        let key = table_keys(&self.key);
+        let epochs_end = self.branches.rows().flatten().count();
+        let mut old = old.into_iter().flat_map(Self::table);
+        self.table()
+            .enumerate()
+            .filter(move |&(index, number)| old.next() != Some(number) || index <= epochs_end)
+            .map(move |(index, number)| (key(index), number))
     }
 
     /// Returns the keys and numbers of the time and the doubt, which a removed source loses.
@@ -109,7 +114,8 @@ impl SourcePosition {
         self.is_time_exact = exact > bound;
         self.doubt = Doubt::from_numbers(doubt_keys(&self.key).map(&mut take));
         self.has_had_doubt = self.doubt.is_some();
-        let mut numbers = table_keys(&self.key).map(take);
+        self.go_consumer = GoConsumer::from_number(take(go_consumer_key(&self.key)));
+        let mut numbers = (0..).map(table_keys(&self.key)).map(take);
         let lengths = numbers.next().unwrap_or(0);
         self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
         self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
@@ -129,14 +135,14 @@ mod tests {
         position.enter(&Epochs(vec![(10, 0)]), 0);
         position.note_copied(7, 20, b"NATS/1.0\r\nNats-Stream-Source: A 3 > > a\r\n\r\n");
         position.enter(&Epochs(vec![(10, 4), (30, 0)]), 4);
-        let mut journal = BTreeMap::from_iter(position.stored_table());
+        let mut journal = BTreeMap::from_iter(position.stored_table(None));
         for has_inputs in [true, false] {
             let mut resumed = SourcePosition::new("O".into(), 0, 0, position.origin);
             resumed.resume(&mut journal.clone());
             assert_eq!(resumed.copied_epochs().0, [(10, 7), (30, 0)]);
             assert_eq!(resumed.may_get_repeats(), has_inputs);
             position.forget_inputs();
-            journal.extend(position.stored_table());
+            journal.extend(position.stored_table(None));
         }
     }
 }

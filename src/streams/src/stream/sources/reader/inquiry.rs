@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{Attempt, Confirmation, SourceReader};
-use crate::api::{ApiError, DeliverPolicy, SECOND, Time, subjects};
+use super::{Attempt, SourceReader};
+use crate::api::{ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
@@ -15,10 +15,10 @@ use crate::services::Account;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::stream::sources) enum Inquiry {
     /// The state of the origin. Without an identity to compare, it tells whether the origin is
-    /// created anew. It also tells its retention. Permissions may leave it unanswered.
+    /// created anew. Permissions may leave it unanswered.
     State,
-    /// Whether the origin is a work queue, if [`State`](Self::State) has not told that. Only a work
-    /// queue refuses an ordinary consumer without acknowledgements.
+    /// Whether the origin is a work queue. Each origin refuses a pull consumer with `direct`, but a
+    /// work queue objects first that it has no acknowledgements.
     Retention,
     /// Whether the origin can be reached. Only after that, silence is an answer to
     /// [`State`](Self::State). It is asked like [`Place`](Self::Place), which no permission denies.
@@ -43,12 +43,14 @@ impl SourceReader {
             self.note_outage();
             last = None;
         }
-        let is_old = self.confirmation == Confirmation::Acknowledgements;
-        if position.doubt_end().is_some() {
+        // A consumer of nats-server would end the doubt, because it has the position.
+        if position.doubt_end().is_some() && position.go_consumer().is_none() {
             return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         match (position.origin(), last) {
-            (Origin::SeenAt(_) | Origin::Named(_), None) if is_old => Some(Inquiry::State),
+            (Origin::SeenAt(_) | Origin::Named(_), None) if self.has_old_origin() => {
+                Some(Inquiry::State)
+            }
             (Origin::SeenAt(_), None) if self.source.external.is_some() => Some(Inquiry::Contact),
             (_, Some(Inquiry::Contact)) => Some(Inquiry::State),
             _ => None,
@@ -76,10 +78,16 @@ impl SourceReader {
                 self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT);
                 let (subject, mut config) = self.plain_request(&token, &token);
                 config.deliver_policy = DeliverPolicy::New;
-                config.direct = inquiry != Inquiry::Retention;
                 if let Inquiry::Place(time) = inquiry {
                     config.deliver_policy = DeliverPolicy::ByStartTime;
                     config.opt_start_time = Some(Time(time));
+                } else if inquiry == Inquiry::Retention {
+                    config = ConsumerConfig {
+                        deliver_subject: String::new(),
+                        flow_control: false,
+                        idle_heartbeat: 0,
+                        ..config
+                    };
                 }
                 body = json!({ "stream_name": self.source.name, "config": config }).to_string();
                 subject

@@ -42,6 +42,10 @@ const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
 /// Time for which an origin waits for an acknowledgement, as the sources of nats-server set it.
 const ACK_WAIT: Nanos = 22 * 3600 * SECOND;
 
+/// End of the name of a consumer that fetches skipped messages after all. A nats-server never moves
+/// the start of a durable consumer, so the source needs another one.
+const DECIDED_SUFFIX: &str = "_2";
+
 /// The way in which an origin learns that a copy is committed.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Confirmation {
@@ -183,6 +187,11 @@ impl SourceReader {
         self.is_mirror
     }
 
+    /// Returns whether the origin is a nats-server that gives no copy a durable consumer.
+    pub(super) fn has_old_origin(&self) -> bool {
+        self.confirmation == Confirmation::Acknowledgements
+    }
+
     /// Returns whether the origin can be on another server, which may fail by itself.
     fn is_external(&self) -> bool {
         self.source.external.is_some() || self.is_clustered
@@ -316,7 +325,12 @@ impl SourceReader {
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
         }
-        let name = self.next_name(owner, runtime);
+        let domain = &account.services().options().domain;
+        let inherited = position
+            .go_consumer()
+            .and_then(|it| it.name(&owner.name, account.name(), domain, &self.key));
+        let name =
+            inherited.unwrap_or_else(|| self.next_name(owner, position.is_decided(), runtime));
         let previous = std::mem::replace(&mut self.consumer, name);
         // The last confirmation may be lost, and a durable consumer would repeat its messages.
         self.confirmed = 0;
@@ -326,7 +340,11 @@ impl SourceReader {
         self.name_owner(&mut config, owner, account);
         let identity = position.origin().identity();
         let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
-        let body = json!({ "stream_name": self.source.name, "config": config }).to_string();
+        let mut body = json!({ "stream_name": self.source.name, "config": config });
+        if position.go_consumer().is_some() {
+            // Copies on other servers can have the same names, so this must create no consumer.
+            body["action"] = json!("update");
+        }
         let reply = subjects::server_reply(&token);
         let attempt = self.attempt.insert(Attempt {
             id: runtime.next_id(),
@@ -344,7 +362,7 @@ impl SourceReader {
             subject: subject.as_bytes(),
             reply: reply.as_bytes(),
             headers: headers.unwrap_or_default().as_bytes(),
-            payload: body.as_bytes(),
+            payload: body.to_string().as_bytes(),
         }
         .publish(gate.events());
         if self.confirmation == Confirmation::Acknowledgements {
@@ -409,12 +427,16 @@ impl SourceReader {
     }
 
     /// Returns the name for the next request. That of a durable consumer outlasts a restart.
-    fn next_name(&self, owner: &Owner, runtime: &Runtime) -> String {
+    fn next_name(&self, owner: &Owner, is_decided: bool, runtime: &Runtime) -> String {
         let is_reused = self.confirmation != Confirmation::Acknowledgements;
         if is_reused && self.is_external() {
             // A mirror that becomes a source must keep its consumer.
             let place = owner.place.as_ref().filter(|_| self.has_rival);
-            format!("JS_SRC_{}", self.digest(place.unwrap_or(&owner.identity)))
+            let suffix = if is_decided { DECIDED_SUFFIX } else { "" };
+            format!(
+                "JS_SRC_{}{suffix}",
+                self.digest(place.unwrap_or(&owner.identity))
+            )
         } else if is_reused && !self.consumer.is_empty() {
             self.consumer.clone()
         } else {
@@ -497,13 +519,16 @@ impl SourceReader {
     }
 
     /// Handles the `info` of the consumer that the origin has created.
-    pub(super) fn note_created(&mut self, info: &Value, account: &Account) {
+    pub(super) fn note_created(&mut self, info: &Value, account: &Account, gate: &mut Gate) {
         self.note_heard(account.runtime().now());
         self.error
             .take_if(|error| *error != ApiError::ORIGIN_SILENT);
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
+        }
+        if let Some(replaced) = self.consumer.strip_suffix(DECIDED_SUFFIX) {
+            self.delete(replaced, account, gate);
         }
         match (self.confirmation, &self.attempt) {
             (Confirmation::Acknowledgements, _) => self.answered.clone_from(&self.consumer),
