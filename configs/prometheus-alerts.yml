@@ -115,7 +115,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: The catalogue of streams has no leader or is not current{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Free space if the disk is full. For an election, start a majority of the members with their stores, and check their routes. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
+          description: "If it waits for an election, start a majority of the members with their stores, and check their routes. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
 
       - alert: GnatsdStreamFailed
         expr: gnatsd_health_cause{cause="streams_failed"} == 1
@@ -123,7 +123,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A stream is offline or refuses changes{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "The log has the reason. Repair the disk or the files and restart the server, or delete the stream and restore a backup."
+          description: "Check that the right volume is mounted, or repair the disk or the files, and restart the server. If the files are lost, run \"nats stream rm NAME\" in the stream's account, and restore a backup."
 
       - alert: GnatsdStreamLeaderless
         expr: gnatsd_health_cause{cause="stream_leaderless"} == 1
@@ -155,7 +155,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: The disk is full{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Free space, or purge a stream. No restart is needed."
+          description: "Free space, or purge a stream if the streams are what fills the disk. No restart is needed."
 
       - alert: GnatsdDiskSlow
         expr: gnatsd_health_cause{cause="disk_slow"} == 1
@@ -179,7 +179,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A member of the cluster is missing{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Clients miss the messages of that server. If it is gone for good, take it out of routes, and reload the configuration."
+          description: "Clients miss the messages of that server. If it is gone for good, take it out of routes, and reload the configuration. If it had JetStream, first run \"nats server cluster peer-remove NAME\" in the system account."
 
       - alert: GnatsdRouteDown
         expr: gnatsd_health_cause{cause="route_down"} == 1

@@ -237,19 +237,20 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "catalogue_unavailable",
         gravity: Gravity::CatalogueDown,
         title: "the catalogue of streams has no leader or is not current",
-        remedy: "Free space if the disk is full. For an election, start a majority of the \
-                 members with their stores, and check their routes. Only if a majority is lost \
-                 for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and \
-                 reload. That can lose messages.",
+        remedy: "If it waits for an election, start a majority of the members with their stores, \
+                 and check their routes. Only if a majority is lost for good, run \"gnatsd -c \
+                 FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose \
+                 messages.",
         section: "routes",
         log_after: A_WHILE,
         alert: Some(("GnatsdCatalogueUnavailable", "1m")),
         find: |facts, found| {
             if let Some(reason) = &facts.cluster.catalogue {
-                found.add(
-                    "",
-                    sentence("The catalogue of streams is not ready", reason),
-                );
+                let mut text = sentence("The catalogue of streams is not ready", reason);
+                if facts.report.is_disk_full {
+                    text += " Free space first: a full disk needs no rescue.";
+                }
+                found.add("", text);
             }
         },
     },
@@ -257,8 +258,9 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "streams_failed",
         gravity: Gravity::StreamDown,
         title: "a stream is offline or refuses changes",
-        remedy: "The log has the reason. Repair the disk or the files and restart the server, or \
-                 delete the stream and restore a backup.",
+        remedy: "Check that the right volume is mounted, or repair the disk or the files, and \
+                 restart the server. If the files are lost, run \"nats stream rm NAME\" in the \
+                 stream's account, and restore a backup.",
         section: "streams",
         alert: Some(("GnatsdStreamFailed", "1m")),
         find: |facts, found| add_streams(facts, &facts.report.failures, "has failed", found),
@@ -311,7 +313,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         name: "disk_full",
         gravity: Gravity::Critical,
         title: "the disk is full",
-        remedy: "Free space, or purge a stream. No restart is needed.",
+        remedy: "Free space, or purge a stream if the streams are what fills the disk. \
+                 No restart is needed.",
         section: "streams",
         log_after: A_WHILE,
         alert: Some(("GnatsdDiskFull", "0m")),
@@ -362,7 +365,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
         gravity: Gravity::Critical,
         title: "a member of the cluster is missing",
         remedy: "Clients miss the messages of that server. If it is gone for good, take it out \
-                 of routes, and reload the configuration.",
+                 of routes, and reload the configuration. If it had JetStream, first run \"nats \
+                 server cluster peer-remove NAME\" in the system account.",
         section: "routes",
         log_after: A_WHILE,
         alert: Some(("GnatsdMemberMissing", "1m")),

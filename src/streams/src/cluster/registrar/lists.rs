@@ -41,7 +41,10 @@ pub(super) async fn infos(desk: &Desk, request: &ListRequest) -> Value {
             None if entry.holders.len() == 1 => {
                 offline.insert(
                     &entry.config.name,
-                    format!("it waits for its only member {}", entry.holders[0]),
+                    format!(
+                        "its only replica is on {}: start that member, or delete it",
+                        entry.holders[0]
+                    ),
                 );
             }
             None => drop(offline.insert(&entry.config.name, "it has no leader".to_owned())),

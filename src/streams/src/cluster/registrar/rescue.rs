@@ -261,12 +261,8 @@ fn rescue_groups(cluster: &Cluster) -> bool {
             .last()
             .filter(|it| it.0.index > 0 && !has_majority(&it.0))
         {
-            appoint(
-                cluster,
-                entry,
-                best,
-                "and may have lost messages or its deletion",
-            );
+            let loss = "and may have lost messages. If it was deleted shortly before, it is back";
+            appoint(cluster, entry, best, loss);
         }
     }
     is_complete
