@@ -29,7 +29,7 @@ type Process = (Member, u64);
 /// What a job has done.
 enum Done {
     Read(Volume),
-    Imported(Vec<Process>, Inventory),
+    Imported(Vec<Process>, Box<Inventory>),
 }
 
 /// The part of this member in a takeover.
@@ -215,7 +215,7 @@ impl Takeover {
                     Some(path) => Err(io::Error::other(format!(
                         "{path:?} has changed. Stop nats-server, and restart"
                     ))),
-                    None => Ok(Done::Imported(processes, inventory)),
+                    None => Ok(Done::Imported(processes, inventory.into())),
                 }
             });
         }
@@ -246,7 +246,7 @@ impl Takeover {
                 log::info!("Import of this member's streams is complete");
                 self.compared = processes;
                 self.store.uncompared = None;
-                return Some(inventory);
+                return Some(*inventory);
             }
             Err(error) => {
                 self.retry_at = self.cluster.now() + RETRY_DELAY;

@@ -49,8 +49,8 @@ pub(crate) fn identity_number(identity: &[u8]) -> Option<u64> {
     })
 }
 
-/// The kind of durable consumer that nats-server may have had on the external origin of an imported
-/// copy. The copy must go on with it, or the origin would keep all messages for it.
+/// The kind of durable consumer that nats-server may have had on the origin of an imported copy.
+/// The copy must go on with it, or the origin would keep all messages for it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GoConsumer {
     /// The origin has said that it has none.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::assignments::{AssignedConsumer, Assignment, Assignments};
 use super::content::{Content, SavedConsumer, State};
-use super::feeds::{feeds_a_copy, possibly_local_copy};
+use super::feeds::{feeds_a_copy, go_copy};
 use super::go_stream::GoStream;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
@@ -90,7 +90,10 @@ impl<'a> Volumes<'a> {
                 .chain(self.assigned("file")),
         );
         let mut choices = Vec::from_iter(keys.iter().map(|key| self.choose(key)));
-        let local = BTreeSet::from_iter(self.assigned("memory").chain(keys));
+        let in_memory = BTreeSet::from_iter(self.assigned("memory"));
+        let is_lost = |[its_domain, account, name]: [&str; 3]| {
+            its_domain == domain && in_memory.contains(&format!("{account}/{name}"))
+        };
         choices.sort_by_key(|it| it.definition.created);
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {
@@ -107,10 +110,10 @@ impl<'a> Volumes<'a> {
                     .doubt
                     .get_or_insert("a later stream has its subjects".to_owned());
             }
-            choice.consumers.retain(|_, it| {
-                possibly_local_copy(&it.definition.config, domain)
-                    .is_none_or(|key| key == choice.key || !local.contains(&key))
-            });
+            // The consumer of a mirror or source in memory would hold all messages.
+            choice
+                .consumers
+                .retain(|_, it| !go_copy(&it.definition.config).is_some_and(is_lost));
         }
         choices
     }

@@ -1,7 +1,7 @@
 //! The consumers of mirrors and sources in stores and backups.
 //!
-//! Most are left out, because their copies create new ones. The durable consumer of an external
-//! copy must stay, or its stream would not keep the messages until that copy returns.
+//! Most are left out, because their copies create new ones. A durable consumer must stay, or
+//! its stream would not keep the messages until that copy returns.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -30,17 +30,17 @@ pub(super) fn durable_request(config: &[u8]) -> Option<ConsumerConfig> {
     })
 }
 
-/// Lets the copies of external origins ask for the consumers that nats-server has had there.
-pub(super) fn add_external_consumers(config: &StreamConfig, content: &mut Content) {
-    let external = || config.origins().filter(|it| it.external.is_some());
+/// Lets the mirror or the sources of a stream ask for the consumers that nats-server has had.
+pub(super) fn inherit_consumers(config: &StreamConfig, content: &mut Content) {
     let entry = |it| {
         (
             go_consumer_key(&source_key(it)),
             GoConsumer::of(it, config) as u64,
         )
     };
-    content.sources.extend(external().map(entry));
-    content.warnings.extend(external().next().map(|_| {
+    content.sources.extend(config.origins().map(entry));
+    let external = config.origins().find(|it| it.external.is_some());
+    content.warnings.extend(external.map(|_| {
         "if an external origin is a work queue or interest stream on a nats-server before 2.14, \
          $JS.ACK.> must reach it. Otherwise it keeps the copied messages"
             .to_owned()
@@ -66,13 +66,6 @@ pub(super) fn go_copy(config: &ConsumerConfig) -> Option<[&str; 3]> {
     (config.sourcing && !is_ours).then_some(names)
 }
 
-/// Returns the [key](super::GoStream::key) of a consumer's copy, if nats-server runs that in
-/// `domain`. A local copy asks for another consumer here, so the old one would hold all messages.
-pub(super) fn possibly_local_copy(config: &ConsumerConfig, domain: &str) -> Option<String> {
-    let [_, account, name] = go_copy(config).filter(|it| it[0] == domain)?;
-    Some(format!("{account}/{name}"))
-}
-
 /// Returns the JSON of a consumer for a backup. nats-server refuses each request of a copy whose
 /// consumer has another policy than `flow_control`.
 pub(super) fn archived(config: &ConsumerConfig) -> Value {
@@ -94,10 +87,9 @@ mod tests {
         let json = br#"{"durable_name": "C", "sourcing": true, "ack_policy": "flow_control",
             "metadata": {"_nats.mirror.acc": "A", "_nats.mirror.stream": "M"}}"#;
         let mut config = durable_request(json).unwrap();
-        assert_eq!(possibly_local_copy(&config, "").unwrap(), "A/M");
-        assert_eq!(possibly_local_copy(&config, "edge"), None);
+        assert_eq!(go_copy(&config).unwrap(), ["", "A", "M"]);
         assert_eq!(archived(&config)["ack_policy"], "flow_control");
         config.set_origin_created(1);
-        assert_eq!(possibly_local_copy(&config, ""), None);
+        assert_eq!(go_copy(&config), None);
     }
 }

@@ -141,7 +141,7 @@ pub fn go_store(input: &[u8]) {
     let disk = store(&files, 0);
     let mut directories = Vec::new();
     let before = disk.files();
-    import_all(&disk, &mut directories, 1, "").expect("the disk works");
+    import_all(&disk, &mut directories, 1).expect("the disk works");
     verify(&disk, directories.first());
     let after = disk.files();
     assert!(before.iter().all(|(path, file)| after[path] == *file));

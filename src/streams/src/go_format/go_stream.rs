@@ -6,7 +6,6 @@ use std::io::{self, ErrorKind};
 use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
 use super::build::build;
 use super::content::{Content, SavedConsumer, Sink};
-use super::feeds::possibly_local_copy;
 use super::input::{Input, invalid};
 use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
@@ -227,35 +226,12 @@ impl GoStream {
         Ok(STREAM_BYTES + estimate.total()?)
     }
 
-    /// Leaves out the consumers of the mirrors and sources that are in the same store.
-    fn drop_local_feeds(
-        &self,
-        disk: &dyn Disk,
-        domain: &str,
-        content: &mut Content,
-    ) -> io::Result<()> {
-        if content
-            .consumers
-            .values()
-            .any(|it| it.definition.config.sourcing)
-        {
-            let mut others = Self::find(disk)?;
-            others.retain(|it| it.path() != self.path());
-            content.consumers.retain(|_, saved| {
-                let copy = possibly_local_copy(&saved.definition.config, domain);
-                others.iter().all(|it| copy != Some(it.key()))
-            });
-        }
-        Ok(())
-    }
-
     /// Copies the stream, and prepares its receipt. `others` are the streams that its account had
     /// before this start.
     pub(super) fn import(
         &self,
         disk: &dyn Disk,
         id: u64,
-        domain: &str,
         others: &[StreamConfig],
         progress: &ImportProgress,
     ) -> io::Result<Directory> {
@@ -278,7 +254,6 @@ impl GoStream {
             content
                 .consumers
                 .retain(|_, it| !it.definition.config.mem_storage);
-            self.drop_local_feeds(disk, domain, &mut content)?;
             self.receipt_file().prepare(disk, &receipt)?;
             Ok(content)
         })

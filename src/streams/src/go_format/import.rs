@@ -132,7 +132,6 @@ pub(crate) fn import_all(
     disk: &dyn Disk,
     directories: &mut Vec<Directory>,
     seed: u64,
-    domain: &str,
 ) -> io::Result<Vec<(GoStream, String)>> {
     let mut refused = Vec::new();
     let streams = GoStream::find(disk).map_err(unreadable)?;
@@ -159,7 +158,7 @@ pub(crate) fn import_all(
                 "copies {path:?} from nats-server ({number} of {total})"
             ));
             let id = ahash::RandomState::with_seeds(seed, 0, 0, 0).hash_one(number);
-            stream.import(disk, id, domain, others, &progress)
+            stream.import(disk, id, others, &progress)
         };
         match result {
             Ok(directory) => {

@@ -289,7 +289,7 @@ impl Survey {
         self.add_losses(&mut content, refused);
         copies.add_positions(&self.sources, &mut content);
         if self.origin == Origin::Store {
-            feeds::add_external_consumers(config, &mut content);
+            feeds::inherit_consumers(config, &mut content);
         }
         Ok(content)
     }

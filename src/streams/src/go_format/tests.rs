@@ -62,7 +62,7 @@ fn sample() -> Files {
 /// Does what a start does. Returns our streams and the reasons of refusals.
 fn start(disk: &SimulatedDisk) -> io::Result<(Vec<Directory>, String)> {
     let mut directories = files::find_streams(disk, Trust::AfterSync)?;
-    let refused = import_all(disk, &mut directories, 1, "")?;
+    let refused = import_all(disk, &mut directories, 1)?;
     Ok((
         directories,
         refused.into_iter().map(|(_, reason)| reason).collect(),

@@ -57,7 +57,6 @@ impl Start {
                 )
             }));
         }
-        let domain = services.options().domain.clone();
         Self::Finding(services.runtime().spawn(move |disk| {
             let found = files::replica::check_single(disk)
                 .and_then(|()| files::find_streams(disk, Trust::AfterSync))
@@ -65,7 +64,7 @@ impl Start {
                     if mutant != Some(Mutant::FirstDirectoryWins) {
                         set_duplicates_aside(disk, &mut directories);
                     }
-                    let refused = go_format::import_all(disk, &mut directories, seed, &domain)
+                    let refused = go_format::import_all(disk, &mut directories, seed)
                         .inspect_err(|error| log::error!("{error}"));
                     Some((directories, refused.ok()?))
                 });

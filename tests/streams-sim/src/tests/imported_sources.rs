@@ -15,6 +15,11 @@ fn sources(is_far: bool, start: u64) -> Value {
 
 /// The stream `S` of a server has the source `O`, whose messages 1 to 3 are in doubt.
 fn with_doubt(retention: &str, is_far: bool) -> Server {
+    with_doubt_after(retention, is_far, |_| {})
+}
+
+/// Works like [`with_doubt`], and calls `prepare` before the source starts.
+fn with_doubt_after(retention: &str, is_far: bool, prepare: impl FnOnce(&mut Server)) -> Server {
     let mut server = with_stream(json!({}));
     server.add_stream("O", json!({"retention": retention}));
     server.add_consumer("O", "slow", json!({}));
@@ -27,10 +32,11 @@ fn with_doubt(retention: &str, is_far: bool) -> Server {
     let end = server.time_of_day();
     let positions = match is_far {
         true => json!({"O:Jkm8KtMT > > uncopied": end, "O:Jkm8KtMT > > consumer": 2}),
-        false => json!({"O > > uncopied": end}),
+        false => json!({"O > > uncopied": end, "O > > consumer": 2}),
     };
     let archive = with_state(&archive, |it| it["source_positions"] = positions.clone());
     server.put("o.a", "4");
+    prepare(&mut server);
     request["config"]["sources"] = sources(is_far, 0);
     assert_eq!(restore(&mut server, &request, &archive), 0);
     server.advance(5 * SECOND);
@@ -95,18 +101,24 @@ fn jobs_that_a_work_queue_still_has_are_copied() {
 
 #[test]
 fn source_goes_on_with_the_durable_consumer_of_nats_server() {
-    let mut server = with_doubt("interest", true);
     let config = json!({"name": GO_CONSUMER, "deliver_subject": "old", "direct": true,
         "sourcing": true, "ack_policy": "none", "flow_control": true, "idle_heartbeat": SECOND,
         "deliver_policy": "by_start_sequence", "opt_start_seq": 3});
-    server.api(
-        "CONSUMER.CREATE.O",
-        json!({"stream_name": "O", "config": config}),
-    );
-    connect(&mut server);
-    server.crash();
-    server.put("o.a", "5");
-    connect(&mut server);
-    assert_eq!(server.payloads("S"), ["3", "4", "5"]);
-    assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
+    for (is_far, names) in [
+        (true, json!([GO_CONSUMER, "slow"])),
+        (false, json!(["slow"])),
+    ] {
+        let mut server = with_doubt_after("interest", is_far, |server| {
+            server.api(
+                "CONSUMER.CREATE.O",
+                json!({"stream_name": "O", "config": config}),
+            );
+        });
+        connect(&mut server);
+        server.crash();
+        server.put("o.a", "5");
+        connect(&mut server);
+        assert_eq!(server.payloads("S"), ["3", "4", "5"]);
+        assert_eq!(consumers(&mut server), names);
+    }
 }

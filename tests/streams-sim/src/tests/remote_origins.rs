@@ -47,8 +47,8 @@ impl Site {
     fn crash(&mut self) {
         self.server.crash();
         assert!(self.asks_within(0));
-        assert_eq!(self.config()["deliver_policy"], "new");
-        self.answer(&json!({"config": {}}));
+        assert_eq!(self.config()["deliver_subject"], Value::Null);
+        self.answer(&json!({"error": {"err_code": 10090}}));
     }
 
     fn accept(&mut self) {

@@ -226,6 +226,8 @@ impl Sources {
         let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
         reader.note_answered(self.account.runtime().now());
         let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
+        let is_work_queue = has_error(ApiError::PULL_WITHOUT_ACK);
+        let tells_retention = is_work_queue || has_error(ApiError::DIRECT_PULL);
         let position = contents.positions().get(index);
         let error = match (reader.inquiry(), answer.get("config")) {
             (Some(Inquiry::State), _) if is_created_anew(&answer, position) => {
@@ -233,11 +235,11 @@ impl Sources {
             }
             (Some(Inquiry::State), _) => return reader.stop(&self.account),
             // A work queue has removed each job that nats-server has copied.
-            (Some(Inquiry::Retention), _) if has_error(ApiError::PULL_WITHOUT_ACK) => {
-                position.end_doubt();
+            (Some(Inquiry::Retention), _) if is_work_queue => {
+                position.end_doubt(0);
                 return reader.stop(&self.account);
             }
-            (Some(Inquiry::Retention), _) if has_error(ApiError::DIRECT_PULL) => {
+            (Some(Inquiry::Retention), _) if tells_retention => {
                 let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
                 return reader.inquire(place, &self.account, committer.gate());
             }
@@ -249,7 +251,7 @@ impl Sources {
                 committer.demand_journal();
                 return reader.forget_consumer(&self.account);
             }
-            (Some(Inquiry::Contact), Some(_)) => return reader.stop(&self.account),
+            (Some(Inquiry::Contact), _) if tells_retention => return reader.stop(&self.account),
             (Some(Inquiry::Place(_)), Some(_)) => {
                 return self.handle_place(index, start_of(&answer), named, contents, committer);
             }
@@ -276,8 +278,11 @@ impl Sources {
         reader.note_created(info, &self.account, committer.gate());
         let passed = start_of(info);
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
-        if position.go_consumer().is_some() && !reader.has_old_origin() {
-            position.end_doubt();
+        let is_inherited = position.go_consumer().is_some() && !reader.has_old_origin();
+        if is_inherited && position.doubt_end().is_some() {
+            // A consumer that is no longer durable does not keep its position.
+            position.end_doubt(if config.is_durable() { 0 } else { passed });
+            committer.demand_journal();
         }
         let history = config.origin_history();
         let is_told = history.is_some() || named.is_some();

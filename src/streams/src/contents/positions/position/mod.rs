@@ -128,6 +128,7 @@ impl SourcePosition {
     /// meaning.
     fn jump_to(&mut self, sequence: u64) {
         if sequence != self.sequence {
+            // A decision stays without its sequences, because the name of the consumer follows it.
             self.doubt = self
                 .is_decided()
                 .then_some(Doubt::Decided { last: 0, copied: 0 });
@@ -260,9 +261,10 @@ impl SourcePosition {
         self.go_consumer().is_some() && self.go_consumer.replace(GoConsumer::Missing).is_some()
     }
 
-    /// Lets the messages in doubt be copied.
-    pub(crate) fn end_doubt(&mut self) {
-        self.doubt.take_if(|it| matches!(it, Doubt::Open { .. }));
+    /// Lets the messages in doubt be copied, except those up to `copied`.
+    pub(crate) fn end_doubt(&mut self, copied: u64) {
+        self.move_to(self.sequence.max(copied));
+        self.doubt = None;
     }
 
     /// Skips the messages in doubt, which end with the sequence `last`.

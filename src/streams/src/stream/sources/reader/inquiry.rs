@@ -21,7 +21,8 @@ pub(in crate::stream::sources) enum Inquiry {
     /// work queue objects first that it has no acknowledgements.
     Retention,
     /// Whether the origin can be reached. Only after that, silence is an answer to
-    /// [`State`](Self::State). It is asked like [`Place`](Self::Place), which no permission denies.
+    /// [`State`](Self::State). It is asked like [`Retention`](Self::Retention), which no permission
+    /// denies. An unread consumer would make the work queue of a nats-server keep finished jobs.
     Contact,
     /// The last sequence before a time. A consumer that nobody reads tells it with its start.
     Place(Nanos),
@@ -77,11 +78,10 @@ impl SourceReader {
             Inquiry::Contact | Inquiry::Retention | Inquiry::Place(_) => {
                 self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT);
                 let (subject, mut config) = self.plain_request(&token, &token);
-                config.deliver_policy = DeliverPolicy::New;
                 if let Inquiry::Place(time) = inquiry {
                     config.deliver_policy = DeliverPolicy::ByStartTime;
                     config.opt_start_time = Some(Time(time));
-                } else if inquiry == Inquiry::Retention {
+                } else {
                     config = ConsumerConfig {
                         deliver_subject: String::new(),
                         flow_control: false,
