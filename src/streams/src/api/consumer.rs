@@ -23,6 +23,9 @@ const COPIED_KEY: &str = "_nats.origin.copied";
 /// Key in the metadata of a request for the last copied sequence of each epoch of the origin.
 const PROGRESS_KEY: &str = "_nats.copy.epochs";
 
+/// Key in the metadata of a request whose start can be behind the copies.
+const STALE_KEY: &str = "_nats.copy.stale";
+
 /// Key in the metadata of an answer for the history of an origin.
 const HISTORY_KEY: &str = "_nats.origin.epochs";
 
@@ -235,6 +238,17 @@ impl ConsumerConfig {
     /// Removes the argument of [`set_copied_epochs`](Self::set_copied_epochs), and returns it.
     pub(crate) fn take_copied_epochs(&mut self) -> Option<Epochs> {
         Epochs::parse(&self.metadata.remove(PROGRESS_KEY)?)
+    }
+
+    /// Says that a source can have copied messages from its start on, so that a durable consumer
+    /// must not go back for it.
+    pub(crate) fn set_start_stale(&mut self) {
+        self.metadata.insert(STALE_KEY.into(), "true".into());
+    }
+
+    /// Returns whether [`set_start_stale`](Self::set_start_stale) was called.
+    pub(crate) fn is_start_stale(&self) -> bool {
+        self.metadata.contains_key(STALE_KEY)
     }
 
     /// Adds the history of an origin to its answer, and when it was `created` or last restored.

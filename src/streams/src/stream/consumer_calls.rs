@@ -174,7 +174,9 @@ impl ConsumerCalls<'_> {
         if old.config().is_durable() {
             // The start confirms nothing, because a cluster of nats-servers may still lose its last
             // copies. The receiver skips the messages that it has, and confirms them.
-            if !is_start_binding && !(1..=old.floor()).contains(&config.opt_start_seq) {
+            let goes_back =
+                (1..=old.floor()).contains(&config.opt_start_seq) && !config.is_start_stale();
+            if !is_start_binding && !goes_back {
                 config.start_at(old.floor() + 1);
             }
             config.set_pause(old.config().pause_until);

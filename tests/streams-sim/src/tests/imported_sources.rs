@@ -15,11 +15,15 @@ fn sources(is_far: bool, start: u64) -> Value {
 
 /// The stream `S` of a server has the source `O`, whose messages 1 to 3 are in doubt.
 fn with_doubt(retention: &str, is_far: bool) -> Server {
-    with_doubt_after(retention, is_far, |_| {})
+    with_doubt_after(retention, is_far, |_, _| {})
 }
 
-/// Works like [`with_doubt`], and calls `prepare` before the source starts.
-fn with_doubt_after(retention: &str, is_far: bool, prepare: impl FnOnce(&mut Server)) -> Server {
+/// Works like [`with_doubt`], and first lets `prepare` change the server and the stored positions.
+fn with_doubt_after(
+    retention: &str,
+    is_far: bool,
+    prepare: impl FnOnce(&mut Server, &mut Value),
+) -> Server {
     let mut server = with_stream(json!({}));
     server.add_stream("O", json!({"retention": retention}));
     server.add_consumer("O", "slow", json!({}));
@@ -30,13 +34,13 @@ fn with_doubt_after(retention: &str, is_far: bool, prepare: impl FnOnce(&mut Ser
     }
     server.advance(SECOND);
     let end = server.time_of_day();
-    let positions = match is_far {
+    let mut positions = match is_far {
         true => json!({"O:Jkm8KtMT > > uncopied": end, "O:Jkm8KtMT > > consumer": 2}),
         false => json!({"O > > uncopied": end, "O > > consumer": 2}),
     };
-    let archive = with_state(&archive, |it| it["source_positions"] = positions.clone());
     server.put("o.a", "4");
-    prepare(&mut server);
+    prepare(&mut server, &mut positions);
+    let archive = with_state(&archive, |it| it["source_positions"] = positions.clone());
     request["config"]["sources"] = sources(is_far, 0);
     assert_eq!(restore(&mut server, &request, &archive), 0);
     server.advance(5 * SECOND);
@@ -99,21 +103,24 @@ fn jobs_that_a_work_queue_still_has_are_copied() {
     }
 }
 
-#[test]
-fn source_goes_on_with_the_durable_consumer_of_nats_server() {
+/// Adds the consumer of a source in nats-server that has copied the messages 1 and 2.
+fn add_go_consumer(server: &mut Server) {
     let config = json!({"name": GO_CONSUMER, "deliver_subject": "old", "direct": true,
         "sourcing": true, "ack_policy": "none", "flow_control": true, "idle_heartbeat": SECOND,
         "deliver_policy": "by_start_sequence", "opt_start_seq": 3});
+    server.api(
+        "CONSUMER.CREATE.O",
+        json!({"stream_name": "O", "config": config}),
+    );
+}
+
+#[test]
+fn source_goes_on_with_the_durable_consumer_of_nats_server() {
     for (is_far, names) in [
         (true, json!([GO_CONSUMER, "slow"])),
         (false, json!(["slow"])),
     ] {
-        let mut server = with_doubt_after("interest", is_far, |server| {
-            server.api(
-                "CONSUMER.CREATE.O",
-                json!({"stream_name": "O", "config": config}),
-            );
-        });
+        let mut server = with_doubt_after("interest", is_far, |it, _| add_go_consumer(it));
         connect(&mut server);
         server.crash();
         server.put("o.a", "5");
@@ -121,4 +128,27 @@ fn source_goes_on_with_the_durable_consumer_of_nats_server() {
         assert_eq!(server.payloads("S"), ["3", "4", "5"]);
         assert_eq!(consumers(&mut server), names);
     }
+}
+
+#[test]
+fn consumer_of_nats_server_goes_back_only_for_the_position_of_a_stored_copy() {
+    for (has_copy, expected) in [(false, &["3", "4"][..]), (true, &["2", "3", "4"])] {
+        let mut server = with_doubt_after("interest", false, |server, positions| {
+            add_go_consumer(server);
+            let time = if has_copy { server.time_of_day() } else { 0 };
+            *positions = json!({"O > >": 1, "O > > created": time, "O > > consumer": 2});
+        });
+        assert_eq!(server.payloads("S"), expected);
+    }
+}
+
+#[test]
+fn deleted_copy_takes_along_a_consumer_that_it_could_not_inherit() {
+    let mut server = with_doubt_after("interest", false, |server, _| {
+        server.add_consumer("O", GO_CONSUMER, json!({}));
+    });
+    assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
+    server.api("STREAM.DELETE.S", Value::Null);
+    server.advance(SECOND);
+    assert_eq!(consumers(&mut server), json!(["slow"]));
 }

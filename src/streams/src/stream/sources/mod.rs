@@ -278,13 +278,12 @@ impl Sources {
         reader.note_created(info, &self.account, committer.gate());
         let passed = start_of(info);
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
-        let is_inherited = position.go_consumer().is_some() && !reader.has_old_origin();
-        if is_inherited && position.doubt_end().is_some() {
-            // A consumer that is no longer durable does not keep its position.
-            position.end_doubt(if config.is_durable() { 0 } else { passed });
+        let history = config.origin_history();
+        if position.relies_on_go_consumer() && !reader.has_old_origin() {
+            // The info of a nats-server can count deliveries that it will repeat.
+            position.end_doubt(if history.is_some() { passed } else { 0 });
             committer.demand_journal();
         }
-        let history = config.origin_history();
         let is_told = history.is_some() || named.is_some();
         if !is_told && !config.is_durable() && passed < position.sequence {
             reader.note_behind();

@@ -256,6 +256,14 @@ impl SourcePosition {
         self.go_consumer.filter(|it| *it != GoConsumer::Missing)
     }
 
+    /// Returns whether only the consumer of nats-server has the position of an imported source.
+    /// The last copies are then removed, and a kill can have left an old position in the store.
+    pub(crate) fn relies_on_go_consumer(&self) -> bool {
+        self.go_consumer()
+            .is_some_and(|it| it != GoConsumer::Mirror)
+            && (self.doubt_end().is_some() || (self.seen_at() == 0 && !self.is_decided()))
+    }
+
     /// Notes that the origin has no consumer of nats-server. Returns whether that is news.
     pub(crate) fn forget_go_consumer(&mut self) -> bool {
         self.go_consumer().is_some() && self.go_consumer.replace(GoConsumer::Missing).is_some()

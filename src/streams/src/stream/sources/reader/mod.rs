@@ -236,9 +236,10 @@ impl SourceReader {
         self.delete(&consumer, account, gate);
     }
 
-    /// Asks an external origin once to delete a consumer, which would hold its messages.
+    /// Asks the origin once to delete a consumer that would hold its messages. On this server, only
+    /// one of nats-server does that.
     fn delete(&self, consumer: &str, account: &Account, gate: &mut Gate) {
-        if self.is_external() && !consumer.is_empty() {
+        if (self.is_external() && !consumer.is_empty()) || consumer.starts_with("JS_") {
             let external = self.source.external.clone().unwrap_or_default();
             let subject = subjects::consumer_delete(&external.api, &self.source.name, consumer);
             let reply = subjects::server_reply(&account.runtime().random_name(12));
@@ -496,6 +497,9 @@ impl SourceReader {
         }
         if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin() {
             config.set_origin_seen(time, self.is_mirror);
+        }
+        if position.relies_on_go_consumer() {
+            config.set_start_stale();
         }
         config.set_copied_time(position.exact_time());
         if let Some(time) = position.origin().epoch() {
