@@ -37,6 +37,11 @@ impl Epochs {
         self.0.iter().find(|it| it.0 == start).map(|it| it.1)
     }
 
+    /// Returns the start of the first named epoch.
+    pub(crate) fn root(&self) -> Option<Nanos> {
+        self.0.iter().map(|it| it.0).find(|it| *it != Self::UNNAMED)
+    }
+
     /// Returns the start of the last epoch.
     pub(crate) fn present(&self) -> Option<Nanos> {
         self.0.last().map(|it| it.0)

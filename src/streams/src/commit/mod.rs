@@ -112,8 +112,6 @@ struct JournalEnd {
     is_demanded: bool,
     /// Whether a promise needs more of that batch than the consumers.
     is_all_demanded: bool,
-    /// See [`Committer::request_batch`].
-    is_requested: bool,
     /// Time of the next batch, if no promise needs it earlier.
     due: Option<Nanos>,
 }
@@ -297,12 +295,6 @@ impl Committer {
         }
     }
 
-    /// Lets the next commit write a batch, unless that would cut a sync interval short.
-    #[inline]
-    pub(crate) fn request_batch(&mut self) {
-        self.journal.is_requested = true;
-    }
-
     /// Lets the next batch replace the journal.
     pub(crate) fn request_snapshot(&mut self) {
         self.journal.needs_snapshot = self.is_writing();
@@ -435,7 +427,6 @@ impl Committer {
         // The removals must therefore be written and synced before their records go.
         let needs_journal = frees_space
             || journal.is_demanded
-            || (journal.is_requested && !(interval.is_some() && unwritten.needs_synced_batch))
             || journal.needs_snapshot
             || unwritten.has_urgent_removals
             || (is_sync_due && unwritten.may_defer_progress)
@@ -525,7 +516,6 @@ impl Committer {
         journal.needs_snapshot = false;
         journal.is_demanded = false;
         journal.is_all_demanded = false;
-        journal.is_requested = false;
         journal.due = None;
         write
     }

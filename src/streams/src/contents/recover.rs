@@ -539,7 +539,7 @@ impl Contents {
             } else if entry.flags.has(Flags::COPIED)
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
-                self.positions.advance(&key, sequence, entry.time);
+                self.positions.advance(&key, sequence, entry.time, &headers);
             }
             if entry.flags.has(Flags::COPIED)
                 && self.config.mirror.is_none()

@@ -26,8 +26,6 @@ struct History {
     paused: Vec<Backup>,
     published: u64,
     rollbacks: usize,
-    /// Whether something has happened after which `T` may get a message twice.
-    may_double: bool,
 }
 
 impl History {
@@ -62,7 +60,6 @@ impl History {
             paused: Vec::new(),
             published: 0,
             rollbacks: 0,
-            may_double: false,
         }
     }
 
@@ -76,7 +73,7 @@ impl History {
                     .put(self.random.pick(subjects), &self.published.to_string());
             }
             35..50 => {
-                let name = if self.has_inputs && self.random.chance(25) {
+                let name = if self.has_inputs && self.random.chance(40) {
                     "S"
                 } else {
                     "O"
@@ -96,10 +93,12 @@ impl History {
 
     fn roll_back(&mut self) {
         self.rollbacks += 1;
-        self.may_double |= self.has_inputs && self.rollbacks > 1;
         if !self.has_inputs && self.random.chance(15) {
             self.server.api("STREAM.DELETE.O", Value::Null);
             self.server.add_stream("O", json!({"subjects": ["o.a"]}));
+        } else if self.random.chance(10) {
+            self.server.api("STREAM.DELETE.S", Value::Null);
+            self.server.add_stream("S", json!({}));
         } else if !self.backups.is_empty() {
             let index = self.random.below(self.backups.len() as u64) as usize;
             let (name, restore) = &self.backups[index];
@@ -140,7 +139,7 @@ impl History {
                 present.iter().all(|it| different.contains(it)),
                 "{name} skips some of {present:?}: {copies:?}"
             );
-            let may_double = self.may_double || (*name == "M" && self.has_inputs);
+            let may_double = *name == "M" && self.has_inputs;
             assert!(
                 may_double || different.len() == copies.len(),
                 "{name} doubles: {copies:?}"
@@ -152,7 +151,8 @@ impl History {
 
 #[test]
 fn copies_skip_and_double_nothing_whichever_backup_is_restored() {
-    for seed in 0..by_tier(40, 1000) {
+    // In the last history, a crash comes before the first copy, and a delivery before its answer.
+    for seed in (0..by_tier(40, 1000)).chain([4648]) {
         println!("seed {seed}");
         let mut history = History::new(seed);
         (0..30).for_each(|_| history.step());

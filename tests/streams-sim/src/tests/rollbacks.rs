@@ -437,3 +437,33 @@ fn old_messages_of_an_input_that_has_forked_are_no_repeats() {
     expect_copies(&mut server, &["2", "1"], &["2"]);
     assert!(mirror_error(&mut server).is_string());
 }
+
+#[test]
+fn source_passes_repeats_if_its_origin_and_the_input_are_both_restored() {
+    for is_created_anew in [false, true] {
+        let mut server = with_aggregate("limits");
+        let origin = back_up(&mut server, "O");
+        let config = server.api("STREAM.INFO.O", Value::Null)["config"].take();
+        put_in_turn(&mut server, &[("s.a", "1")]);
+        server.api("STREAM.DELETE.O", Value::Null);
+        server.fill([2]);
+        let input = put_away(&mut server, "S");
+        let mut expected = vec!["1"];
+        if is_created_anew {
+            server.add_stream("S", json!({}));
+            server.api("STREAM.CREATE.O", config);
+            put_in_turn(&mut server, &[("s.a", "a"), ("s.a", "b")]);
+            server.advance(15 * SECOND);
+            server.api("STREAM.DELETE.O", Value::Null);
+            expected.extend(["a", "b"]);
+        }
+        input(&mut server);
+        server.fill([3]);
+        expected.extend(["2", "3"]);
+        for _ in 0..2 {
+            origin(&mut server);
+            server.advance(15 * SECOND);
+            assert_eq!(server.payloads("T"), expected);
+        }
+    }
+}

@@ -68,6 +68,13 @@ impl Branches {
         first.map(|it| it.start)
     }
 
+    /// Works like [`first_with`](Self::first_with), but passes an epoch without a name.
+    pub(super) fn first_named_with(&self, sequence: u64) -> Option<Nanos> {
+        self.named()
+            .find(|it| sequence <= it.shared)
+            .map(|it| it.start)
+    }
+
     fn named(&self) -> impl Iterator<Item = &Branch> {
         self.0.iter().filter(|it| it.start != Epochs::UNNAMED)
     }

@@ -4,19 +4,18 @@
 //! perhaps other sequences. A copy that has such a *repeat* already knows it by its place in the
 //! input.
 
-use crate::api::PublishHeaders;
+use super::marks::{Marks, Place};
+use crate::api::{PublishHeaders, SECOND};
 use crate::interface::Nanos;
-use crate::links::protocol::{nats_field, number};
+use crate::links::protocol::nats_field;
 
-/// Name of the field that marks a message which is fetched after a rollback, but is older. It has a
-/// time since which the input has given the sequence to no other message. The name must not
-/// contain `Stream-Source`, for which nats-server 2.9 would take it.
-pub(crate) const SINCE_FIELD: &str = "Origin-Since";
+/// Time without a message after which an input gives up its place in a full table.
+const IDLE_AFTER: Nanos = 3600 * SECOND;
 
-/// The last run of copied messages from one input.
+/// The last run of copied messages from one epoch of an input.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Input {
-    /// Hash of the key that the input has in the origin.
+    /// See [`Place::id`].
     id: u64,
     /// Sequence of the first message in the input.
     first: u64,
@@ -26,23 +25,26 @@ struct Input {
     time: Nanos,
 }
 
-impl Input {
-    fn of(headers: &[u8], time: Nanos) -> Option<Self> {
-        let fields = PublishHeaders {
-            source: nats_field(headers, "Stream-Source")?,
-            ..PublishHeaders::default()
-        };
-        let (key, sequence) = fields.origin_parts()?;
-        // The hash is stored, so it must never change. This is FNV-1a, cut to fit into a backup.
-        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        let id = key.into_iter().flatten().fold(0xcbf2_9ce4_8422_2325, mix) << 4 >> 4;
-        Some(Self {
-            id,
-            first: sequence,
-            last: sequence,
-            time,
-        })
-    }
+/// Returns the place of a delivery. The `salt` of the origin stands for a plain epoch.
+pub(super) fn place(headers: &[u8], time: Nanos, salt: u64) -> Option<Place> {
+    place_in(headers, time, || Marks::epoch_in(headers).unwrap_or(salt))
+}
+
+fn place_in(headers: &[u8], time: Nanos, epoch: impl FnOnce() -> u64) -> Option<Place> {
+    let fields = PublishHeaders {
+        source: nats_field(headers, "Stream-Source")?,
+        ..PublishHeaders::default()
+    };
+    let (key, sequence) = fields.origin_parts()?;
+    // The hash is stored, so it must never change. This is FNV-1a, cut to fit into a backup.
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    let id = key
+        .into_iter()
+        .flatten()
+        .fold(0xcbf2_9ce4_8422_2325 ^ epoch(), mix)
+        << 4
+        >> 4;
+    Some(Place { id, time, sequence })
 }
 
 /// The inputs of one origin, in the order of their ids.
@@ -58,10 +60,13 @@ impl Inputs {
         self.0.binary_search_by_key(&id, |it| it.id)
     }
 
-    /// Notes a copied message. The messages of more than `most` inputs never count as repeats.
-    pub(super) fn note(&mut self, headers: &[u8], time: Nanos, most: usize) {
-        let Some(input) = Input::of(headers, time) else {
-            return;
+    /// Notes a copied message. Beyond `most` inputs, a new one can only replace an idle one.
+    pub(super) fn note(&mut self, place: Place, most: usize) {
+        let input = Input {
+            id: place.id,
+            first: place.sequence,
+            last: place.sequence,
+            time: place.time,
         };
         match self.find(input.id) {
             Ok(index) if self.0[index].last < input.last => {
@@ -70,28 +75,39 @@ impl Inputs {
             }
             Ok(index) => self.0[index] = input,
             Err(index) if self.0.len() < most => self.0.insert(index, input),
-            Err(_) => {}
+            Err(_) => {
+                let oldest = self.0.iter_mut().min_by_key(|it| it.time);
+                if let Some(idle) =
+                    oldest.filter(|it| it.time < input.time.saturating_sub(IDLE_AFTER))
+                {
+                    *idle = input;
+                    self.0.sort_by_key(|it| it.id);
+                }
+            }
         }
     }
 
     /// Returns whether a message was copied before the origin's present epoch, which has this
-    /// start.
-    pub(super) fn is_repeat(&self, headers: &[u8], time: Nanos, epoch: Nanos) -> bool {
-        let judge = || {
-            // A backup can bring back the original of a message that was copied as a repeat.
-            let original = (time < epoch).then_some(time.cast_unsigned().saturating_add(1));
-            let since = nats_field(headers, SINCE_FIELD).map_or(original, number)?;
-            let input = Input::of(headers, time)?;
-            let run = self.0[self.find(input.id).ok()?];
-            // An input that was rolled back after the last copy can use its sequences again.
-            let has_same_messages = since <= run.time.cast_unsigned();
-            Some(
-                run.time < epoch
-                    && has_same_messages
-                    && (run.first..=run.last).contains(&input.last),
-            )
+    /// `start`.
+    pub(super) fn is_repeat(&self, headers: &[u8], time: Nanos, start: Nanos, salt: u64) -> bool {
+        // A backup can bring back the original of a message that was copied as a repeat.
+        let original = (time < start).then_some(time.cast_unsigned().saturating_add(1));
+        let Some(since) = Marks::since_in(headers).or(original) else {
+            return false;
         };
-        !self.is_empty() && judge() == Some(true)
+        let copied_until = |epoch: u64| {
+            let place = place_in(headers, time, || epoch)?;
+            let run = self.0[self.find(place.id).ok()?];
+            let has_it = run.time < start && (run.first..=run.last).contains(&place.sequence);
+            has_it.then_some(run.time.cast_unsigned())
+        };
+        // An input that was rolled back after the last copy can use its sequences again.
+        let has_plain_copy = || copied_until(salt).is_some_and(|it| since <= it);
+        match Marks::epoch_in(headers) {
+            // The origin may have lost its plain epoch. The time in an old mark no longer holds.
+            Some(epoch) => copied_until(epoch).is_some() || (time >= start && has_plain_copy()),
+            None => has_plain_copy(),
+        }
     }
 
     /// Returns the stored form.
@@ -117,15 +133,37 @@ mod tests {
     use super::*;
 
     fn headers(source: &str, since: &str) -> Vec<u8> {
-        format!("NATS/1.0\r\nNats-Stream-Source: {source}\r\nNats-{SINCE_FIELD}: {since}\r\n\r\n")
+        format!("NATS/1.0\r\nNats-Stream-Source: {source}\r\nNats-Origin-Since: {since}\r\n\r\n")
             .into_bytes()
+    }
+
+    #[test]
+    fn full_table_gives_up_only_an_idle_input() {
+        let mut inputs = Inputs::default();
+        for (id, time) in [
+            (5, 1),
+            (6, 9),
+            (8, 10),
+            (7, IDLE_AFTER + 2),
+            (4, IDLE_AFTER + 3),
+        ] {
+            inputs.note(
+                Place {
+                    id,
+                    time,
+                    sequence: 1,
+                },
+                2,
+            );
+        }
+        assert_eq!(Vec::from_iter(inputs.rows().map(|it| it[0])), [6, 7]);
     }
 
     #[test]
     fn repeat_has_a_copied_sequence_of_an_unchanged_input() {
         let mut inputs = Inputs::default();
         for source in ["A 7 > > a", "B 1 > > b", "B 2 > > b", "C 2 > > c"] {
-            inputs.note(&headers(source, ""), 50, 2);
+            inputs.note(place(&headers(source, ""), 50, 0).unwrap(), 2);
         }
         let inputs = Inputs::from_rows(inputs.rows().collect());
         for (source, since, epoch, is_repeat) in [
@@ -139,7 +177,7 @@ mod tests {
             ("A 7 > > a", "10", 40, false),
             ("C 1 > > c", "10", 60, false),
         ] {
-            let found = inputs.is_repeat(&headers(source, since), 70, epoch);
+            let found = inputs.is_repeat(&headers(source, since), 70, epoch, 0);
             assert_eq!(found, is_repeat, "{source} {since} {epoch}");
         }
     }

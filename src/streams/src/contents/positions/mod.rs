@@ -3,15 +3,18 @@
 mod branches;
 mod doubt;
 mod inputs;
+mod marks;
 mod origin;
 mod position;
+mod roots;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::inputs::SINCE_FIELD;
+pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
 use self::position::TABLE_START;
+use self::roots::Roots;
 use crate::api::source_keys::source_key;
 use crate::api::{Source, StreamConfig};
 use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX};
@@ -41,8 +44,8 @@ fn start_number(source: &Source) -> u64 {
 pub(crate) struct Positions {
     /// One position for each origin, in the order of the configuration.
     current: Vec<SourcePosition>,
-    /// Positions, starts and origins of sources that are no longer configured, in four entries
-    /// each. A source that returns goes on from there, unless it has a new start.
+    /// Positions, starts, origins and roots of sources that are no longer configured, in seven
+    /// entries each. A source that returns goes on from there, unless it has a new start.
     former: BTreeMap<String, u64>,
     /// Approximate memory of `former` in bytes, as of the last configuration.
     state_bytes: u64,
@@ -66,16 +69,19 @@ impl Positions {
                 let goes_on = [0, former_start].contains(&start);
                 let sequence = self.former.remove(&key).filter(|_| goes_on);
                 let origin = Origin::take(&key, &mut self.former);
-                SourcePosition::new(key, start, sequence.unwrap_or(0), origin)
+                let mut position = SourcePosition::new(key, start, sequence.unwrap_or(0), origin);
+                position.roots = Roots::take(position.key(), &mut self.former);
+                position
             });
             position.configure(start, inputs_max);
             self.current.push(position);
         }
         for (key, position) in old {
-            while self.former.len() >= 4 * FORMER_MAX {
+            while self.former.len() >= 7 * FORMER_MAX {
                 self.former.pop_first();
             }
             self.former.extend(position.stored_origin());
+            self.former.extend(position.roots.stored(&key));
             self.former.extend(position.ended_doubt());
             self.former.insert(start_key(&key), position.start());
             self.former.insert(key, position.sequence);
@@ -125,9 +131,12 @@ impl Positions {
     }
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.
-    pub(crate) fn advance(&mut self, key: &str, sequence: u64, time: Nanos) {
+    pub(crate) fn advance(&mut self, key: &str, sequence: u64, time: Nanos, headers: &[u8]) {
         match self.current.iter_mut().find(|it| it.key() == key) {
-            Some(position) => position.advance(sequence, time),
+            Some(position) => {
+                position.advance(sequence, time);
+                position.recover_input(headers);
+            }
             None => drop(self.former.insert(key.to_owned(), sequence)),
         }
     }
@@ -138,6 +147,7 @@ impl Positions {
         for position in &self.current {
             all.insert(position.key().to_owned(), position.sequence);
             all.extend(position.stored_details());
+            all.extend(position.roots.stored(position.key()).filter(|it| it.1 > 0));
             all.extend(position.stored_table(None));
             // A nats-server would take its restored stream for a new one.
             if position.origin.epoch().is_some() {

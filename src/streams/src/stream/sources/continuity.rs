@@ -10,9 +10,8 @@
 //! | nothing | a new copy, and any other one in nats-server |
 
 use crate::api::{self, ApiError, ConsumerConfig, Epochs, Retention, SECOND};
-use crate::contents::{Contents, SINCE_FIELD};
+use crate::contents::{Contents, Marks};
 use crate::interface::Nanos;
-use crate::links::protocol::nats_field;
 use crate::store::Fault;
 use crate::stream::failure::{Failure, refuse_if};
 
@@ -80,7 +79,7 @@ async fn refill(contents: &mut Contents, kept: u64, position: u64) -> Result<Ref
     let last = position.min(contents.store().last());
     if let Some(entry) = contents.search().entry(last).await?.filter(|_| last > kept) {
         let headers = contents.search().read(&entry).await?.headers;
-        if entry.time >= time && nats_field(headers, SINCE_FIELD).is_none() {
+        if entry.time >= time && Marks::since_in(headers).is_none() {
             return Ok(Refill::Different);
         }
     }

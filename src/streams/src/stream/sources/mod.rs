@@ -21,7 +21,7 @@ use super::publish::{Buffers, Intake};
 use crate::api::source_keys::source_key;
 use crate::api::{ApiError, ConsumerConfig, SourceInfo, Time};
 use crate::commit::{Committer, Gate};
-use crate::contents::{Contents, Origin, SourcePosition};
+use crate::contents::{Contents, Marks, Origin, SourcePosition};
 use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::Nanos;
 use crate::links::protocol::{Message, nats_field};
@@ -95,6 +95,26 @@ fn position<'a>(
     index: usize,
 ) -> &'a mut SourcePosition {
     trial.as_mut().unwrap_or(contents.positions().get(index))
+}
+
+/// Returns the marks for the copy of a delivery to the reader with this index.
+#[inline]
+fn marks(
+    reader: &SourceReader,
+    index: usize,
+    message: Message,
+    (sequence, time): (u64, Nanos),
+    contents: &mut Contents,
+) -> Marks {
+    if reader.is_mirror() {
+        return Marks::default();
+    }
+    let rolled_back = contents.rolled_back_at();
+    // A replica commits its copies together with their positions.
+    let is_replayed = contents.store().directory().is_some() && !contents.store().is_replica();
+    let position = contents.positions().get(index);
+    let headers = is_replayed.then_some(message.headers);
+    position.marks(sequence, time, headers, rolled_back)
 }
 
 /// The readers of a stream, in the order of its configuration and of its positions.
@@ -273,6 +293,7 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let reader = &mut self.readers[index];
+        let own_history = contents.rollbacks().history();
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = position(&mut self.trial, contents, index);
         reader.note_created(info, &self.account, committer.gate());
@@ -289,7 +310,13 @@ impl Sources {
             reader.note_behind();
         }
         let is_news = match history {
-            Some(history) => position.enter(&history, position.sequence),
+            Some(history) => {
+                let is_news = position.enter(&history, position.sequence);
+                if !reader.is_mirror() && position.choose_plain_epoch(&history, &own_history) {
+                    committer.demand_journal();
+                }
+                is_news
+            }
             None => named.is_some_and(|it| position.set_origin(it)),
         };
         position.set_base(config.origin_base());
@@ -328,23 +355,22 @@ impl Sources {
             self.go_on_with_trial(message, sequence, time, contents, committer);
             return Ok(());
         }
-        let may_be_repeat = contents.rolled_back_at().is_some_and(|it| time < it);
         let position = contents.positions().get(index);
-        let since = may_be_repeat.then(|| position.unchanged_since(sequence, time));
         if reader.passes(position, message, sequence, time) {
             reader.note_copied(message, committer.gate());
             return Ok(());
         }
+        let marks = marks(reader, index, message, (sequence, time), contents);
         let mut renamed = Vec::new();
         let subject = reader.subject(message.subject, self.account.runtime(), &mut renamed);
         let mut record = contents.next_record(
             intake.transformed(subject, &mut buffers.subject),
-            reader.headers(message, sequence, since, &mut buffers.headers),
+            reader.headers(message, sequence, marks, &mut buffers.headers),
             message.payload,
         );
         let mut unmarked = Vec::new();
-        if since.is_some() && check_size(contents, &record).is_err() {
-            record.headers = reader.headers(message, sequence, None, &mut unmarked);
+        if marks != Marks::default() && check_size(contents, &record).is_err() {
+            record.headers = reader.headers(message, sequence, Marks::default(), &mut unmarked);
         }
         if reader.is_mirror() {
             record = Record {
@@ -360,15 +386,11 @@ impl Sources {
         }
         reader.note_copied(message, committer.gate());
         let position = contents.positions().get(index);
-        if !position.has_copies() {
-            // From now on, the journal must know the origin.
+        if !position.has_copies() || !unmarked.is_empty() {
+            // Only the journal has the origin of a first copy, and the input of an unmarked one.
             committer.demand_journal();
         }
         position.note_copied(sequence, time, message.headers);
-        if position.may_get_repeats() && !reader.is_mirror() {
-            // The record of a source has lost the field that names its input.
-            committer.request_batch();
-        }
         Ok(())
     }
 }

@@ -5,8 +5,10 @@ mod stored;
 pub(super) use self::stored::TABLE_START;
 use super::branches::Branches;
 use super::doubt::Doubt;
-use super::inputs::Inputs;
+use super::inputs::{self, Inputs};
+use super::marks::{Marks, Place};
 use super::origin::Origin;
+use super::roots::Roots;
 use crate::api::source_keys::GoConsumer;
 use crate::api::{Epochs, SECOND};
 use crate::interface::Nanos;
@@ -31,6 +33,7 @@ pub(crate) struct SourcePosition {
     pub(super) origin: Origin,
     /// When the origin was created or last restored, if it has told that. This is not stored.
     base: Option<Nanos>,
+    pub(super) roots: Roots,
     branches: Branches,
     inputs: Inputs,
     /// Most inputs that are remembered.
@@ -173,8 +176,20 @@ impl SourcePosition {
         self.branches = Branches::new(&self.copied_epochs(), history);
         self.origin = origin;
         self.base = None;
+        self.roots.follow(history);
         self.jump_to(sequence);
         is_news
+    }
+
+    /// See [`Roots::choose_plain`].
+    pub(crate) fn choose_plain_epoch(&mut self, origin: &Epochs, copy: &Epochs) -> bool {
+        self.roots.choose_plain(origin, copy)
+    }
+
+    /// Returns whether a delivery could get wrong marks until the origin has told its history.
+    pub(crate) fn awaits_history(&self) -> bool {
+        // A store of an older server has an epoch without a root.
+        !self.roots.is_known() || self.origin.epoch().is_none()
     }
 
     /// Notes when the origin was created or last restored. Its later epochs come from rescues.
@@ -198,9 +213,22 @@ impl SourcePosition {
     pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
         self.set_last(sequence, time);
         self.origin.note_seen(time);
-        if !headers.is_empty() {
-            self.inputs.note(headers, time, self.inputs_max);
+        if let Some(place) = self.place(headers, time) {
+            self.inputs.note(place, self.inputs_max);
         }
+    }
+
+    /// Notes a stored copy with these `headers` that the journal does not know.
+    pub(super) fn recover_input(&mut self, headers: &[u8]) {
+        if let Some(place) = Place::marked_in(headers) {
+            self.inputs.note(place, self.inputs_max);
+        }
+    }
+
+    #[inline]
+    fn place(&self, headers: &[u8], time: Nanos) -> Option<Place> {
+        let headers = Some(headers).filter(|it| !it.is_empty())?;
+        inputs::place(headers, time, self.roots.salt())
     }
 
     /// Returns whether the origin has sources, from which it may fetch lost messages again.
@@ -216,24 +244,51 @@ impl SourcePosition {
     /// Returns whether a delivery is a [repeat](super::inputs), which then counts as copied.
     #[inline]
     pub(crate) fn passes_repeat(&mut self, sequence: u64, time: Nanos, headers: &[u8]) -> bool {
-        let epoch = self.origin.epoch().filter(|_| !self.branches.is_empty());
-        let is_repeat = epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it));
+        let epoch = self
+            .origin
+            .epoch()
+            .filter(|_| !self.branches.is_empty() && self.may_get_repeats());
+        let is_repeat =
+            epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it, self.roots.salt()));
         if is_repeat {
             self.set_last(sequence, time);
         }
         is_repeat
     }
 
-    /// Returns a time since which the origin has given the sequence of a delivery to no other
-    /// message.
-    pub(crate) fn unchanged_since(&self, sequence: u64, time: Nanos) -> Nanos {
+    /// Returns the marks for the copy of a delivery, in a stream that was last `rolled_back` at a
+    /// time. Its `headers` matter only if recovery can find the copy without its position.
+    #[inline]
+    pub(crate) fn marks(
+        &self,
+        sequence: u64,
+        time: Nanos,
+        headers: Option<&[u8]>,
+        rolled_back: Option<Nanos>,
+    ) -> Marks {
+        let birth = self
+            .origin
+            .epoch()
+            .map(|present| self.branches.first_named_with(sequence).unwrap_or(present));
+        let plain = birth.filter(|it| self.roots.is_plain(*it));
+        Marks {
+            epoch: birth.filter(|_| plain.is_none()),
+            since: rolled_back
+                .filter(|it| time < *it)
+                .map(|_| self.unchanged_since(sequence, time, plain)),
+            place: birth.and(headers).and_then(|it| self.place(it, time)),
+        }
+    }
+
+    /// Returns [`Marks::since`] for a delivery, which may come from the `plain` epoch.
+    fn unchanged_since(&self, sequence: u64, time: Nanos, plain: Option<Nanos>) -> Nanos {
         let Origin::CreatedAt(present) = self.origin else {
             return time;
         };
-        let created = self.base.unwrap_or(present);
+        let created = plain.or(self.base).unwrap_or(present);
         let settled = |start: Nanos| start.saturating_add(LATE_DELIVERY_MAX);
         match self.branches.first_with(sequence).unwrap_or(present) {
-            _ if self.branches.is_reused(sequence) => settled(present),
+            _ if plain.is_none() && self.branches.is_reused(sequence) => settled(present),
             // A backup does not know the epochs that have followed it.
             start if start < created => settled(created),
             start => time.min(settled(start)),

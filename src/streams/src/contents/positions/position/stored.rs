@@ -10,6 +10,7 @@ use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::inputs::Inputs;
+use crate::contents::positions::roots::Roots;
 use crate::format::Batch;
 
 /// Start of the keys of the stored tables. No name of a stream has this character.
@@ -49,7 +50,10 @@ impl SourcePosition {
         let go_consumer = self
             .go_consumer
             .map(|it| (go_consumer_key(&self.key), it as u64));
+        let has_new_roots = old.is_none_or(|it| it.roots != self.roots);
+        let roots = has_new_roots.then(|| self.roots.stored(&self.key));
         self.stored_table(old)
+            .chain(roots.into_iter().flatten())
             .chain(self.stored_details())
             .chain(self.stored_origin())
             .chain(go_consumer)
@@ -108,6 +112,7 @@ impl SourcePosition {
         let name = self.key.split(' ').next().unwrap_or_default();
         let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
         self.sequence = sequence.unwrap_or(0);
+        self.roots = Roots::take(&self.key, stored);
         let mut take = |key: String| stored.remove(&key).unwrap_or(0);
         let [exact, bound] = time_keys(&self.key).map(&mut take);
         self.time = exact.max(bound).cast_signed();

@@ -18,7 +18,7 @@ use crate::api::{
     SourceInfo, SubjectTransform, subjects,
 };
 use crate::commit::Gate;
-use crate::contents::{Origin, SINCE_FIELD, SourcePosition};
+use crate::contents::{Marks, Origin, SourcePosition};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{self, Headers, Message};
@@ -156,7 +156,7 @@ impl SourceReader {
         self.source = source.clone();
         self.is_mirror = is_mirror;
         self.is_clustered = is_clustered;
-        if !self.is_external() {
+        if !self.is_external() && self.attempt.is_none() {
             self.confirmation = Confirmation::FlowControl;
         }
     }
@@ -336,6 +336,9 @@ impl SourceReader {
         // The last confirmation may be lost, and a durable consumer would repeat its messages.
         self.confirmed = 0;
         self.confirm(position, gate);
+        if self.confirmation == Confirmation::FlowControl && position.awaits_history() {
+            self.confirmation = Confirmation::Unknown;
+        }
         let token = runtime.random_name(12);
         let (subject, mut config) = self.request(position, &token, runtime);
         self.name_owner(&mut config, owner, account);
@@ -669,12 +672,12 @@ impl SourceReader {
         if is_renamed { buffer } else { original }
     }
 
-    /// Returns the headers of a copy. `since` is the value for [`SINCE_FIELD`], if it gets that.
+    /// Returns the headers of a copy.
     pub(super) fn headers<'a>(
         &self,
         message: Message,
         sequence: u64,
-        since: Option<Nanos>,
+        marks: Marks,
         buffer: &'a mut Vec<u8>,
     ) -> &'a [u8] {
         if self.is_mirror {
@@ -692,6 +695,7 @@ impl SourceReader {
             b" ",
             message.subject,
         ];
+        let [epoch, since, input] = Marks::LINES;
         let headers = Headers::copy(
             buffer,
             message.headers,
@@ -699,11 +703,13 @@ impl SourceReader {
                 "Nats-Expected-",
                 "Nats-Batch-",
                 "Nats-Stream-Source:",
-                "Nats-Origin-Since:",
+                epoch,
+                since,
+                input,
             ],
         );
-        headers
-            .number(SINCE_FIELD, since.map(i64::cast_unsigned))
+        marks
+            .add_to(headers)
             .with("Stream-Source", |out| {
                 words.iter().for_each(|word| out.extend_from_slice(word))
             })
