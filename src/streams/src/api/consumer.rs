@@ -57,7 +57,7 @@ choices! {
         LastPerSubject = "last_per_subject",
     }
     /// Policy that says which messages an acknowledgement covers.
-    enum AckPolicy { None = "none", All = "all", Explicit = "explicit" }
+    enum AckPolicy { None = "none", All = "all", Explicit = "explicit", FlowControl = "flow_control" }
     /// The pace of deliveries.
     enum ReplayPolicy { AtOnce = "instant", Original = "original" }
     /// Policy that chooses among the waiting pull requests.
@@ -107,6 +107,14 @@ objects! {
     };
 }
 
+impl AckPolicy {
+    /// Returns whether an acknowledgement also counts for all earlier messages.
+    #[inline]
+    pub(crate) fn is_cumulative(self) -> bool {
+        matches!(self, Self::All | Self::FlowControl)
+    }
+}
+
 impl ConsumerConfig {
     /// Returns the patterns that select messages. An empty list selects all. One subject can match
     /// several patterns.
@@ -132,6 +140,30 @@ impl ConsumerConfig {
     /// Returns whether the consumer delivers to a mirror or source.
     pub fn feeds_copy(&self) -> bool {
         self.direct || self.sourcing
+    }
+
+    /// Returns whether a user has created the consumer, for a mirror or source that names it.
+    #[inline]
+    pub(crate) fn is_named_feed(&self) -> bool {
+        self.ack_policy == AckPolicy::FlowControl
+    }
+
+    /// Returns whether the answers to flow control take the place of acknowledgements.
+    pub(crate) fn has_flow_acks(&self) -> bool {
+        self.sourcing || self.is_named_feed()
+    }
+
+    /// Returns how long a message waits for its acknowledgement after a number of deliveries.
+    #[inline]
+    pub(crate) fn wait(&self, deliveries: u64) -> Nanos {
+        match self.backoff[..] {
+            [] if self.is_named_feed() => Nanos::MAX,
+            [] => self.ack_wait,
+            [.., last] => *self
+                .backoff
+                .get(deliveries.saturating_sub(1) as usize)
+                .unwrap_or(&last),
+        }
     }
 
     /// Returns whether the consumer's mirror or source may be on another server. One in the account
@@ -189,7 +221,12 @@ impl ConsumerConfig {
     pub fn set_pause(&mut self, until: Option<Time>) {
         self.pause_until = until;
         let is_new = self.pause_end() != 0 || self.priority_policy != PriorityPolicy::None;
-        level::make_stored(&mut self.metadata, is_new.into());
+        let level = if self.is_named_feed() {
+            4
+        } else {
+            is_new.into()
+        };
+        level::make_stored(&mut self.metadata, level);
     }
 
     /// Adds a time to the request of a mirror or source. At that time, the stream that it has

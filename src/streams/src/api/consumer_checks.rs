@@ -70,6 +70,9 @@ impl ConsumerConfig {
         let pending = pending_limits.clone().fold(1000, i64::min);
         fill(&mut self.max_ack_pending, has_acks, pending);
         self.check_basics()?;
+        if self.is_named_feed() {
+            self.check_flow_acks(is_pedantic)?;
+        }
         self.check_delivery(batch_limit, stream)?;
         for limit in pending_limits {
             refuse!(self.max_ack_pending > limit => ApiError::max_ack_pending_exceeded(limit));
@@ -186,7 +189,8 @@ impl ConsumerConfig {
         self.set_pause(self.pause_until);
         fill(&mut self.max_deliver, true, -1);
         fill(&mut self.max_waiting, is_pull, 512);
-        fill(&mut self.ack_wait, has_acks, 30 * SECOND);
+        let has_timeout = has_acks && !self.is_named_feed();
+        fill(&mut self.ack_wait, has_timeout, 30 * SECOND);
         fill(&mut self.priority_timeout, is_pinned, 120 * SECOND);
         let first_wait = *self.backoff.first().unwrap_or(&self.ack_wait);
         if is_pedantic {
@@ -230,6 +234,24 @@ impl ConsumerConfig {
                 ApiError::LONG_BACKOFF,
             self.description.len() > DESCRIPTION_BYTES_MAX =>
                 ApiError::consumer_description_too_long(DESCRIPTION_BYTES_MAX),
+        }
+        Ok(())
+    }
+
+    /// Applies the defaults of the policy `flow_control`, and checks the result.
+    fn check_flow_acks(&mut self, is_pedantic: bool) -> Result<(), ApiError> {
+        if !is_pedantic {
+            self.flow_control = true;
+            self.idle_heartbeat = SECOND;
+        }
+        refuse! {
+            !self.is_push() => ApiError::FLOW_ACKS_NEED_PUSH,
+            !self.flow_control => ApiError::FLOW_ACKS_NEED_FLOW,
+            self.idle_heartbeat != SECOND =>
+                ApiError::invalid_config("flow control ack policy heartbeat needs to be 1s"),
+            self.max_ack_pending <= 0 => ApiError::FLOW_ACKS_NEED_LIMIT,
+            self.ack_wait != 0 || !self.backoff.is_empty() => ApiError::FLOW_ACKS_WITH_WAIT,
+            self.max_deliver > 0 => ApiError::FLOW_ACKS_WITH_MAX_DELIVER,
         }
         Ok(())
     }

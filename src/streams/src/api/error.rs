@@ -123,6 +123,7 @@ constants! {
     ORIGIN_SILENT = 500 10045 "the origin sends neither messages nor heartbeats";
     ORIGIN_CATCHES_UP = 500 10045 "the origin has lost messages that are copied here, and has not fetched all of them again";
     ORIGIN_BEHIND = 500 10045 "the origin ends before the last copy: if it was created anew, its first messages are skipped";
+    ACKS_LOST = 500 10045 "the origin is a work queue that answers no acknowledgement, so it may keep the copied jobs: let $JS.ACK.> reach it as a service";
     DELIVERIES_LOST = 500 10045 "a delivery of the origin does not arrive: check max_payload and the permissions on its way";
     SOURCE_MESSAGE_SIZE = 400 10046 "stream source must have max message size >= target";
     STORAGE_EXCEEDED = 500 10047 "insufficient storage resources available";
@@ -228,6 +229,16 @@ constants! {
     FAST_BATCH_DISABLED = 400 10205 "batch publish is disabled";
     TOO_MANY_BATCHES = 429 10210 "atomic publish too many inflight";
     SCHEDULER_INVALID = 400 10212 "message schedules invalid scheduler";
+    MIRROR_CONSUMER_INVALID = 400 10213 "stream mirror consumer config is invalid";
+    MIRROR_CONSUMER_POLICY = 400 10214 "stream mirror consumer requires flow control ack policy";
+    SOURCE_CONSUMER_INVALID = 400 10215 "stream source consumer config is invalid";
+    SOURCE_CONSUMER_DUPLICATE = 400 10216 "duplicate stream source consumer detected";
+    SOURCE_CONSUMER_POLICY = 400 10217 "stream source consumer requires flow control ack policy";
+    FLOW_ACKS_NEED_PUSH = 400 10218 "flow control ack policy requires a push based consumer";
+    FLOW_ACKS_NEED_FLOW = 400 10219 "flow control ack policy requires flow control";
+    FLOW_ACKS_NEED_LIMIT = 400 10220 "flow control ack policy requires max ack pending";
+    FLOW_ACKS_WITH_WAIT = 400 10221 "flow control ack policy requires unset ack wait";
+    FLOW_ACKS_WITH_MAX_DELIVER = 400 10222 "flow control ack policy requires unset max deliver";
     SCHEDULE_TIME_ZONE_INVALID = 400 10223 "message schedules time zone is invalid";
     SOURCE_HEADER_NOT_ALLOWED = 400 10227 "message stream source header is not allowed";
 }

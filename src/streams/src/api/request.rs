@@ -89,8 +89,9 @@ pub enum ConsumerCall {
     Pause(Option<Time>),
     /// `CONSUMER.UNPIN` with the group.
     Unpin(String),
-    /// `CONSUMER.RESET` with the next sequence, or 0 for the one after the floor.
-    Reset(u64),
+    /// `CONSUMER.RESET` with the next sequence, or 0 for the one after the floor. A mirror or
+    /// source adds the request for a consumer of its own, which describes its position.
+    Reset(u64, Option<Box<ConsumerConfig>>),
 }
 
 /// Body of `STREAM.CREATE` and `STREAM.UPDATE`.
@@ -136,7 +137,7 @@ objects! {
     struct Offset { offset: i64, };
     struct Pause { pause_until: Option<Time>, };
     struct Unpin { group: String, };
-    struct Reset { seq: u64, };
+    struct Reset { seq: u64, copy: Option<Box<ConsumerConfig>>, };
     struct Peer { peer: String, peer_id: String, };
     struct Successor { placement: Placement, };
     struct Mode { pedantic: bool, };
@@ -420,8 +421,8 @@ impl Body<'_> {
     }
 
     fn reset(self) -> Result<ConsumerCall, ApiError> {
-        let Reset { seq } = self.optional()?;
-        Ok(ConsumerCall::Reset(seq))
+        let Reset { seq, copy } = self.optional()?;
+        Ok(ConsumerCall::Reset(seq, copy))
     }
 
     fn unpin(self) -> Result<ConsumerCall, ApiError> {

@@ -46,15 +46,24 @@ impl Source {
         is_valid_name(&self.name) && self.name.len() <= NAME_BYTES_MAX
     }
 
+    /// Returns whether a named consumer is invalid, or would ignore the start or the filter.
+    fn has_invalid_consumer(&self) -> bool {
+        self.named_consumer().is_some_and(|[name, subject]| {
+            !is_valid_name(name)
+                || name.len() > NAME_BYTES_MAX
+                || !is_valid_literal(subject)
+                || is_reserved_destination(subject)
+                || self.opt_start_seq > 0
+                || self.opt_start_time.is_some()
+                || !self.filter_subject.is_empty()
+        })
+    }
+
     fn has_both_filters(&self) -> bool {
         !self.filter_subject.is_empty() && !self.subject_transforms.is_empty()
     }
 
     fn check(&self, bad_filter: MakeError, bad_destination: MakeError) -> Result<(), ApiError> {
-        refuse! {
-            self.consumer.values().any(|value| !value.is_empty()) =>
-                ApiError::invalid_config("consumer of a mirror or source is not supported"),
-        }
         check_filter(&self.filter_subject, bad_filter)?;
         let mut rules = self.subject_transforms.iter();
         rules.try_for_each(|rule| check_transform(rule, bad_filter, bad_destination))
@@ -76,11 +85,17 @@ impl StreamConfig {
         // All sources share one limit.
         let comparisons = &mut Comparisons::default();
         let mut identities = BTreeSet::new();
+        let mut consumers = BTreeSet::new();
         for source in &self.sources {
+            let consumer = source.named_consumer().map(|[name, _]| name);
+            let api = source.external.as_ref().map(|it| &it.api);
             refuse! {
                 self.allow_msg_schedules => ApiError::SOURCE_WITH_SCHEDULES,
                 !source.has_valid_name() => ApiError::SOURCE_NAME_INVALID,
-                !identities.insert(source.identity()) => ApiError::SOURCE_DUPLICATE,
+                !identities.insert((source.identity(), consumer)) => ApiError::SOURCE_DUPLICATE,
+                source.has_invalid_consumer() => ApiError::SOURCE_CONSUMER_INVALID,
+                consumer.is_some() && !consumers.insert((&source.name, api, consumer)) =>
+                    ApiError::SOURCE_CONSUMER_DUPLICATE,
                 source.has_both_filters() => ApiError::SOURCE_BOTH_FILTERS,
             }
             source.check(ApiError::source_filter, ApiError::source_transform)?;
@@ -113,6 +128,7 @@ impl StreamConfig {
             self.allow_msg_counter => ApiError::MIRROR_WITH_COUNTERS,
             self.allow_atomic => ApiError::MIRROR_WITH_ATOMIC,
             self.allow_msg_schedules => ApiError::MIRROR_WITH_SCHEDULES,
+            mirror.has_invalid_consumer() => ApiError::MIRROR_CONSUMER_INVALID,
             mirror.has_both_filters() => ApiError::MIRROR_BOTH_FILTERS,
             self.subject_delete_marker_ttl > 0 =>
                 ApiError::invalid_config("subject delete markers forbidden on mirrors"),

@@ -12,6 +12,10 @@ pub(crate) fn source_key(source: &Source) -> String {
         key.push(':');
         key.push_str(&short_hash(&external.api));
     }
+    if let Some([name, _]) = source.named_consumer() {
+        key.push_str(":C=");
+        key.push_str(&short_hash(name));
+    }
     format!(
         "{key} {}",
         source.identity().splitn(3, ' ').last().unwrap_or_default()

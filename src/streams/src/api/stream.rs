@@ -89,7 +89,7 @@ objects! {
         filter_subject: String,
         subject_transforms: Vec<TransformConfig>,
         external: Option<External>,
-        /// The server lacks this feature, and refuses a request that sets it.
+        /// See [`Source::named_consumer`].
         consumer: Metadata,
     };
 
@@ -139,6 +139,14 @@ impl Source {
         let single = Some(&*self.filter_subject).filter(|filter| !filter.is_empty());
         let rules = self.subject_transforms.iter();
         rules.map(|rule| or_all(&rule.src)).chain(single).collect()
+    }
+
+    /// Returns the name and deliver subject of a consumer that a user has created on the origin.
+    #[inline]
+    pub fn named_consumer(&self) -> Option<[&str; 2]> {
+        let field = |name| self.consumer.get(name).map_or("", String::as_str);
+        let is_set = self.consumer.values().any(|it| !it.is_empty());
+        is_set.then(|| ["name", "deliver_subject"].map(field))
     }
 
     /// Returns a text that tells the sources of a stream apart. It may have any character.

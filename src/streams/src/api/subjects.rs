@@ -69,6 +69,12 @@ pub(crate) fn consumer_delete(api: &str, stream: &str, consumer: &str) -> String
     format!("{api}.CONSUMER.DELETE.{stream}.{consumer}")
 }
 
+/// Returns the subject that resets a consumer behind the prefix `api`.
+pub(crate) fn consumer_reset(api: &str, stream: &str, consumer: &str) -> String {
+    let api = if api.is_empty() { API } else { api };
+    format!("{api}.CONSUMER.RESET.{stream}.{consumer}")
+}
+
 /// Returns the subject that asks for the state of a stream behind the prefix `api`.
 pub(crate) fn stream_info(api: &str, stream: &str) -> String {
     let api = if api.is_empty() { API } else { api };

@@ -136,7 +136,9 @@ impl Consumer {
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
         self.start_replies(context, scratch);
-        if std::mem::take(&mut self.may_skip) && self.config().feeds_copy() {
+        if std::mem::take(&mut self.may_skip)
+            && (self.config().feeds_copy() || self.config().is_named_feed())
+        {
             // A crash could undo the message that has displaced the skipped one. A mirror never
             // goes back, so its deliveries wait for that commit.
             self.outlet.reveal(store.last(), context);
@@ -300,7 +302,7 @@ impl Consumer {
             }
         }
         let due = (config.ack_policy != AckPolicy::None)
-            .then(|| now.saturating_add(self.wait(deliveries).max(MILLISECOND)));
+            .then(|| now.saturating_add(self.config().wait(deliveries).max(MILLISECOND)));
         self.acks.deliver(record.sequence, due);
         if deliveries == 1 {
             self.cursor.advance();
@@ -326,6 +328,7 @@ impl Consumer {
         if context.stream().mirror.is_none()
             || config.ack_policy == AckPolicy::None
             || config.feeds_copy()
+            || config.is_named_feed()
         {
             return 0;
         }

@@ -559,15 +559,6 @@ impl Consumer {
         }
     }
 
-    /// Returns how long the delivery with this number waits for its acknowledgement.
-    fn wait(&self, deliveries: u64) -> Nanos {
-        let backoff = &self.config().backoff;
-        *backoff
-            .get(deliveries as usize - 1)
-            .or(backoff.last())
-            .unwrap_or(&self.config().ack_wait)
-    }
-
     /// Handles an acknowledgement. Returns `false` if the message has not been delivered.
     #[inline]
     pub(crate) fn acknowledge(
@@ -591,7 +582,7 @@ impl Consumer {
                     && context.runtime().random() % 100
                         < self.config().sample_percent().unwrap_or(0)
                 {
-                    let wait = self.wait(open.deliveries);
+                    let wait = self.config().wait(open.deliveries);
                     let delay = wait - open.due.saturating_sub(now).clamp(0, wait.max(0));
                     context
                         .gate()
@@ -616,7 +607,7 @@ impl Consumer {
                 let wait = self
                     .acks
                     .get(sequence)
-                    .map_or(0, |open| self.wait(open.deliveries));
+                    .map_or(0, |open| self.config().wait(open.deliveries));
                 self.acks.postpone(sequence, now.saturating_add(wait));
             }
             Ack::Nak(delay) if self.acks.get(sequence).is_some() => {
@@ -641,7 +632,7 @@ impl Consumer {
     ) -> Option<Unacknowledged> {
         // A later message has overtaken the redeliveries of suspended ones, so it stands for none.
         if self.acks.missing().suspended().contains_key(&sequence) {
-            let first = if self.config().ack_policy == AckPolicy::All {
+            let first = if self.config().ack_policy.is_cumulative() {
                 0
             } else {
                 sequence
@@ -650,7 +641,7 @@ impl Consumer {
                 context.note_done(closed);
             }
         }
-        while self.config().ack_policy == AckPolicy::All
+        while self.config().ack_policy.is_cumulative()
             && let Some(first) = self
                 .acks
                 .first_unacknowledged()
@@ -732,7 +723,7 @@ impl Consumer {
     fn set_subscriptions(&self, id: ConsumerId, is_present: bool, context: &mut Context) {
         let config = self.config();
         let stream = &context.stream().name;
-        let has_acks = config.ack_policy != AckPolicy::None && !config.sourcing;
+        let has_acks = config.ack_policy != AckPolicy::None && !config.has_flow_acks();
         // The short forms stay, for the deliveries before a restart and for the positions of
         // copies.
         let long = Some(context.account().site_tokens())

@@ -208,7 +208,8 @@ impl Push {
             }
         }
         // A nats-server confirms its copies only in the answers to flow control.
-        let awaits_copies = config.feeds_external_copy() && acks.open_count() > 0;
+        let awaits_copies =
+            (config.feeds_external_copy() || config.is_named_feed()) && acks.open_count() > 0;
         if awaits_copies && config.flow_control && (is_idle || self.flow.unconfirmed > 0) {
             self.request_flow(config, outlet, context);
         }

@@ -32,7 +32,9 @@ pub(crate) struct ConsumerDefinition {
 
 /// Returns the version of the format that the settings of a stream need.
 pub(crate) fn stream_version(config: &StreamConfig) -> Version {
-    if config.allow_atomic || config.allow_msg_counter {
+    if config.origins().any(|it| it.named_consumer().is_some()) {
+        Version::Three
+    } else if config.allow_atomic || config.allow_msg_counter {
         Version::Two
     } else {
         Version::One
@@ -54,7 +56,9 @@ impl StreamDefinition {
 
 /// Returns the version of the format that the settings of a consumer need.
 pub(crate) fn consumer_version(config: &ConsumerConfig) -> Version {
-    if config.priority_policy == PriorityPolicy::Prioritized
+    if config.is_named_feed() {
+        Version::Three
+    } else if config.priority_policy == PriorityPolicy::Prioritized
         || config.dead_letter_subject().is_some()
     {
         Version::Two

@@ -104,12 +104,6 @@ struct Pending {
     timestamp: Nanos,
 }
 
-/// Returns how long a consumer waits for the answer to a delivery.
-fn wait(config: &ConsumerConfig, deliveries: u64) -> Nanos {
-    let step = config.backoff.get(deliveries.saturating_sub(1) as usize);
-    *step.or(config.backoff.last()).unwrap_or(&config.ack_wait)
-}
-
 impl State {
     /// Returns the state of a new consumer that starts behind a sequence.
     pub(super) fn behind(sequence: u64) -> Self {
@@ -172,7 +166,7 @@ impl State {
             if sequence > 0 {
                 let timestamp = open
                     .due
-                    .saturating_sub(wait(&consumer.definition.config, open.deliveries))
+                    .saturating_sub(consumer.definition.config.wait(open.deliveries))
                     .max(0);
                 state.pending.insert(
                     stream,
@@ -218,7 +212,7 @@ impl State {
             let due = pending
                 .timestamp
                 .max(0)
-                .saturating_add(wait(config, deliveries));
+                .saturating_add(config.wait(deliveries));
             all.insert(
                 *stream,
                 Unacknowledged {

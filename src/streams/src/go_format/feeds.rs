@@ -10,10 +10,10 @@ use super::content::Content;
 use crate::api::source_keys::{GoConsumer, go_consumer_key, source_key};
 use crate::api::{ConsumerConfig, StreamConfig};
 
-/// Returns whether the JSON of a consumer describes one that has fed a mirror or source.
+/// Returns whether the JSON of a consumer describes one that a mirror or source has created.
 pub(super) fn feeds_a_copy(config: &[u8]) -> bool {
     let config: Value = serde_json::from_slice(config).unwrap_or_default();
-    config["direct"] == true || config["sourcing"] == true || config["ack_policy"] == "flow_control"
+    config["direct"] == true || config["sourcing"] == true
 }
 
 /// Returns the request that has led to the JSON of a consumer, if that has `sourcing` and is
@@ -38,10 +38,11 @@ pub(super) fn inherit_consumers(config: &StreamConfig, content: &mut Content) {
             GoConsumer::of(it, config) as u64,
         )
     };
-    content.sources.extend(config.origins().map(entry));
-    let external = config.origins().find(|it| it.external.is_some());
+    let origins = || config.origins().filter(|it| it.named_consumer().is_none());
+    content.sources.extend(origins().map(entry));
+    let external = origins().find(|it| it.external.is_some());
     content.warnings.extend(external.map(|_| {
-        "if an external origin is a work queue or interest stream on a nats-server before 2.14, \
+        "if an external origin is a work queue on a nats-server before 2.14, \
          $JS.ACK.> must reach it. Otherwise it keeps the copied messages"
             .to_owned()
     }));

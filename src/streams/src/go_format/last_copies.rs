@@ -125,7 +125,8 @@ impl<'a> LastCopies<'a> {
             }
             let unseen = self.unseen - last.unseen_before;
             // Otherwise, the blocks have all copies, or nats-server would skip nothing either.
-            if unseen > 0 && !last.has_message && !has_first_message {
+            let is_unknown = unseen > 0 && !last.has_message && !has_first_message;
+            if is_unknown && source.named_consumer().is_none() {
                 let numbers = [last.position, end.max(1).cast_unsigned()];
                 content.sources.extend(zip(doubt_keys(&key), numbers));
                 content.warnings.push(format!(

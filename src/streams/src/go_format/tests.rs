@@ -279,7 +279,7 @@ fn backup_with_the_consumer_of_a_copy_is_restored() {
     let mut files = sample();
     files.insert(
         "obs/b/meta.inf".into(),
-        br#"{"ack_policy":"flow_control"}"#.into(),
+        br#"{"ack_policy":"flow_control","sourcing":true}"#.into(),
     );
     assert!(restore(&compress(&tar(&seal(files)))).is_ok());
 }

@@ -141,7 +141,10 @@ impl Streams {
             Ok(Request::StreamCreate(_) | Request::StreamUpdate(_)) => {
                 api::is_stream_level_supported(&level)
             }
-            Ok(Request::Stream(_, StreamCall::ConsumerCreate(it))) if it.config.sourcing => {
+            Ok(Request::Stream(_, StreamCall::ConsumerCreate(it))) if it.config.has_flow_acks() => {
+                api::is_sourcing_level_supported(&level)
+            }
+            Ok(Request::Stream(_, StreamCall::Consumer(_, api::ConsumerCall::Reset(..)))) => {
                 api::is_sourcing_level_supported(&level)
             }
             _ => api::is_level_supported(&level),

@@ -62,7 +62,10 @@ impl Definitions {
     }
 
     fn count_copies(&mut self, config: &StreamConfig, change: isize) {
-        for origin in config.origins().filter(|it| it.external.is_none()) {
+        for origin in config
+            .origins()
+            .filter(|it| it.external.is_none() && it.named_consumer().is_none())
+        {
             let old = self.copies.remove(&origin.name).unwrap_or(0);
             if let count @ 1.. = old.saturating_add_signed(change) {
                 self.copies.insert(origin.name.clone(), count);

@@ -81,8 +81,10 @@ pub(super) async fn answer(
             });
         }
         StreamCall::Consumer(name, call) => {
+            let (body, identity) = consumers.call(caller.kind, &name, call).await?;
             return Ok(Reply {
-                body: consumers.call(caller.kind, &name, call).await?,
+                body,
+                identity,
                 ..Reply::default()
             });
         }

@@ -322,7 +322,7 @@ impl ConsumerCalls<'_> {
         )?;
         if stream.retention == Retention::WorkQueue && !config.feeds_copy() {
             refuse_if(
-                config.ack_policy != AckPolicy::Explicit,
+                config.ack_policy != AckPolicy::Explicit && !config.is_named_feed(),
                 ApiError::WORK_QUEUE_NEEDS_EXPLICIT_ACK,
             )?;
             refuse_if(
@@ -493,17 +493,19 @@ impl ConsumerCalls<'_> {
         page.with_details("consumers", ids.into_iter().map(info))
     }
 
-    /// Handles a request for one consumer, and returns the response of the type `kind`.
+    /// Handles a request for one consumer. Returns the response of the type `kind`, and the
+    /// identity of the stream if a mirror or source is told it.
     pub(super) async fn call(
         &mut self,
         kind: &str,
         name: &str,
         call: ConsumerCall,
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<(Vec<u8>, String), Failure> {
         let found = self.contents.consumers().find(name);
         let id = found.ok_or(ApiError::CONSUMER_NOT_FOUND)?;
         let config = self.consumer(id).config();
-        Ok(match call {
+        let mut identity = String::new();
+        let body = match call {
             ConsumerCall::Info => api::response(kind, &self.info(id).await),
             ConsumerCall::Delete => {
                 self.check_changeable(config)?;
@@ -525,7 +527,19 @@ impl ConsumerCalls<'_> {
                 };
                 api::response(kind, &info)
             }
-            ConsumerCall::Reset(sequence) => api::response(kind, &self.reset(id, sequence).await?),
+            ConsumerCall::Reset(sequence, mut copy) => {
+                if config.is_named_feed() {
+                    identity = continuity::check_named(self.contents, copy.as_deref_mut()).await?;
+                } else if copy.is_some() {
+                    // The copy sees the policy and gives up. A reset would disturb other clients.
+                    return Ok((api::response(kind, &self.info(id).await), identity));
+                }
+                let mut body = self.reset(id, sequence).await?;
+                for (key, value) in copy.into_iter().flat_map(|it| it.metadata) {
+                    body["config"]["metadata"][key] = json!(value);
+                }
+                api::response(kind, &body)
+            }
             ConsumerCall::Unpin(group) => {
                 refuse_if(
                     !config.priority_groups.contains(&group),
@@ -537,7 +551,8 @@ impl ConsumerCalls<'_> {
                 }
                 api::response(kind, &json!({}))
             }
-        })
+        };
+        Ok((body, identity))
     }
 
     /// Handles `CONSUMER.RESET`, and returns the body of the answer.
@@ -619,7 +634,7 @@ impl ConsumerCalls<'_> {
     /// Notes that a mirror or source has committed all messages up to `position`.
     fn confirm_copies(&mut self, id: ConsumerId, position: u64) {
         let (consumers, _, mut context) = self.parts();
-        if let Some(consumer) = consumers.wake(id).filter(|it| it.config().sourcing) {
+        if let Some(consumer) = consumers.wake(id).filter(|it| it.config().has_flow_acks()) {
             consumer.finish(position, &mut context);
         }
     }

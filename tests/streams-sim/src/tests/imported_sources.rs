@@ -49,10 +49,19 @@ fn with_doubt_after(
 
 /// Connects the API `far` for some time. It has only the calls for consumers.
 fn connect(server: &mut Server) {
+    connect_to(server, false);
+}
+
+/// Works like [`connect`]. An older gnatsd refuses each update with `sourcing`.
+fn connect_to(server: &mut Server, is_older: bool) {
     let requests = server.subscribe("far.CONSUMER.>");
     for _ in 0..45 {
         for mut request in server.received(requests) {
             request.subject = request.subject.replacen("far", "$JS.API", 1);
+            let is_update = is_older && request.json()["action"] == "update";
+            if is_update && request.json()["config"]["sourcing"] == true {
+                request = Message::new(&request.reply, r#"{"error": {"err_code": 10149}}"#);
+            }
             server.send(&request);
         }
         server.advance(SECOND);
@@ -151,4 +160,12 @@ fn deleted_copy_takes_along_a_consumer_that_it_could_not_inherit() {
     server.api("STREAM.DELETE.S", Value::Null);
     server.advance(SECOND);
     assert_eq!(consumers(&mut server), json!(["slow"]));
+}
+
+#[test]
+fn source_finds_the_consumer_of_nats_server_on_an_older_gnatsd() {
+    let mut server = with_doubt_after("interest", true, |it, _| add_go_consumer(it));
+    connect_to(&mut server, true);
+    assert_eq!(server.payloads("S"), ["3", "4"]);
+    assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
 }

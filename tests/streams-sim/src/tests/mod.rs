@@ -23,6 +23,7 @@ mod lifetimes;
 mod limits;
 mod losses;
 mod mutants;
+mod named_consumers;
 mod origins;
 mod positions;
 mod priorities;

@@ -260,3 +260,34 @@ fn later_messages_of_a_killed_source_hide_none_of_a_new_origin() {
     let time = parse_time(site.config()["opt_start_time"].as_str().unwrap());
     assert!((101..=killed_at).contains(&time.unwrap()));
 }
+
+#[test]
+fn lost_acknowledgements_are_an_error_for_a_work_queue_and_else_renew_the_consumer() {
+    for (code, is_late) in [(10084, false), (10090, false), (10084, true)] {
+        let mut site = Site::new();
+        site.answer(&json!({"config": {}}));
+        assert!(site.asks_within(0));
+        site.answer(&json!({"name": "old", "config": {}}));
+        site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "1");
+        for _heartbeat in 0..2 {
+            assert!(!site.asks_within(6));
+            site.deliver("", "");
+        }
+        let question = site.server.received(site.requests).remove(0);
+        let receipt = Message::new(&question.reply, "");
+        if is_late {
+            site.server.send(&receipt);
+        }
+        site.answer(&json!({"error": {"err_code": code}}));
+        let has_error = |site: &mut Site| {
+            site.server.api("STREAM.INFO.M", Value::Null)["sources"][0]["error"].is_object()
+        };
+        assert_eq!(has_error(&mut site), code == 10084 && !is_late);
+        assert_eq!(site.asks_within(0), code == 10090);
+        if code == 10090 {
+            assert_eq!(site.config()["opt_start_seq"], 2);
+        }
+        site.server.send(&receipt);
+        assert!(!has_error(&mut site));
+    }
+}

@@ -55,6 +55,19 @@ pub(crate) async fn check(
     }
 }
 
+/// Works like [`check`] for the reset of a named consumer, and returns the identity. A nats-server
+/// describes no `copy`, and compares the identities itself.
+pub(crate) async fn check_named(
+    contents: &mut Contents,
+    copy: Option<&mut ConsumerConfig>,
+) -> Result<String, Failure> {
+    if let Some(copy) = copy {
+        check(contents, copy, b"").await?;
+    }
+    let accepted = check_identity(contents, &mut ConsumerConfig::default(), b"").await?;
+    Ok(accepted.identity)
+}
+
 fn position(config: &ConsumerConfig) -> u64 {
     config.opt_start_seq.saturating_sub(1)
 }

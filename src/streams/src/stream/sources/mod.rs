@@ -83,8 +83,9 @@ fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
 
 /// Returns the sequence after which a new consumer with this `info` starts.
 fn start_of(info: &Value) -> u64 {
-    let passed = info["delivered"]["stream_seq"].as_u64().unwrap_or(0);
-    passed.min(SEQUENCE_MAX / 2)
+    let reset = info["reset_seq"].as_u64().map(|it| it.saturating_sub(1));
+    let passed = reset.or(info["delivered"]["stream_seq"].as_u64());
+    passed.unwrap_or(0).min(SEQUENCE_MAX / 2)
 }
 
 /// Returns the position from which the reader with this index goes on.
@@ -243,10 +244,15 @@ impl Sources {
         self.account.runtime().charge(1000);
         let reader = &mut self.readers[index];
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
-        let named = nats_field(message.headers, "Stream-Identity").and_then(Origin::named);
-        reader.note_answered(self.account.runtime().now());
+        let identity = nats_field(message.headers, "Stream-Identity");
+        let named = identity.and_then(Origin::named);
         let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
         let is_work_queue = has_error(ApiError::PULL_WITHOUT_ACK);
+        if reader.takes_probe_answer(message, is_work_queue, &self.account) {
+            return;
+        }
+        reader.note_answered(self.account.runtime().now());
+        let is_missing = has_error(ApiError::CONSUMER_DOES_NOT_EXIST);
         let tells_retention = is_work_queue || has_error(ApiError::DIRECT_PULL);
         let position = contents.positions().get(index);
         let error = match (reader.inquiry(), answer.get("config")) {
@@ -263,10 +269,14 @@ impl Sources {
                 let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
                 return reader.inquire(place, &self.account, committer.gate());
             }
-            (None, None)
-                if has_error(ApiError::CONSUMER_DOES_NOT_EXIST)
-                    && position.forget_go_consumer() =>
-            {
+            (None, None) if is_missing && position.go_consumer().is_some() => {
+                return reader.inquire(Inquiry::Consumer, &self.account, committer.gate());
+            }
+            (Some(Inquiry::Consumer), _) if has_error(ApiError::DIRECT_DURABLE) => {
+                return reader.note_found_consumer(&self.account);
+            }
+            (Some(Inquiry::Consumer), _) if answer.is_object() => {
+                position.forget_go_consumer();
                 self.trial = None;
                 committer.demand_journal();
                 return reader.forget_consumer(&self.account);
@@ -275,12 +285,39 @@ impl Sources {
             (Some(Inquiry::Place(_)), Some(_)) => {
                 return self.handle_place(index, start_of(&answer), named, contents, committer);
             }
+            (None, Some(_)) if reader.is_named() => {
+                return self.handle_reset(index, &answer, identity, contents, committer);
+            }
             (None, Some(_)) => {
                 return self.handle_creation(index, &answer, named, contents, committer);
             }
             _ => ApiError::deserialize(&answer["error"]).ok(),
         };
         self.handle_refusal(index, error, contents, committer);
+    }
+
+    /// Handles the `info` of a named consumer, and the `identity` of its stream.
+    fn handle_reset(
+        &mut self,
+        index: usize,
+        info: &Value,
+        identity: Option<&[u8]>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let named = identity.and_then(Origin::named);
+        let known = contents.positions().get(index).origin().identity();
+        if let Err(error) = self.readers[index].check_named(info) {
+            self.handle_refusal(index, Some(error), contents, committer);
+        } else if known
+            .zip(identity)
+            .is_some_and(|(known, told)| known.as_bytes() != told)
+        {
+            // The consumer is as new or as old as its stream, so it has the position.
+            self.handle_place(index, start_of(info), named, contents, committer);
+        } else {
+            self.handle_creation(index, info, named, contents, committer);
+        }
     }
 
     /// Handles the `info` of a new consumer. A nats-server may have `named` the origin with it.

@@ -319,9 +319,9 @@ impl SourcePosition {
             && (self.doubt_end().is_some() || (self.seen_at() == 0 && !self.is_decided()))
     }
 
-    /// Notes that the origin has no consumer of nats-server. Returns whether that is news.
-    pub(crate) fn forget_go_consumer(&mut self) -> bool {
-        self.go_consumer().is_some() && self.go_consumer.replace(GoConsumer::Missing).is_some()
+    /// Notes that the origin has no consumer of nats-server.
+    pub(crate) fn forget_go_consumer(&mut self) {
+        self.go_consumer = self.go_consumer.and(Some(GoConsumer::Missing));
     }
 
     /// Lets the messages in doubt be copied, except those up to `copied`.

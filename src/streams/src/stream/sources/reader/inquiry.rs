@@ -2,13 +2,11 @@
 
 use serde_json::json;
 
-use super::{Attempt, SourceReader};
-use crate::api::{ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects};
+use super::SourceReader;
+use crate::api::{ApiError, DeliverPolicy, SECOND, Time, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
-use crate::links::Purpose;
-use crate::links::protocol::Message;
 use crate::services::Account;
 
 /// The question of an inquiry.
@@ -26,6 +24,9 @@ pub(in crate::stream::sources) enum Inquiry {
     Contact,
     /// The last sequence before a time. A consumer that nobody reads tells it with its start.
     Place(Nanos),
+    /// Whether the origin has the consumer of nats-server after all. An older gnatsd denies that to
+    /// each update with `sourcing`. Without that, it objects that the consumer is durable.
+    Consumer,
 }
 
 impl SourceReader {
@@ -65,48 +66,48 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) {
-        self.stop(account);
         let runtime = account.runtime();
-        let token = runtime.random_name(12);
-        let mut body = String::new();
-        let subject = match inquiry {
-            Inquiry::State => {
-                self.due = runtime.now() + SECOND + 2 * self.round_trip;
-                let api = self.source.external.as_ref().map_or("", |it| &it.api);
-                subjects::stream_info(api, &self.source.name)
-            }
-            Inquiry::Contact | Inquiry::Retention | Inquiry::Place(_) => {
-                self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT);
-                let (subject, mut config) = self.plain_request(&token, &token);
-                if let Inquiry::Place(time) = inquiry {
-                    config.deliver_policy = DeliverPolicy::ByStartTime;
-                    config.opt_start_time = Some(Time(time));
-                } else {
-                    config = ConsumerConfig {
-                        deliver_subject: String::new(),
-                        flow_control: false,
-                        idle_heartbeat: 0,
-                        ..config
-                    };
-                }
-                body = json!({ "stream_name": self.source.name, "config": config }).to_string();
-                subject
-            }
-        };
-        let reply = subjects::server_reply(&token);
-        let attempt = self.attempt.insert(Attempt {
-            id: runtime.next_id(),
-            active_at: runtime.now(),
-            ..Attempt::default()
-        });
-        attempt.subscribe(Purpose::SourceAnswer, &reply, account);
-        Message {
-            subject: subject.as_bytes(),
-            reply: reply.as_bytes(),
-            payload: body.as_bytes(),
-            ..Message::default()
+        let (subject, body) = self.question(inquiry, &runtime.random_name(12));
+        self.begin_attempt(account).ask(&subject, None, &body, gate);
+        match inquiry {
+            Inquiry::State => self.due = runtime.now() + SECOND + 2 * self.round_trip,
+            _ => self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT),
         }
-        .publish(gate.events());
         self.inquiry = Some(inquiry);
+    }
+
+    /// Returns the subject and the body of a question. `token` is a random name.
+    pub(super) fn question(&self, inquiry: Inquiry, token: &str) -> (String, String) {
+        let name = if inquiry == Inquiry::Consumer {
+            &self.consumer
+        } else {
+            token
+        };
+        let (subject, mut config) = self.plain_request(name, token);
+        let mut body = json!({ "stream_name": self.source.name });
+        match inquiry {
+            Inquiry::State => {
+                let api = self.source.external.as_ref().map_or("", |it| &it.api);
+                return (subjects::stream_info(api, &self.source.name), String::new());
+            }
+            Inquiry::Contact | Inquiry::Retention => {
+                config.deliver_subject.clear();
+                config.flow_control = false;
+                config.idle_heartbeat = 0;
+            }
+            Inquiry::Place(time) => {
+                config.deliver_policy = DeliverPolicy::ByStartTime;
+                config.opt_start_time = Some(Time(time));
+            }
+            Inquiry::Consumer => body["action"] = json!("update"),
+        }
+        body["config"] = json!(config);
+        (subject, body.to_string())
+    }
+
+    /// Lets the next request replace the consumer that [`Inquiry::Consumer`] has found.
+    pub(in crate::stream::sources) fn note_found_consumer(&mut self, account: &Account) {
+        self.has_found_consumer = true;
+        self.stop(account);
     }
 }

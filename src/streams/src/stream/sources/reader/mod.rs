@@ -5,12 +5,15 @@
 //! (ADR-60). The reader confirms its committed copies on the subjects for flow control, which need
 //! no further import.
 
+mod acks;
 mod inquiry;
+mod named;
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use self::acks::Probe;
 pub(super) use self::inquiry::Inquiry;
 use crate::api::source_keys::source_key;
 use crate::api::{
@@ -74,6 +77,8 @@ pub(super) struct Owner {
 struct Attempt {
     /// Id of the subscriptions.
     id: u64,
+    /// Subject of the answers.
+    reply: String,
     deliver_subject: String,
     /// Number of deliveries.
     consumer_sequence: u64,
@@ -81,6 +86,7 @@ struct Attempt {
     stream_sequence: u64,
     /// Time of the request, or of the last sign of the consumer.
     active_at: Nanos,
+    probe: Probe,
 }
 
 /// The client that fetches the messages of one origin.
@@ -107,6 +113,8 @@ pub(super) struct SourceReader {
     is_hurried: bool,
     /// Whether a copy on another server has the usual name of the consumer.
     has_rival: bool,
+    /// Whether the origin is an older gnatsd that has the consumer of nats-server.
+    has_found_consumer: bool,
     /// The question of the last attempt, if that was an inquiry.
     inquiry: Option<Inquiry>,
     /// Time that the origin has taken for its last answer.
@@ -129,6 +137,19 @@ impl Attempt {
         let address = address(purpose, self.id, account);
         let links = account.services().links();
         links.subscribe(account.control(), subject, "", address);
+    }
+
+    /// Sends a request after the next commit. It can name the `identity` of the origin.
+    fn ask(&self, subject: &str, identity: Option<&str>, body: &str, gate: &mut Gate) {
+        Message {
+            subject: subject.as_bytes(),
+            reply: self.reply.as_bytes(),
+            headers: Headers::copy(&mut Vec::new(), b"", &[])
+                .text("Stream-Identity", identity.unwrap_or_default())
+                .end(),
+            payload: body.as_bytes(),
+        }
+        .publish(gate.events());
     }
 
     /// Answers a request for flow control. The answer waits for the commit, so it confirms all
@@ -229,6 +250,20 @@ impl SourceReader {
         self.due = 0;
     }
 
+    /// Replaces the attempt by one that waits for an answer.
+    fn begin_attempt(&mut self, account: &Account) -> &mut Attempt {
+        self.stop(account);
+        let runtime = account.runtime();
+        let attempt = self.attempt.insert(Attempt {
+            id: runtime.next_id(),
+            reply: subjects::server_reply(&runtime.random_name(12)),
+            active_at: runtime.now(),
+            ..Attempt::default()
+        });
+        attempt.subscribe(Purpose::SourceAnswer, &attempt.reply, account);
+        attempt
+    }
+
     /// Ends the attempt, and gives up the consumer.
     pub(super) fn leave(&mut self, account: &Account, gate: &mut Gate) {
         self.stop(account);
@@ -318,9 +353,10 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) {
-        match self.next_inquiry(position) {
-            Some(inquiry) => return self.inquire(inquiry, account, gate),
-            None => self.stop(account),
+        if self.is_named() {
+            return self.reset(position, account, gate);
+        } else if let Some(inquiry) = self.next_inquiry(position) {
+            return self.inquire(inquiry, account, gate);
         }
         let runtime = account.runtime();
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
@@ -342,33 +378,30 @@ impl SourceReader {
         let token = runtime.random_name(12);
         let (subject, mut config) = self.request(position, &token, runtime);
         self.name_owner(&mut config, owner, account);
-        let identity = position.origin().identity();
-        let headers = identity.map(|it| format!("NATS/1.0\r\nNats-Stream-Identity: {it}\r\n\r\n"));
+        let has_found_consumer = std::mem::take(&mut self.has_found_consumer);
+        if has_found_consumer && config.is_start_stale() {
+            // That server goes on from the floor only if the request has no start.
+            config.start_at(0);
+            config.deliver_policy = DeliverPolicy::All;
+        }
         let mut body = json!({ "stream_name": self.source.name, "config": config });
-        if position.go_consumer().is_some() {
+        if position.go_consumer().is_some() && !has_found_consumer {
             // Copies on other servers can have the same names, so this must create no consumer.
             body["action"] = json!("update");
         }
-        let reply = subjects::server_reply(&token);
-        let attempt = self.attempt.insert(Attempt {
-            id: runtime.next_id(),
-            deliver_subject: config.deliver_subject,
-            consumer_sequence: 0,
-            stream_sequence: 0,
-            active_at: runtime.now(),
-        });
-        if self.confirmation != Confirmation::Unknown {
+        let awaits_answer = self.confirmation == Confirmation::Unknown;
+        let attempt = self.begin_attempt(account);
+        attempt.deliver_subject = config.deliver_subject;
+        if !awaits_answer {
             attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
         }
-        attempt.subscribe(Purpose::SourceAnswer, &reply, account);
         // The request confirms the position, so it waits until that is committed.
-        Message {
-            subject: subject.as_bytes(),
-            reply: reply.as_bytes(),
-            headers: headers.unwrap_or_default().as_bytes(),
-            payload: body.to_string().as_bytes(),
-        }
-        .publish(gate.events());
+        attempt.ask(
+            &subject,
+            position.origin().identity().as_deref(),
+            &body.to_string(),
+            gate,
+        );
         if self.confirmation == Confirmation::Acknowledgements {
             self.delete(&previous, account, gate);
             // The attempts during an outage have deleted nothing.
@@ -530,6 +563,9 @@ impl SourceReader {
         self.note_heard(account.runtime().now());
         self.error
             .take_if(|error| *error != ApiError::ORIGIN_SILENT);
+        if self.is_named() {
+            return self.note_reset(super::start_of(info), account);
+        }
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
@@ -559,6 +595,7 @@ impl SourceReader {
         match error {
             Some(error)
                 if self.confirmation == Confirmation::Unknown
+                    && !self.is_named()
                     && error.err_code == ApiError::invalid_json("").err_code =>
             {
                 self.fall_back(account);
@@ -608,8 +645,11 @@ impl SourceReader {
         self.is_hurried = false;
         self.error
             .take_if(|error| *error == ApiError::ORIGIN_SILENT);
+        if self.has_old_origin() {
+            self.watch_probe(account, gate);
+        }
         // A durable consumer repeats the messages whose confirmation it lacks.
-        let may_repeat = self.is_external();
+        let may_repeat = self.is_external() || self.is_named();
         let attempt = self.attempt.as_mut()?;
         if let Some([_, sequence, consumer_sequence, time, pending]) =
             subjects::delivery_numbers(message.reply)
@@ -646,10 +686,8 @@ impl SourceReader {
     /// Notes that the stream has accepted the copy of a delivery.
     pub(super) fn note_copied(&mut self, delivery: Message, gate: &mut Gate) {
         self.retry_delay = 0;
-        if self.confirmation == Confirmation::Acknowledgements
-            && api::is_valid_literal(delivery.reply)
-        {
-            protocol::publish(gate.events(), delivery.reply, b"");
+        if self.has_old_origin() {
+            self.acknowledge(delivery.reply, gate);
         }
     }
 

@@ -1,0 +1,122 @@
+//! Mirrors and sources that read through a consumer which a user has created.
+
+use super::rollbacks::back_up;
+use super::*;
+
+fn feed(name: &str) -> Value {
+    json!({"ack_policy": "flow_control", "deliver_subject": format!("to.{name}"),
+        "max_ack_pending": 2})
+}
+
+fn origin(name: &str) -> Value {
+    json!({"name": "S", "consumer": {"name": name, "deliver_subject": format!("to.{name}")}})
+}
+
+fn error_code(server: &mut Server, call: &str, body: &Value) -> Value {
+    let request = Message::new(&format!("$JS.API.{call}"), body.to_string());
+    server.request(request).json()["error"]["err_code"].take()
+}
+
+#[test]
+fn queue_keeps_each_job_until_it_is_copied_once() {
+    for retention in ["workqueue", "interest"] {
+        let mut server = with_stream(json!({"retention": retention}));
+        server.add_consumer("S", "T", feed("T"));
+        let mut copy =
+            json!({"name": "T", "sources": [origin("T")], "max_msgs": 2, "discard": "new"});
+        server.add_stream("T", copy.clone());
+        server.fill(1..=5);
+        server.advance(60 * SECOND);
+        assert_eq!(server.payloads("S"), ["3", "4", "5"]);
+        copy["max_msgs"] = json!(-1);
+        copy["allow_direct"] = json!(true);
+        server.api("STREAM.UPDATE.T", copy);
+        for number in 6..=7 {
+            server.fill([number]);
+            server.crash();
+        }
+        server.advance(5 * SECOND);
+        assert_eq!(server.payloads("T"), ["1", "2", "3", "4", "5", "6", "7"]);
+        assert_eq!(server.payloads("S"), NOTHING);
+        server.api("STREAM.DELETE.T", Value::Null);
+        server.advance(60 * SECOND);
+        assert_eq!(
+            server.api("CONSUMER.NAMES.S", Value::Null)["consumers"],
+            json!(["T"])
+        );
+    }
+}
+
+#[test]
+fn idle_copies_notice_a_restore_whose_consumer_counts_like_theirs() {
+    let mut server = with_stream(json!({}));
+    server.add_consumer("S", "T", feed("T"));
+    server.add_consumer("S", "M", feed("M"));
+    let restore = back_up(&mut server, "S");
+    server.add_stream("T", json!({"sources": [origin("T")]}));
+    server.add_stream("M", json!({"mirror": origin("M")}));
+    server.fill(1..=2);
+    server.advance(5 * SECOND);
+    server.restart();
+    server.advance(5 * SECOND);
+    restore(&mut server);
+    server.fill(3..=5);
+    server.advance(10 * SECOND);
+    assert_eq!(server.payloads("T"), ["1", "2", "3", "4", "5"]);
+    assert_eq!(server.payloads("M"), ["1", "2"]);
+    assert!(server.api("STREAM.INFO.M", Value::Null)["mirror"]["error"].is_object());
+}
+
+#[test]
+fn source_reports_a_missing_consumer_and_leaves_an_unsuitable_one_alone() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("T", json!({"sources": [origin("T")]}));
+    server.fill([1]);
+    let inbox = server.subscribe("to.T");
+    for code in [10014, 10217] {
+        server.advance(10 * SECOND);
+        let info = server.api("STREAM.INFO.T", Value::Null);
+        assert_eq!(info["sources"][0]["error"]["err_code"], code);
+        server.add_consumer("S", "T", json!({"deliver_subject": "to.T"}));
+    }
+    assert_eq!(server.texts(inbox), ["1"]);
+    assert_eq!(server.payloads("T"), NOTHING);
+}
+
+#[test]
+fn settings_that_would_have_no_effect_are_refused() {
+    let mut server = with_stream(json!({}));
+    for (key, value, code) in [
+        ("deliver_subject", json!(""), 10218),
+        ("max_ack_pending", json!(-1), 10220),
+        ("ack_wait", json!(1), 10221),
+        ("max_deliver", json!(1), 10222),
+    ] {
+        let mut body = json!({"stream_name": "S", "config": feed("T")});
+        body["config"][key] = value;
+        assert_eq!(error_code(&mut server, "CONSUMER.CREATE.S", &body), code);
+    }
+    for (key, value, code) in [
+        ("opt_start_seq", json!(2), 10215),
+        ("filter_subject", json!("s.a"), 10215),
+        (
+            "consumer",
+            json!({"name": "T", "deliver_subject": "to.*"}),
+            10215,
+        ),
+        (
+            "subject_transforms",
+            json!([{"src": "s.a", "dest": "b"}]),
+            10216,
+        ),
+    ] {
+        let mut body = json!({"name": "T", "sources": [origin("T")]});
+        let mut second = origin("T");
+        if code == 10215 {
+            body["sources"][0] = origin("other");
+        }
+        second[key] = value;
+        body["sources"].as_array_mut().unwrap().push(second);
+        assert_eq!(error_code(&mut server, "STREAM.CREATE.T", &body), code);
+    }
+}
