@@ -87,6 +87,8 @@ impl Store {
             max_storage: own.max_storage.unwrap_or(self.available_bytes / 4 * 3),
             durability: own.durability,
             is_strict: own.is_strict,
+            max_payload: usize::try_from(prepared.options.limits.payload_bytes_max)
+                .unwrap_or(usize::MAX),
             domain: prepared
                 .options
                 .accounts

@@ -52,6 +52,7 @@ impl LinkedServer {
             max_storage: 1 << 30,
             durability: Durability::Always,
             is_strict: true,
+            max_payload: 1 << 20,
             domain: String::new(),
             limits: ServerLimits::default(),
         };

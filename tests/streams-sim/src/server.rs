@@ -67,6 +67,7 @@ impl Default for Settings {
                 max_storage: 1 << 30,
                 durability: Durability::Always,
                 is_strict: true,
+                max_payload: 1 << 20,
                 domain: String::new(),
                 cluster: None,
                 site: Default::default(),

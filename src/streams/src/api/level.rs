@@ -17,7 +17,7 @@ pub fn is_level_supported(value: &[u8]) -> bool {
     is_at_most(value, API_LEVEL)
 }
 
-/// Works like [`is_level_supported`] for the creation or update of a stream. The checks of the
+/// Works like [`is_level_supported`] for a request that defines a stream. The checks of the
 /// configuration know each field up to level 4, and refuse those that the server lacks.
 pub fn is_stream_level_supported(value: &[u8]) -> bool {
     is_at_most(value, 4)

@@ -85,6 +85,7 @@ impl StreamConfig {
         // All sources share one limit.
         let comparisons = &mut Comparisons::default();
         let mut identities = BTreeSet::new();
+        let mut deliveries = BTreeSet::new();
         let mut consumers = BTreeSet::new();
         for source in &self.sources {
             let consumer = source.named_consumer().map(|[name, _]| name);
@@ -95,6 +96,8 @@ impl StreamConfig {
                 !identities.insert((source.identity(), consumer)) => ApiError::SOURCE_DUPLICATE,
                 source.has_invalid_consumer() => ApiError::SOURCE_CONSUMER_INVALID,
                 consumer.is_some() && !consumers.insert((&source.name, api, consumer)) =>
+                    ApiError::SOURCE_CONSUMER_DUPLICATE,
+                source.named_consumer().is_some_and(|[_, subject]| !deliveries.insert(subject)) =>
                     ApiError::SOURCE_CONSUMER_DUPLICATE,
                 source.has_both_filters() => ApiError::SOURCE_BOTH_FILTERS,
             }

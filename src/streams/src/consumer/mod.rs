@@ -363,7 +363,10 @@ impl Consumer {
             consumer_sequence: 0,
             stream_sequence: before,
             floor: before,
-            only_last_until: if self.config().deliver_policy == DeliverPolicy::LastPerSubject {
+            // A copy resets its consumer at each return, and must miss nothing by that.
+            only_last_until: if self.config().is_named_feed() {
+                old.only_last_until
+            } else if self.config().deliver_policy == DeliverPolicy::LastPerSubject {
                 store.last()
             } else {
                 0

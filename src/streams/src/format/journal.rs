@@ -46,6 +46,14 @@ pub(crate) struct Position {
     pub(crate) only_last_until: u64,
 }
 
+impl Position {
+    /// Makes a receiver see a gap in the deliveries. After a rollback, the copy that reads a named
+    /// consumer must ask for it again.
+    pub(crate) fn interrupt(&mut self) {
+        self.consumer_sequence |= 1 << 40;
+    }
+}
+
 /// Delivered message that has not been acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unacknowledged {

@@ -71,9 +71,12 @@ pub(super) fn build(
             schedules.unsupported
         ));
     }
-    for (name, saved) in content.consumers.extract_if(.., |_, saved| {
+    for (name, mut saved) in content.consumers.extract_if(.., |_, saved| {
         !saved.definition.config.mem_storage || !definition.is_restored
     }) {
+        if definition.is_restored && saved.definition.config.is_named_feed() {
+            saved.position.interrupt();
+        }
         builder.add_consumer(
             &name,
             &saved.definition,

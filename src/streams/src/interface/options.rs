@@ -144,6 +144,8 @@ pub struct Options {
     pub durability: Durability,
     /// Whether unknown fields of requests are refused.
     pub is_strict: bool,
+    /// Largest message that a client may publish, in bytes.
+    pub max_payload: usize,
     /// The JetStream domain, or an empty string.
     pub domain: String,
     /// What tells this server from others with the same streams.

@@ -86,6 +86,9 @@ fn roll_back(journal: &mut Journal, runtime: &Runtime) -> io::Result<()> {
     for stored in journal.consumers.values_mut() {
         let mut consumer: ConsumerDefinition = serde_json::from_slice(&stored.definition)?;
         consumer.config.interrupt_copy();
+        if consumer.config.is_named_feed() {
+            stored.position.interrupt();
+        }
         stored.definition = consumer.encode();
     }
     Ok(())

@@ -27,6 +27,7 @@ pub(crate) fn account_on(server: &str, size_divisor: usize) -> Rc<Account> {
         max_storage: 1 << 30,
         durability: Durability::Always,
         is_strict: true,
+        max_payload: 1 << 20,
         domain: String::new(),
         cluster: None,
         site: crate::interface::Site::default(),

@@ -5,7 +5,7 @@ use super::*;
 
 fn feed(name: &str) -> Value {
     json!({"ack_policy": "flow_control", "deliver_subject": format!("to.{name}"),
-        "max_ack_pending": 2})
+        "max_ack_pending": 4})
 }
 
 fn origin(name: &str) -> Value {
@@ -24,8 +24,8 @@ fn queue_keeps_each_job_until_it_is_copied_once() {
         server.add_consumer("S", "T", feed("T"));
         let mut copy =
             json!({"name": "T", "sources": [origin("T")], "max_msgs": 2, "discard": "new"});
-        server.add_stream("T", copy.clone());
         server.fill(1..=5);
+        server.add_stream("T", copy.clone());
         server.advance(60 * SECOND);
         assert_eq!(server.payloads("S"), ["3", "4", "5"]);
         copy["max_msgs"] = json!(-1);
@@ -98,6 +98,7 @@ fn settings_that_would_have_no_effect_are_refused() {
     }
     for (key, value, code) in [
         ("opt_start_seq", json!(2), 10215),
+        ("name", json!("other"), 10216),
         ("filter_subject", json!("s.a"), 10215),
         (
             "consumer",
@@ -119,4 +120,83 @@ fn settings_that_would_have_no_effect_are_refused() {
         body["sources"].as_array_mut().unwrap().push(second);
         assert_eq!(error_code(&mut server, "STREAM.CREATE.T", &body), code);
     }
+}
+
+#[test]
+fn mirror_learns_of_a_quick_restore_before_its_next_copy() {
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    server.add_consumer("S", "M", feed("M"));
+    server.add_stream("M", json!({"mirror": origin("M")}));
+    server.fill([1]);
+    server.advance(5 * SECOND);
+    back_up(&mut server, "S")(&mut server);
+    for number in 2..=3 {
+        server.fill([number]);
+        server.advance(5 * SECOND);
+        server.restart();
+    }
+    assert_eq!(server.payloads("M"), ["1", "2", "3"]);
+}
+
+#[test]
+fn restored_copy_moves_its_consumer_back_if_the_policy_allows_that() {
+    for (policy, expected) in [("all", &["1", "2", "3"][..]), ("new", &["1", "3"])] {
+        let mut server = with_stream(json!({}));
+        let mut config = feed("T");
+        config["deliver_policy"] = json!(policy);
+        server.add_consumer("S", "T", config);
+        server.add_stream("T", json!({"sources": [origin("T")]}));
+        server.fill([1]);
+        server.advance(5 * SECOND);
+        let restore = back_up(&mut server, "T");
+        server.fill([2]);
+        server.advance(5 * SECOND);
+        restore(&mut server);
+        server.fill([3]);
+        server.advance(5 * SECOND);
+        assert_eq!(server.payloads("T"), expected);
+    }
+}
+
+#[test]
+fn backlog_arrives_despite_a_second_subscriber_and_the_policy_last_per_subject() {
+    let mut server = with_stream(json!({}));
+    let mut config = feed("T");
+    config["deliver_policy"] = json!("last_per_subject");
+    config["filter_subject"] = json!("s.a");
+    server.put("s.a", "0");
+    server.put("s.a", "1");
+    server.add_consumer("S", "T", config);
+    server.subscribe("to.T");
+    server.put("s.a", "2");
+    server.put("s.a", "3");
+    server.add_stream("T", json!({"sources": [origin("T")]}));
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("T"), ["1", "2", "3"]);
+}
+
+#[test]
+fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
+    let mut server = Server::default();
+    let requests = server.subscribe("far.CONSUMER.RESET.S.T");
+    let mut source = origin("T");
+    source["external"] = json!({"api": "far"});
+    server.add_stream("T", json!({"sources": [source]}));
+    for (identity, times) in [
+        ("original", [10, 20]),
+        ("restored", [10, 30]),
+        ("restored", [10, 30]),
+    ] {
+        let request = server.received(requests).pop().unwrap();
+        let info = json!({"config": feed("T"), "reset_seq": 1}).to_string();
+        server.send(&Message::new(&request.reply, info).with("Nats-Stream-Identity", identity));
+        server.settle();
+        for (sequence, time) in (1..).zip(times) {
+            let mut delivery = Message::new("to.T", time.to_string());
+            delivery.reply = format!("$JS.ACK.S.T.1.{sequence}.{sequence}.{time}.0@s.a");
+            server.send(&delivery);
+        }
+        server.advance(11 * SECOND);
+    }
+    assert_eq!(server.payloads("T"), ["10", "20", "30"]);
 }

@@ -467,3 +467,15 @@ fn source_passes_repeats_if_its_origin_and_the_input_are_both_restored() {
         }
     }
 }
+
+#[test]
+fn marks_push_no_copy_beyond_max_payload() {
+    let mut server = with_aggregate("limits");
+    server.reload(|it| it.max_payload = 100);
+    put_in_turn(&mut server, &[("s.a", "1"), ("s.a", &"2".repeat(50))]);
+    let copies = server.read_all("T");
+    assert_eq!(
+        [0, 1].map(|it| copies[it].header("Nats-Input").is_some()),
+        [true, false]
+    );
+}

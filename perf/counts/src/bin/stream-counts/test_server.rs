@@ -47,6 +47,7 @@ impl TestServer {
             max_storage: 1 << 30,
             durability: Durability::Always,
             is_strict: true,
+            max_payload: 1 << 20,
             domain: String::new(),
             cluster: None,
             site: gnatsd_streams::interface::Site::default(),

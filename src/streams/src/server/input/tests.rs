@@ -37,6 +37,7 @@ impl Rig {
             max_storage: 1 << 20,
             durability: Durability::Always,
             is_strict: true,
+            max_payload: 1 << 20,
             domain: String::new(),
             cluster: None,
             site: crate::interface::Site::default(),

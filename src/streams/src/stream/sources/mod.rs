@@ -6,6 +6,7 @@
 
 pub(super) mod continuity;
 mod reader;
+mod resets;
 mod rollback;
 
 use std::collections::BTreeMap;
@@ -116,6 +117,13 @@ fn marks(
     let position = contents.positions().get(index);
     let headers = is_replayed.then_some(message.headers);
     position.marks(sequence, time, headers, rolled_back)
+}
+
+/// Returns whether a copy may keep its marks. A nats-server closes a connection at a message beyond
+/// its `max_payload`, which is probably the same as here.
+fn has_room_for_marks(record: &Record, account: &Account, contents: &Contents) -> bool {
+    record.headers.len() + record.payload.len() <= account.services().options().max_payload
+        && check_size(contents, record).is_ok()
 }
 
 /// The readers of a stream, in the order of its configuration and of its positions.
@@ -248,7 +256,9 @@ impl Sources {
         let named = identity.and_then(Origin::named);
         let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
         let is_work_queue = has_error(ApiError::PULL_WITHOUT_ACK);
-        if reader.takes_probe_answer(message, is_work_queue, &self.account) {
+        if reader.takes_probe_answer(message, is_work_queue, &self.account)
+            || reader.takes_reset_answer(&answer, committer.gate())
+        {
             return;
         }
         reader.note_answered(self.account.runtime().now());
@@ -294,30 +304,6 @@ impl Sources {
             _ => ApiError::deserialize(&answer["error"]).ok(),
         };
         self.handle_refusal(index, error, contents, committer);
-    }
-
-    /// Handles the `info` of a named consumer, and the `identity` of its stream.
-    fn handle_reset(
-        &mut self,
-        index: usize,
-        info: &Value,
-        identity: Option<&[u8]>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let named = identity.and_then(Origin::named);
-        let known = contents.positions().get(index).origin().identity();
-        if let Err(error) = self.readers[index].check_named(info) {
-            self.handle_refusal(index, Some(error), contents, committer);
-        } else if known
-            .zip(identity)
-            .is_some_and(|(known, told)| known.as_bytes() != told)
-        {
-            // The consumer is as new or as old as its stream, so it has the position.
-            self.handle_place(index, start_of(info), named, contents, committer);
-        } else {
-            self.handle_creation(index, info, named, contents, committer);
-        }
     }
 
     /// Handles the `info` of a new consumer. A nats-server may have `named` the origin with it.
@@ -384,11 +370,16 @@ impl Sources {
         };
         let reader = &mut self.readers[index];
         let copied = position(&mut self.trial, contents, index).sequence;
+        let successor = reader.successor();
+        let copied = successor.map_or(copied, |_| 0);
         let received = reader.receive(message, copied, &self.account, committer.gate());
         let Some((sequence, time)) = received else {
             return Ok(());
         };
-        if self.trial.is_some() {
+        if let Some(origin) = successor {
+            self.compare_successor(index, origin, (sequence, time), contents, committer);
+            return Ok(());
+        } else if self.trial.is_some() {
             self.go_on_with_trial(message, sequence, time, contents, committer);
             return Ok(());
         }
@@ -406,15 +397,12 @@ impl Sources {
             message.payload,
         );
         let mut unmarked = Vec::new();
-        if marks != Marks::default() && check_size(contents, &record).is_err() {
+        if marks != Marks::default() && !has_room_for_marks(&record, &self.account, contents) {
             record.headers = reader.headers(message, sequence, Marks::default(), &mut unmarked);
         }
         if reader.is_mirror() {
-            record = Record {
-                sequence,
-                time,
-                ..record
-            };
+            record.sequence = sequence;
+            record.time = time;
         }
         let accepted = intake.accept_copy(contents, committer, record).await;
         if let Err((error, result)) = accepted.map_err(Failure::split) {

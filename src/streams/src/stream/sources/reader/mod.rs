@@ -87,6 +87,7 @@ struct Attempt {
     /// Time of the request, or of the last sign of the consumer.
     active_at: Nanos,
     probe: Probe,
+    reset: Option<Box<named::Reset>>,
 }
 
 /// The client that fetches the messages of one origin.
@@ -156,11 +157,17 @@ impl Attempt {
     /// deliveries so far, and further ones follow the pace of the disk.
     fn answer_flow(&self, subject: &[u8], gate: &mut Gate) {
         if subjects::is_flow_control(subject) && api::is_valid_literal(subject) {
+            // Only a delivery shows that the sequences are still those of the same history.
+            let last = if self.consumer_sequence > 0 {
+                self.stream_sequence
+            } else {
+                0
+            };
             Message {
                 subject,
                 headers: Headers::copy(&mut Vec::new(), b"", &[])
                     .number("Last-Consumer", self.consumer_sequence)
-                    .number("Last-Stream", self.stream_sequence)
+                    .number("Last-Stream", last)
                     .end(),
                 ..Message::default()
             }
@@ -641,6 +648,9 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) -> Option<(u64, Nanos)> {
+        if self.takes_while_stalled(message, account, gate) {
+            return None;
+        }
         self.note_heard(account.runtime().now());
         self.is_hurried = false;
         self.error
@@ -678,6 +688,9 @@ impl SourceReader {
             }
             return None;
         }
+        if self.outlasts_gap(gate) {
+            return None;
+        }
         let is_lasting = self.retry_delay >= SECOND;
         self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
         None
@@ -694,7 +707,11 @@ impl SourceReader {
     /// Ends the attempt because the stream has refused a copy.
     pub(super) fn note_not_copied(&mut self, error: ApiError, account: &Account) {
         self.lag += 1;
-        self.retry(Some(error), account);
+        if self.stall(account) {
+            self.error = Some(error);
+        } else {
+            self.retry(Some(error), account);
+        }
     }
 
     /// Returns the subject of a copy.

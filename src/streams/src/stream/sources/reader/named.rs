@@ -5,16 +5,64 @@
 
 use serde_json::{Value, json};
 
-use super::SourceReader;
+use super::{Attempt, SILENCE_MAX, SourceReader};
 use crate::api::{ApiError, SECOND, subjects};
 use crate::commit::Gate;
-use crate::contents::SourcePosition;
+use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
 use crate::links::Purpose;
+use crate::links::protocol::{Message, nats_field};
 use crate::services::Account;
 
 /// Longest wait for the answer to a reset. A nats-server gives none if the consumer is missing.
 const RESET_TIMEOUT: Nanos = 10 * SECOND;
+
+/// The steps of an attempt, in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Asked,
+    /// The floor is beyond the position, so a further reset has named a sequence.
+    Rewinding,
+    /// The origin has refused that sequence.
+    NotRewound,
+    Subscribed,
+    /// Another subscriber has drawn the first deliveries, so the reset was repeated at this time.
+    Repeated(Nanos),
+    /// The origin has answered that.
+    Reading,
+    /// The stream has refused a copy. The attempt only waits to confirm the earlier ones, and
+    /// counts the deliveries here.
+    Stalled(u64),
+}
+
+/// The state of an attempt with a named consumer.
+pub(super) struct Reset {
+    subject: String,
+    body: Value,
+    stage: Stage,
+    /// The new identity of the origin, until a delivery shows which messages it has kept.
+    successor: Option<Origin>,
+}
+
+impl Attempt {
+    fn stage(&self) -> Option<Stage> {
+        self.reset.as_ref().map(|it| it.stage)
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.reset.iter_mut().for_each(|it| it.stage = stage);
+    }
+
+    /// Sends the reset. Without a `sequence`, it goes to the floor.
+    fn send_reset(&mut self, sequence: u64, stage: Stage, gate: &mut Gate) {
+        self.enter(stage);
+        if let Some(reset) = &self.reset {
+            let body = json!({"seq": sequence, "copy": reset.body});
+            // A nats-server ignores `copy`, and tells its identity only in exchange for one.
+            self.ask(&reset.subject, Some("unknown"), &body.to_string(), gate);
+        }
+    }
+}
 
 impl SourceReader {
     pub(in crate::stream::sources) fn is_named(&self) -> bool {
@@ -24,22 +72,47 @@ impl SourceReader {
     /// Ends the last attempt, and asks the origin to deliver the unconfirmed messages again.
     pub(super) fn reset(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) {
         let mut timeout = RESET_TIMEOUT;
-        if self.attempt.is_some() && self.error.replace(ApiError::ORIGIN_SILENT).is_some() {
+        let stage = self.attempt.as_ref().and_then(Attempt::stage);
+        if stage.is_some_and(|it| !matches!(it, Stage::Stalled(_)))
+            && self.error.replace(ApiError::ORIGIN_SILENT).is_some()
+        {
             // On a slow connection, the answer waits behind deliveries.
             timeout = super::EXTERNAL_ANSWER_TIMEOUT;
         }
         let [name, _] = self.source.named_consumer().unwrap_or_default();
         let api = self.source.external.as_ref().map_or("", |it| &it.api);
-        let subject = subjects::consumer_reset(api, &self.source.name, name);
-        // A nats-server ignores this field, and tells its identity only in exchange for one.
-        let body = json!({"copy": self.request(position, "", account.runtime()).1});
-        self.begin_attempt(account)
-            .ask(&subject, Some("unknown"), &body.to_string(), gate);
+        let reset = Reset {
+            subject: subjects::consumer_reset(api, &self.source.name, name),
+            body: json!(self.request(position, "", account.runtime()).1),
+            stage: Stage::Asked,
+            successor: None,
+        };
+        let attempt = self.begin_attempt(account);
+        attempt.reset = Some(Box::new(reset));
+        attempt.send_reset(0, Stage::Asked, gate);
         self.wait_from(account.runtime().now(), timeout);
     }
 
-    /// Checks the `info` of the consumer. Another policy would confirm uncopied messages,
-    /// or never confirm any.
+    /// Handles an answer that tells nothing new of the origin, and returns whether it is one.
+    pub(in crate::stream::sources) fn takes_reset_answer(
+        &mut self,
+        answer: &Value,
+        gate: &mut Gate,
+    ) -> bool {
+        let Some(attempt) = &mut self.attempt else {
+            return false;
+        };
+        let is_invalid = answer["error"]["err_code"] == ApiError::invalid_reset("").err_code;
+        match attempt.stage() {
+            Some(Stage::Rewinding) if is_invalid => attempt.send_reset(0, Stage::NotRewound, gate),
+            // A new answer could otherwise end the wait, and hide the error.
+            Some(Stage::Stalled(_)) => {}
+            _ => return false,
+        }
+        true
+    }
+
+    /// Checks the `info` of the consumer. Another policy would confirm uncopied messages, or none.
     pub(in crate::stream::sources) fn check_named(&self, info: &Value) -> Result<(), ApiError> {
         match self.is_mirror {
             _ if info["config"]["ack_policy"] == "flow_control" => Ok(()),
@@ -48,16 +121,99 @@ impl SourceReader {
         }
     }
 
-    /// Subscribes to the deliveries, which follow the sequence `passed`. An earlier one would come
-    /// from an origin that is restored meanwhile.
+    /// Moves the consumer back to a sequence. Returns `false` if this attempt has tried that.
+    pub(in crate::stream::sources) fn rewind(&mut self, sequence: u64, gate: &mut Gate) -> bool {
+        let attempt = self
+            .attempt
+            .as_mut()
+            .filter(|it| it.stage() == Some(Stage::Asked));
+        attempt
+            .map(|it| it.send_reset(sequence, Stage::Rewinding, gate))
+            .is_some()
+    }
+
+    /// Subscribes to the deliveries, which follow the sequence `passed`.
     pub(super) fn note_reset(&mut self, passed: u64, account: &Account) {
         if let (Some(attempt), Some([_, subject])) =
             (&mut self.attempt, self.source.named_consumer())
-            && attempt.deliver_subject.is_empty()
         {
-            attempt.stream_sequence = passed;
-            attempt.deliver_subject = subject.to_owned();
+            attempt.stream_sequence = attempt.stream_sequence.max(passed);
+            if attempt.stage() >= Some(Stage::Subscribed) {
+                return attempt.enter(Stage::Reading);
+            }
+            attempt.enter(Stage::Subscribed);
             attempt.subscribe(Purpose::Source, subject, account);
         }
+    }
+
+    /// Notes that the deliveries of this attempt come from a successor of the copied stream.
+    pub(in crate::stream::sources) fn note_successor(&mut self, origin: Origin) {
+        if let Some(reset) = self.attempt.as_mut().and_then(|it| it.reset.as_mut()) {
+            reset.successor = Some(origin);
+        }
+    }
+
+    /// Returns the argument of [`note_successor`](Self::note_successor), if it was called.
+    #[inline]
+    pub(in crate::stream::sources) fn successor(&self) -> Option<Origin> {
+        self.attempt.as_ref()?.reset.as_ref()?.successor
+    }
+
+    /// Returns whether the attempt goes on although it has missed deliveries.
+    pub(super) fn outlasts_gap(&mut self, gate: &mut Gate) -> bool {
+        let Some(attempt) = self.attempt.as_mut().filter(|it| it.consumer_sequence == 0) else {
+            return false;
+        };
+        match attempt.stage() {
+            Some(Stage::Subscribed) => {
+                attempt.send_reset(0, Stage::Repeated(attempt.active_at), gate);
+                true
+            }
+            Some(Stage::Repeated(time)) => attempt.active_at < time + RESET_TIMEOUT,
+            _ => false,
+        }
+    }
+
+    /// Takes back the last delivery. Returns whether the attempt must still confirm earlier ones.
+    pub(super) fn stall(&mut self, account: &Account) -> bool {
+        let attempt = self.attempt.as_mut();
+        let Some(attempt) = attempt.filter(|it| it.reset.is_some() && it.consumer_sequence > 1)
+        else {
+            return false;
+        };
+        attempt.consumer_sequence -= 1;
+        attempt.stream_sequence -= 1;
+        attempt.enter(Stage::Stalled(attempt.consumer_sequence + 1));
+        self.due = account.runtime().now() + SILENCE_MAX;
+        true
+    }
+
+    /// Handles a message of the consumer if the attempt is stalled, and returns whether it is.
+    #[inline]
+    pub(super) fn takes_while_stalled(
+        &mut self,
+        message: Message,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> bool {
+        let Some((Some(Stage::Stalled(count)), attempt)) =
+            self.attempt.as_mut().map(|it| (it.stage(), it))
+        else {
+            return false;
+        };
+        let is_over = if let Some([_, _, number, ..]) = subjects::delivery_numbers(message.reply) {
+            attempt.enter(Stage::Stalled(count + 1));
+            // After a gap, the request could come from a restored origin.
+            number != count + 1
+        } else {
+            let subject = nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
+            attempt.answer_flow(subject, gate);
+            !subject.is_empty()
+        };
+        if is_over {
+            let error = self.error.take();
+            self.retry(error, account);
+        }
+        true
     }
 }
