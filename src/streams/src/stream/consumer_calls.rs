@@ -504,9 +504,7 @@ impl ConsumerCalls<'_> {
         let found = self.contents.consumers().find(name);
         let id = found.ok_or(ApiError::CONSUMER_NOT_FOUND)?;
         let config = self.consumer(id).config();
-        let mut identity = String::new();
         let body = match call {
-            ConsumerCall::Info => api::response(kind, &self.info(id).await),
             ConsumerCall::Delete => {
                 self.check_changeable(config)?;
                 self.delete(id).await?;
@@ -527,18 +525,16 @@ impl ConsumerCalls<'_> {
                 };
                 api::response(kind, &info)
             }
-            ConsumerCall::Reset(sequence, mut copy) => {
-                if config.is_named_feed() {
-                    identity = continuity::check_named(self.contents, copy.as_deref_mut()).await?;
-                } else if copy.is_some() {
-                    // The copy sees the policy and gives up. A reset would disturb other clients.
-                    return Ok((api::response(kind, &self.info(id).await), identity));
-                }
-                let mut body = self.reset(id, sequence).await?;
-                for (key, value) in copy.into_iter().flat_map(|it| it.metadata) {
-                    body["config"]["metadata"][key] = json!(value);
-                }
-                api::response(kind, &body)
+            ConsumerCall::Reset(sequence, copy) if config.is_named_feed() => {
+                let (body, identity) = self.reset_feed(id, sequence, copy).await?;
+                return Ok((api::response(kind, &body), identity));
+            }
+            ConsumerCall::Reset(sequence, None) => {
+                api::response(kind, &self.reset(id, sequence).await?)
+            }
+            // A copy gives up at the wrong policy, and its reset would disturb other clients.
+            ConsumerCall::Info | ConsumerCall::Reset(..) => {
+                api::response(kind, &self.info(id).await)
             }
             ConsumerCall::Unpin(group) => {
                 refuse_if(
@@ -552,6 +548,28 @@ impl ConsumerCalls<'_> {
                 api::response(kind, &json!({}))
             }
         };
+        Ok((body, String::new()))
+    }
+
+    /// Works like [`reset`](Self::reset) for a named consumer, and also returns the identity.
+    async fn reset_feed(
+        &mut self,
+        id: ConsumerId,
+        mut sequence: u64,
+        mut copy: Option<Box<ConsumerConfig>>,
+    ) -> Result<(Value, String), Failure> {
+        let identity = continuity::check_named(self.contents, copy.as_deref_mut()).await?;
+        // A copy that goes back cannot know at which sequence the consumer starts.
+        if let Some(start) = self.consumer(id).config().opt_start_time
+            && sequence > 0
+            && copy.is_some()
+        {
+            sequence = sequence.max(self.contents.search().sequence_at(start.0).await?);
+        }
+        let mut body = self.reset(id, sequence).await?;
+        for (key, value) in copy.into_iter().flat_map(|it| it.metadata) {
+            body["config"]["metadata"][key] = json!(value);
+        }
         Ok((body, identity))
     }
 

@@ -159,6 +159,30 @@ fn restored_copy_moves_its_consumer_back_if_the_policy_allows_that() {
 }
 
 #[test]
+fn restored_copy_goes_back_to_a_start_time_and_later_lets_the_owner_skip() {
+    let mut server = with_stream(json!({}));
+    server.fill([0]);
+    server.advance(SECOND);
+    let mut config = feed("T");
+    config["deliver_policy"] = json!("by_start_time");
+    config["opt_start_time"] = json!(time_text(server.time_of_day()));
+    server.add_consumer("S", "T", config);
+    server.add_stream("T", json!({"sources": [origin("T")], "max_msg_size": 200}));
+    server.advance(SECOND);
+    let restore = back_up(&mut server, "T");
+    for payload in ["1", &"large".repeat(50), "2"] {
+        server.put("s.a", payload);
+    }
+    server.advance(5 * SECOND);
+    restore(&mut server);
+    server.advance(5 * SECOND);
+    server.crash();
+    server.api("CONSUMER.RESET.S.T", json!({"seq": 4}));
+    server.advance(10 * SECOND);
+    assert_eq!(server.payloads("T"), ["1", "2"]);
+}
+
+#[test]
 fn backlog_arrives_despite_a_second_subscriber_and_the_policy_last_per_subject() {
     let mut server = with_stream(json!({}));
     let mut config = feed("T");
@@ -186,7 +210,17 @@ fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
         ("original", [10, 20]),
         ("restored", [10, 30]),
         ("restored", [10, 30]),
+        ("between1", [10, 25]),
+        ("between1", [10, 25]),
+        ("new-copy", [10, 25]),
+        ("created2", [40, 50]),
+        ("created2", [40, 50]),
     ] {
+        if identity == "new-copy" {
+            back_up(&mut server, "T")(&mut server);
+            server.advance(SECOND);
+            continue;
+        }
         let request = server.received(requests).pop().unwrap();
         let info = json!({"config": feed("T"), "reset_seq": 1}).to_string();
         server.send(&Message::new(&request.reply, info).with("Nats-Stream-Identity", identity));
@@ -198,5 +232,5 @@ fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
         }
         server.advance(11 * SECOND);
     }
-    assert_eq!(server.payloads("T"), ["10", "20", "30"]);
+    assert_eq!(server.payloads("T"), ["10", "20", "30", "25", "40", "50"]);
 }

@@ -1,5 +1,6 @@
 //! How far a stream has copied its mirrored stream or its sources.
 
+mod agreement;
 mod branches;
 mod doubt;
 mod inputs;
@@ -10,6 +11,7 @@ mod roots;
 
 use std::collections::BTreeMap;
 
+use self::agreement::Agreement;
 pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
@@ -70,6 +72,7 @@ impl Positions {
                 let sequence = self.former.remove(&key).filter(|_| goes_on);
                 let origin = Origin::take(&key, &mut self.former);
                 let mut position = SourcePosition::new(key, start, sequence.unwrap_or(0), origin);
+                *position.agreement() = Agreement::take(position.key(), &mut self.former);
                 position.roots = Roots::take(position.key(), &mut self.former);
                 position
             });

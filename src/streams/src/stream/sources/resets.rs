@@ -7,17 +7,6 @@ use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
 use crate::interface::Nanos;
 
-/// Returns whether a rescue or restore may have cost confirmed copies of the origin with this
-/// index. Otherwise, a floor beyond the position is the will of the consumer's owner.
-fn may_have_lost_copies(index: usize, contents: &mut Contents) -> bool {
-    let rolled_back = contents.rolled_back_at();
-    // The backup of a nats-server has no positions, so the consumer knows better.
-    let has_own_backup = contents.rollbacks().inherited().is_none();
-    let position = contents.positions().get(index);
-    rolled_back.is_some_and(|it| position.seen_at() < it)
-        && (has_own_backup || position.exact_time() > 0)
-}
-
 impl Sources {
     /// Handles the `info` of a named consumer, and the `identity` of its stream.
     pub(super) fn handle_reset(
@@ -32,26 +21,38 @@ impl Sources {
         if let Err(error) = reader.check_named(info) {
             return self.handle_refusal(index, Some(error), contents, committer);
         }
-        let named = identity.and_then(Origin::named);
+        let epoch = contents.rolled_back_at().unwrap_or(contents.created());
+        let is_rolled_back = contents.rolled_back_at().is_some();
         let position = contents.positions().get(index);
-        let identities = position.origin().identity().zip(identity);
-        if identities.is_some_and(|(known, told)| known.as_bytes() != told) {
-            reader.note_successor(named.unwrap_or_default());
-            return reader.note_created(info, &self.account, committer.gate());
-        }
+        let has_copies = position.sequence > 0;
         let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0);
         let next = start.max(position.sequence + 1);
         let floor = start_of(info);
-        if next <= floor && may_have_lost_copies(index, contents) {
-            if reader.rewind(next, committer.gate()) {
-                return;
-            }
+        // At any other time, a floor beyond the position is the will of the consumer's owner.
+        let is_broken = is_rolled_back && position.agreement().is_broken_by(epoch, has_copies);
+        if is_broken && next <= floor && reader.rewind(next, committer.gate()) {
+            return;
+        } else if position.agreement().renew(epoch) {
+            committer.demand_journal();
+        }
+        let named = identity.and_then(Origin::named);
+        let may_be_successor = match position.origin() {
+            known @ Origin::Named(_) => identity.is_some() && named != Some(known),
+            Origin::CreatedAt(_) => false,
+            // A backup of the copy has no identity.
+            _ => named.is_some() && position.exact_time() > 0 && floor < position.sequence,
+        };
+        if reader.is_rewind_refused() {
             log::warn!(
                 "{} may lack the sequences {next} to {floor} of its source {:?}, whose consumer \
-                 has a deliver policy that cannot go back",
+                 refuses to go back",
                 contents.name(),
                 reader.key()
             );
+        }
+        if may_be_successor {
+            reader.note_successor(named.unwrap_or_default());
+            return reader.note_created(info, &self.account, committer.gate());
         }
         self.handle_creation(index, info, named, contents, committer);
     }
@@ -68,7 +69,11 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let position = contents.positions().get(index);
-        if sequence > position.sequence || time > position.seen_at() {
+        let last = Some(position.exact_time())
+            .filter(|it| *it > 0)
+            .unwrap_or(position.seen_at());
+        if sequence > position.sequence || time > last || position.agreement().is_in_gap(time) {
+            position.agreement().widen_gap(last, time);
             self.handle_place(index, sequence - 1, Some(successor), contents, committer);
         }
     }

@@ -3,6 +3,7 @@
 mod stored;
 
 pub(super) use self::stored::TABLE_START;
+use super::agreement::Agreement;
 use super::branches::Branches;
 use super::doubt::Doubt;
 use super::inputs::{self, Inputs};
@@ -39,6 +40,7 @@ pub(crate) struct SourcePosition {
     /// Most inputs that are remembered.
     inputs_max: usize,
     go_consumer: Option<GoConsumer>,
+    agreement: Agreement,
     doubt: Option<Doubt>,
     /// Whether the journal can have a doubt, which only zeros replace.
     has_had_doubt: bool,
@@ -83,6 +85,10 @@ impl SourcePosition {
 
     pub(super) fn start(&self) -> u64 {
         self.start
+    }
+
+    pub(crate) fn agreement(&mut self) -> &mut Agreement {
+        &mut self.agreement
     }
 
     pub(crate) fn origin(&self) -> Origin {

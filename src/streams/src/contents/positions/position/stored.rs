@@ -7,6 +7,7 @@ use super::SourcePosition;
 use crate::api::short_hash;
 use crate::api::source_keys::{GoConsumer, doubt_keys, go_consumer_key, origin_keys, time_keys};
 use crate::contents::positions::INPUTS_MAX;
+use crate::contents::positions::agreement::Agreement;
 use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::inputs::Inputs;
@@ -82,15 +83,17 @@ impl SourcePosition {
             .map(move |(index, number)| (key(index), number))
     }
 
-    /// Returns the keys and numbers of the time and the doubt, which a removed source loses.
+    /// Returns the keys and numbers of the time, the doubt and the agreement.
     pub(in crate::contents::positions) fn stored_details(
         &self,
     ) -> impl Iterator<Item = (String, u64)> {
         let times = [self.exact_time(), self.time - self.exact_time()];
-        self.stored_doubt(self.doubt).chain(zip(
-            time_keys(&self.key),
-            times.map(|it| it.max(0).cast_unsigned()),
-        ))
+        self.stored_doubt(self.doubt)
+            .chain(self.agreement.stored(&self.key))
+            .chain(zip(
+                time_keys(&self.key),
+                times.map(|it| it.max(0).cast_unsigned()),
+            ))
     }
 
     fn stored_doubt(&self, doubt: Option<Doubt>) -> impl Iterator<Item = (String, u64)> {
@@ -112,6 +115,7 @@ impl SourcePosition {
         let name = self.key.split(' ').next().unwrap_or_default();
         let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
         self.sequence = sequence.unwrap_or(0);
+        self.agreement = Agreement::take(&self.key, stored);
         self.roots = Roots::take(&self.key, stored);
         let mut take = |key: String| stored.remove(&key).unwrap_or(0);
         let [exact, bound] = time_keys(&self.key).map(&mut take);

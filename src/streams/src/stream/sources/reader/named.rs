@@ -132,6 +132,10 @@ impl SourceReader {
             .is_some()
     }
 
+    pub(in crate::stream::sources) fn is_rewind_refused(&self) -> bool {
+        self.attempt.as_ref().and_then(Attempt::stage) == Some(Stage::NotRewound)
+    }
+
     /// Subscribes to the deliveries, which follow the sequence `passed`.
     pub(super) fn note_reset(&mut self, passed: u64, account: &Account) {
         if let (Some(attempt), Some([_, subject])) =
