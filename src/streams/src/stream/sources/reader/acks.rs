@@ -1,6 +1,6 @@
 //! Acknowledging copies to a nats-server before 2.14.
 //!
-//! Its own copies send no acknowledgements, so permissions and imports may not let them pass. The
+//! Mirrors and sources in nats-server send no acknowledgements, so a setup may block them. The
 //! reader finds that out with a *probe*, an acknowledgement that asks for an answer. A work queue
 //! then keeps its jobs, which is an error. Any other origin gets a new consumer, because the end of
 //! the old one releases its messages.
@@ -20,7 +20,7 @@ const PROBE_INTERVAL: Nanos = EXTERNAL_SILENCE_MAX;
 pub(super) enum Probe {
     #[default]
     Unsent,
-    /// It was sent at this time.
+    /// The probe was sent at this time, and has no answer yet.
     Open(Nanos),
     /// An [`Inquiry::Retention`] follows it. If that is answered first, the connection is not slow.
     Overdue,

@@ -178,7 +178,8 @@ impl SourceReader {
         }
     }
 
-    /// Takes back the last delivery. Returns whether the attempt must still confirm earlier ones.
+    /// Keeps the attempt open after a refused copy, so that it can confirm the earlier deliveries.
+    /// Returns `false` if there are none, or if the consumer is not named.
     pub(super) fn stall(&mut self, account: &Account) -> bool {
         let attempt = self.attempt.as_mut();
         let Some(attempt) = attempt.filter(|it| it.reset.is_some() && it.consumer_sequence > 1)
