@@ -183,7 +183,7 @@ impl Held {
                 holding.failure = Some(reason.clone());
                 Progress::Waiting
             }
-            (_, Some(group)) if group.is_leader() => Progress::Prepared(group.voters()),
+            (_, Some(group)) if group.is_leader() => Progress::Prepared(group.proven_voters()),
             (_, Some(group)) if group.is_stranded() => group
                 .position()
                 .map_or(Progress::Waiting, Progress::Stranded),
@@ -465,6 +465,7 @@ impl Held {
         condition.is_held = entry.stage < Stage::Live || lacks_majority;
         condition.is_draining = seat.is_leaving();
         condition.era = entry.era;
+        condition.barred = entry.barred.as_ref().map(|it| it.1);
         condition.is_rescuer = entry.rescuer.as_ref() == Some(self.cluster.own());
         if is_hurried && (entry.stage < Stage::Live || entry.is_converting || lacks_majority) {
             group.hurry();

@@ -55,6 +55,8 @@ pub(crate) struct Entry {
     pub(crate) era: u64,
     /// The holder that must become the first voter of that era.
     pub(crate) rescuer: Option<Member>,
+    /// The member and id of a learner that must retire before a new era, unless it has a vote.
+    pub(crate) barred: Option<(Member, u64)>,
     /// The request for a restore, until the stream is live.
     pub(crate) restore: Option<Box<RestoreCall>>,
     /// Why a stream of nats-server stays offline, until an operator accepts or deletes it.
@@ -97,6 +99,7 @@ impl Entry {
             is_converting: false,
             era: 0,
             rescuer: None,
+            barred: None,
             doubt: None,
             is_importing: false,
             restore: None,

@@ -103,7 +103,7 @@ pub(crate) struct Consent {
 pub(crate) enum Progress {
     #[default]
     Waiting,
-    /// The files exist. A group has these voters, and this member leads it.
+    /// The files exist. This member leads the group, and these voters answer and have its log.
     Prepared(Vec<Member>),
     /// The replica hears this leader.
     Following(Member),

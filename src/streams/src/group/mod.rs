@@ -118,6 +118,8 @@ pub(crate) struct Condition {
     pub(crate) era: u64,
     /// Whether this replica becomes the first voter of that era instead.
     pub(crate) is_rescuer: bool,
+    /// The id of a replica that retires, unless it has a vote.
+    pub(crate) barred: Option<u64>,
     /// Index of an entry that erases messages, until no log has them any more. Otherwise 0.
     pub(crate) erasure: u64,
 }
@@ -356,12 +358,7 @@ impl Group {
         self.leaderless_ticks = self
             .heard_leader()
             .map_or(self.leaderless_ticks.saturating_add(1), |_| 0);
-        if !self.condition.is_rescuer
-            && self
-                .node
-                .as_ref()
-                .is_some_and(|it| (1..self.condition.era).contains(&it.last_term()))
-        {
+        if self.must_retire() {
             self.is_retired = true;
             self.close();
         }

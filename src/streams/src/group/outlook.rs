@@ -46,6 +46,28 @@ impl Group {
         })
     }
 
+    /// Returns whether the replica is from an earlier era, or stands in the way of the next one.
+    pub(super) fn must_retire(&self) -> bool {
+        let condition = &self.condition;
+        self.node.as_ref().is_some_and(|node| {
+            (!condition.is_rescuer && (1..condition.era).contains(&node.last_term()))
+                || (condition.barred == Some(node.id())
+                    && self.position().is_some_and(|it| !it.is_voter))
+        })
+    }
+
+    /// Returns the voters that a leader hears, and that have its whole log.
+    pub(crate) fn proven_voters(&self) -> Vec<Member> {
+        let Some(node) = &self.node else {
+            return Vec::new();
+        };
+        let voters = node.members().voters();
+        voters
+            .filter(|it| self.peers.is_heard(it) && node.matched(it.replica) == node.last())
+            .map(|it| it.member.clone())
+            .collect()
+    }
+
     pub(crate) fn staged_bytes(&self) -> Option<u64> {
         self.condition.staged_bytes
     }

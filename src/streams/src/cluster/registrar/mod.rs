@@ -12,6 +12,7 @@
 
 mod changes;
 mod desk;
+mod last_voter;
 mod lists;
 mod removals;
 mod rescue;

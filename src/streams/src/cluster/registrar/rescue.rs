@@ -1,12 +1,13 @@
 //! New first voters for the streams whose groups have lost their majority for good.
 //!
-//! That can lose messages, so it needs the rescue of an operator. The exception is a group of two
-//! voters, of which each has all that is committed.
+//! That can lose messages, so it needs the rescue of an operator. The exception is the
+//! [last voter](last_voter) of two.
 
 use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
+use super::last_voter::{self, Step};
 use super::removals::propose_removal;
 use crate::cluster::entry::{Entry, Item, Stage};
 use crate::cluster::messages::{Plan, Progress};
@@ -35,38 +36,6 @@ fn positions(cluster: &Cluster, entry: &Entry) -> Vec<(Position, Member)> {
     all
 }
 
-/// Returns whether a replica has lost its only fellow voter, and has all that was committed.
-///
-/// `all` are the stranded replicas. `is_gone` tells whether a member is removed and absent.
-fn is_last_voter(
-    own: &Position,
-    all: &[(Position, Member)],
-    is_gone: impl Fn(&Member) -> bool,
-) -> bool {
-    let other = own.voters.iter().find(|it| it.1 != own.replica);
-    let Some((member, fellow)) = other.filter(|_| own.is_voter && own.voters.len() == 2) else {
-        return false;
-    };
-    let has_retired = all
-        .iter()
-        .any(|it| it.1 == *member && it.0.replica != *fellow);
-    // A promoted learner could have committed with the fellow alone, and would then be ahead. It
-    // could still do so with a member that is only removed. If it knows of its vote, it campaigns.
-    let is_idle_learner = |replica: &u64| {
-        all.iter().any(|(it, _)| {
-            it.replica == *replica && !it.is_voter && (it.term, it.index) <= (own.term, own.index)
-        })
-    };
-    let has_all_commits = |voters: &Vec<u64>| {
-        let mut promoted = voters
-            .iter()
-            .filter(|it| ![own.replica, *fellow].contains(it));
-        voters.contains(&own.replica)
-            && (voters.len() <= 2 || (has_retired && promoted.all(is_idle_learner)))
-    };
-    (has_retired || is_gone(member)) && own.later_voters.iter().all(has_all_commits)
-}
-
 /// Proposes a replica as the first voter, unless it is about to become that.
 fn appoint(
     cluster: &Cluster,
@@ -83,6 +52,7 @@ fn appoint(
         cluster.proposals().put(Item::Stream(Entry {
             era: next_era(entry.era.max(position.term)),
             rescuer: Some(member.clone()),
+            barred: None,
             is_moving: true,
             revision: entry.revision + 1,
             ..entry.clone()
@@ -156,17 +126,25 @@ pub(super) fn advance(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) 
         regain_update(cluster, &entry);
         let all = positions(cluster, &entry);
         let is_gone = |member: &Member| catalogue.is_removed(member) && !roster.is_present(member);
-        if let Some(last) = all
+        let barred = entry.barred.as_ref();
+        let step = all
             .iter()
-            .rfind(|it| it.0.term >= entry.era && is_last_voter(&it.0, &all, is_gone))
-            .filter(|_| !roster.is_led(&entry))
-        {
-            appoint(
+            .rev()
+            .filter(|it| it.0.term >= entry.era && !roster.is_led(&entry))
+            .find_map(|it| Some((it, last_voter::next(&it.0, &all, barred, is_gone)?)));
+        match step {
+            Some((last, Step::Appoint)) => appoint(
                 cluster,
                 &entry,
                 last,
                 "which has all that its only other voter had confirmed",
-            );
+            ),
+            Some((_, Step::Bar(learner))) => cluster.proposals().put(Item::Stream(Entry {
+                barred: Some(learner),
+                is_moving: true,
+                ..Entry::clone(&entry)
+            })),
+            None => {}
         }
     }
 }
@@ -266,43 +244,4 @@ fn rescue_groups(cluster: &Cluster) -> bool {
         }
     }
     is_complete
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns a replica that knows the voters 1 and 2, and has the promotion of 3 in its log.
-    fn stranded(member: &str, replica: u64, index: u64) -> (Position, Member) {
-        let position = Position {
-            term: 2,
-            index,
-            is_voter: replica <= 2,
-            replica,
-            voters: vec![("a".into(), 1), ("b".into(), 2)],
-            later_voters: vec![vec![1, 2, 3]],
-        };
-        (position, member.into())
-    }
-
-    #[test]
-    fn open_promotion_stops_the_last_voter_only_if_it_can_be_bypassed() {
-        let own = stranded("a", 1, 5).0;
-        let emptied = || stranded("b", 9, 0);
-        for (others, may_go_on) in [
-            ([emptied(), stranded("c", 3, 4)], true),
-            ([emptied(), stranded("c", 3, 5)], true),
-            ([emptied(), stranded("c", 3, 6)], false),
-            ([emptied(), stranded("c", 8, 0)], false),
-            ([stranded("b", 2, 5), stranded("c", 3, 5)], false),
-        ] {
-            assert_eq!(
-                is_last_voter(&own, &others, |_| false),
-                may_go_on,
-                "{others:?}"
-            );
-        }
-        assert!(!is_last_voter(&own, &[emptied()], |_| false));
-        assert!(!is_last_voter(&own, &[stranded("c", 3, 5)], |_| true));
-    }
 }

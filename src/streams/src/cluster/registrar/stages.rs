@@ -189,6 +189,7 @@ fn follow_stream(cluster: &Cluster, old: &Entry, new: &mut Entry) {
     else {
         return;
     };
+    new.barred = None;
     if *revision == old.revision {
         new.old_subjects.clear();
         let wanted = old.wanted();

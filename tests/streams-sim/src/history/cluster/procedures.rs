@@ -81,6 +81,22 @@ impl World<'_> {
         }
     }
 
+    /// Runs some steps of a creation, or of a move between counts that survive a lost member.
+    fn start_change_of_seats(&mut self) {
+        let member = self.any();
+        if self.theme == Theme::Names {
+            self.request(member, Intent::Delete("X"));
+            self.request(member, Intent::Delete("Y"));
+            self.recover();
+            self.ask(member, Intent::Create("X", "a"));
+        } else if self.has_replicated_log() {
+            let count = 2 + self.random.index(self.members.all().len() - 1);
+            self.set_first_replicas(count);
+            self.insist(&Intent::Update("S", "s.*"), None);
+        }
+        self.members.run_turns(self.random.below(600), SECOND);
+    }
+
     /// Returns the configuration and the archive of `S`, if a backup is complete.
     fn download(&mut self, has_fault: bool) -> Option<(Value, Vec<u8>)> {
         let member = self.any();
@@ -174,21 +190,31 @@ pub(super) fn removed_running_member(world: &mut World, _: usize) {
     world.recover();
 }
 
+/// The member may die at any step of a creation or of a move, and no stream may go on missing it.
 pub(super) fn removed_dead_member(world: &mut World, _: usize) {
-    let member = world.victim();
-    world.removed.push(member);
-    world.lose(member);
-    world.insist(&Intent::Names, None);
-    let request = world.ask_with_fault(removal("SERVER.REMOVE", member));
-    world.complete(request, Some(NOT_A_MEMBER));
-    if world.has_replicated_log() {
-        world.await_holders(Some(member));
+    for _ in 0..3 {
+        let member = world.victim();
+        world.start_change_of_seats();
+        world.removed.push(member);
+        world.lose(member);
+        world.insist(&Intent::Names, None);
+        let request = world.ask_with_fault(removal("SERVER.REMOVE", member));
+        world.complete(request, Some(NOT_A_MEMBER));
+        if world.has_replicated_log() {
+            world.await_holders(Some(member));
+        }
+        if world.fewest_replicas > 1 {
+            world.await_that("each stream has a leader", |world| {
+                let is_led = |it: &usize| world.cluster_report(*it).leaderless.count == 0;
+                world.remaining().iter().all(is_led)
+            });
+        }
+        world.lost.clear();
+        if world.fewest_replicas > 2 && world.random.chance(50) {
+            world.empty_disk(member);
+        }
+        world.recover();
     }
-    world.lost.clear();
-    if world.fewest_replicas > 2 && world.random.chance(50) {
-        world.empty_disk(member);
-    }
-    world.recover();
 }
 
 pub(super) fn purged_account(world: &mut World, member: usize) {
