@@ -359,6 +359,9 @@ impl Consumer {
             .min(SEQUENCE_MAX)
             .checked_sub(1)
             .unwrap_or(old.floor);
+        if self.config().is_named_feed() {
+            Rc::make_mut(&mut self.definition).note_reset(old.floor + 1, before + 1);
+        }
         let position = Position {
             consumer_sequence: 0,
             stream_sequence: before,

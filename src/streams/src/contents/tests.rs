@@ -64,10 +64,10 @@ fn recovery_rebuilds_the_contents_without_any_link() {
     };
     let builder = Builder::new(&disk, directory.clone(), definition);
     builder.unwrap().finish(0, 0).unwrap();
-    let consumer = ConsumerDefinition {
-        created: 0,
-        config: serde_json::from_value(json!({"name": "C", "filter_subject": "a"})).unwrap(),
-    };
+    let consumer = ConsumerDefinition::new(
+        0,
+        serde_json::from_value(json!({"name": "C", "filter_subject": "a"})).unwrap(),
+    );
     run(account.runtime(), &disk, async {
         let mut before = recovered(&account, &disk, &directory).await;
         put(&mut before, "a", "first").await;

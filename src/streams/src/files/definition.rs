@@ -1,5 +1,7 @@
 //! Definitions of streams and consumers, which the journal holds as JSON.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use super::Rollbacks;
@@ -28,6 +30,9 @@ pub(crate) struct StreamDefinition {
 pub(crate) struct ConsumerDefinition {
     pub(crate) created: Nanos,
     pub(crate) config: ConsumerConfig,
+    /// The sequences that the owner of a named consumer has last skipped with a reset.
+    #[serde(default, skip_serializing_if = "Range::is_empty")]
+    pub(crate) skipped: Range<u64>,
 }
 
 /// Returns the version of the format that the settings of a stream need.
@@ -68,6 +73,24 @@ pub(crate) fn consumer_version(config: &ConsumerConfig) -> Version {
 }
 
 impl ConsumerDefinition {
+    pub(crate) fn new(created: Nanos, config: ConsumerConfig) -> Self {
+        Self {
+            created,
+            config,
+            skipped: 0..0,
+        }
+    }
+
+    /// Notes that a reset moves the first unconfirmed sequence from `old` to `new`.
+    pub(crate) fn note_reset(&mut self, old: u64, new: u64) {
+        let Range { start, end } = self.skipped;
+        self.skipped = match new > old {
+            true if end == old => start.min(old)..new,
+            true => old..new,
+            false => start..end.min(new),
+        };
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are strings")
     }

@@ -173,10 +173,7 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
             let Some(consumer) = restored_config(json, config)? else {
                 return Ok(());
             };
-            let definition = ConsumerDefinition {
-                created: entry.time.max(0),
-                config: consumer,
-            };
+            let definition = ConsumerDefinition::new(entry.time.max(0), consumer);
             content.add_consumer(name, definition, &saved.state, config)
         };
         add().map_err(|error| invalid(format!("consumer {name:?}: {error}")))?;

@@ -438,7 +438,7 @@ impl Choice<'_> {
         content
             .add_consumer(
                 name,
-                ConsumerDefinition { created: 0, config },
+                ConsumerDefinition::new(0, config),
                 &State::behind(start),
                 &self.definition.config,
             )

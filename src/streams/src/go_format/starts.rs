@@ -95,10 +95,7 @@ mod tests {
             r#"{"deliver_policy":"by_start_time","opt_start_time":"1970-01-01T00:00:04Z"}"#,
         ]
         .map(|json| SavedConsumer {
-            definition: ConsumerDefinition {
-                created: 0,
-                config: serde_json::from_str(json).unwrap(),
-            },
+            definition: ConsumerDefinition::new(0, serde_json::from_str(json).unwrap()),
             position: Default::default(),
             unacknowledged: Default::default(),
             deaths: Default::default(),

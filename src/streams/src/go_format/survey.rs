@@ -382,7 +382,7 @@ impl Survey {
         }
         content.add_consumer(
             name,
-            ConsumerDefinition { created, config },
+            ConsumerDefinition::new(created, config),
             &state.unwrap_or_default(),
             stream,
         )

@@ -258,10 +258,7 @@ impl ConsumerCalls<'_> {
         if config.pause_end() > runtime.time_of_day() {
             gate.advise_of(&config.name, ConsumerEvent::Pause(config.pause_end()));
         }
-        let definition = ConsumerDefinition {
-            created: runtime.time_of_day(),
-            config,
-        };
+        let definition = ConsumerDefinition::new(runtime.time_of_day(), config);
         let id = self.contents.add_consumer(definition, None).await?;
         let (consumers, _, mut context) = self.parts();
         consumers.subscribe(id, &mut context);
@@ -559,18 +556,37 @@ impl ConsumerCalls<'_> {
         mut copy: Option<Box<ConsumerConfig>>,
     ) -> Result<(Value, String), Failure> {
         let identity = continuity::check_named(self.contents, copy.as_deref_mut()).await?;
-        // A copy that goes back cannot know at which sequence the consumer starts.
-        if let Some(start) = self.consumer(id).config().opt_start_time
-            && sequence > 0
-            && copy.is_some()
-        {
-            sequence = sequence.max(self.contents.search().sequence_at(start.0).await?);
+        if sequence > 0 && copy.is_some() {
+            sequence = self.first_missed(id, sequence).await?.unwrap_or(0);
         }
         let mut body = self.reset(id, sequence).await?;
         for (key, value) in copy.into_iter().flat_map(|it| it.metadata) {
             body["config"]["metadata"][key] = json!(value);
         }
         Ok((body, identity))
+    }
+
+    /// Returns the first confirmed message of a named consumer from a `sequence` on. A copy that
+    /// goes back knows neither the start and the filter, nor what the owner has skipped.
+    async fn first_missed(
+        &mut self,
+        id: ConsumerId,
+        mut sequence: u64,
+    ) -> Result<Option<u64>, Failure> {
+        let consumer = self.consumer(id);
+        let floor = consumer.floor();
+        let skipped = consumer.definition().skipped.clone();
+        let filter = consumer.filter().clone();
+        if let Some(start) = consumer.config().opt_start_time {
+            sequence = sequence.max(self.contents.search().sequence_at(start.0).await?);
+        }
+        loop {
+            let next = self.contents.search().next(sequence, &filter).await?;
+            match next.map(|it| it.sequence) {
+                Some(next) if skipped.contains(&next) => sequence = skipped.end,
+                next => return Ok(next.filter(|it| *it <= floor)),
+            }
+        }
     }
 
     /// Handles `CONSUMER.RESET`, and returns the body of the answer.

@@ -183,6 +183,51 @@ fn restored_copy_goes_back_to_a_start_time_and_later_lets_the_owner_skip() {
 }
 
 #[test]
+fn copy_doubts_only_its_first_floor_after_a_start() {
+    let mut server = Server::default();
+    let requests = server.subscribe("far.CONSUMER.RESET.S.T");
+    let mut source = origin("T");
+    source["external"] = json!({"api": "far"});
+    server.add_stream("T", json!({"sources": [source]}));
+    // The owner skips to 3 and to 5. The last floor shows that the copy is on an older volume.
+    for (restarts, next, rewound) in [
+        (false, 3, None),
+        (false, 5, None),
+        (true, 5, None),
+        (true, 9, Some(5)),
+    ] {
+        if restarts {
+            server.crash();
+        }
+        let request = server.received(requests).pop().unwrap();
+        let info = json!({"config": feed("T"), "reset_seq": next});
+        server.send(&Message::new(&request.reply, info.to_string()));
+        let second = server.received(requests).pop();
+        assert_eq!(second.and_then(|it| it.json()["seq"].as_u64()), rewound);
+        server.advance(11 * SECOND);
+    }
+}
+
+#[test]
+fn copy_that_goes_back_passes_what_the_owner_has_skipped_in_its_absence() {
+    let mut server = with_stream(json!({}));
+    server.add_consumer("S", "T", feed("T"));
+    server.add_stream("T", json!({"sources": [origin("T")]}));
+    server.fill([1]);
+    server.advance(5 * SECOND);
+    let restore = back_up(&mut server, "T");
+    server.api("STREAM.UPDATE.T", json!({"name": "T"}));
+    server.fill(2..=4);
+    for sequence in [3, 4] {
+        server.api("CONSUMER.RESET.S.T", json!({"seq": sequence}));
+        server.crash();
+    }
+    restore(&mut server);
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("T"), ["1", "4"]);
+}
+
+#[test]
 fn backlog_arrives_despite_a_second_subscriber_and_the_policy_last_per_subject() {
     let mut server = with_stream(json!({}));
     let mut config = feed("T");

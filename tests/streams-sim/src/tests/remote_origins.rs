@@ -262,32 +262,126 @@ fn later_messages_of_a_killed_source_hide_none_of_a_new_origin() {
 }
 
 #[test]
-fn lost_acknowledgements_are_an_error_for_a_work_queue_and_else_renew_the_consumer() {
-    for (code, is_late) in [(10084, false), (10090, false), (10084, true)] {
-        let mut site = Site::new();
-        site.answer(&json!({"config": {}}));
+fn source_gets_each_message_once_from_backups_in_any_order() {
+    let mut site = Site::new();
+    // Each stream has these times, and the copy reads that many of its messages.
+    let streams: [(&[i64], usize); 7] = [
+        (&[10, 20, 30, 40, 50], 2),
+        (&[10, 20, 30, 60, 70], 5),
+        (&[10, 20, 30, 40, 50, 80], 6),
+        (&[10, 20, 30, 60, 70], 5),
+        (&[10, 90], 2),
+        (&[10, 20, 30, 40, 100], 5),
+        (&[110], 1),
+    ];
+    for (number, (times, count)) in streams.into_iter().enumerate() {
+        let identity = format!("stream0{number}");
+        let first = loop {
+            let config = site.config();
+            let known = site.request.header("Nats-Stream-Identity");
+            let time = config["opt_start_time"].as_str().and_then(parse_time);
+            let body = match time {
+                _ if known.is_some_and(|it| it != identity) => {
+                    json!({"error": {"err_code": 10225}})
+                }
+                Some(time) => {
+                    let place = times.partition_point(|it| *it < time);
+                    json!({"config": {}, "delivered": {"stream_seq": place}})
+                }
+                None => json!({"config": {"sourcing": true}}),
+            };
+            let answer = Message::new(&site.request.reply, body.to_string());
+            site.server
+                .send(&answer.with("Nats-Stream-Identity", &identity));
+            if !site.asks_within(0) {
+                break config["opt_start_seq"].as_u64().unwrap_or(1) as usize;
+            }
+        };
+        for (delivery, sequence) in (1..).zip(first..=count) {
+            let time = times[sequence - 1];
+            let reply = format!("$JS.ACK.S.C.1.{sequence}.{delivery}.{time}.0@s.a");
+            site.deliver(&reply, &time.to_string());
+        }
+        if number == 0 {
+            site.server.restart();
+        } else {
+            site.server.crash();
+        }
         assert!(site.asks_within(0));
-        site.answer(&json!({"name": "old", "config": {}}));
-        site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "1");
-        for _heartbeat in 0..2 {
-            assert!(!site.asks_within(6));
-            site.deliver("", "");
-        }
-        let question = site.server.received(site.requests).remove(0);
-        let receipt = Message::new(&question.reply, "");
+    }
+    let expected = [10, 20, 30, 60, 70, 40, 50, 80, 90, 100, 110];
+    assert_eq!(site.server.payloads("M"), expected.map(|it| it.to_string()));
+}
+
+impl Site {
+    /// Plays an origin without `sourcing`, up to the creation of the consumer.
+    fn accept_as_old_origin(&mut self) {
+        self.answer(&json!({"config": {}}));
+        assert!(self.asks_within(2));
+        self.answer(&json!({"name": "old", "config": {}, "delivered": {"stream_seq": 5}}));
+    }
+
+    /// Sends heartbeats until the next request, and returns it if it comes within a minute.
+    fn next_question(&mut self) -> Option<Message> {
+        (0..60).find_map(|_| {
+            self.server.advance(SECOND);
+            self.deliver("", "");
+            self.server.received(self.requests).pop()
+        })
+    }
+
+    /// Returns a site that has copied the sequence 5, and asks why its probe has no answer.
+    fn with_overdue_probe() -> Self {
+        let mut site = Self::new();
+        site.accept_as_old_origin();
+        site.deliver("$JS.ACK.S.C.1.5.1.99.0@s.a", "5");
+        assert!(site.next_question().is_some());
+        site
+    }
+}
+
+#[test]
+fn lost_acknowledgements_renew_the_consumer_but_late_ones_do_not() {
+    for is_late in [false, true] {
+        let mut site = Site::with_overdue_probe();
         if is_late {
-            site.server.send(&receipt);
+            site.server.send(&Message::new(&site.request.reply, ""));
         }
-        site.answer(&json!({"error": {"err_code": code}}));
+        site.answer(&json!({"error": {"err_code": 10090}}));
+        assert_eq!(site.asks_within(0), !is_late);
+        assert_eq!(site.config()["opt_start_seq"] == 6, !is_late);
+        assert!(site.next_question().is_none());
+    }
+}
+
+#[test]
+fn work_queue_is_swept_even_after_a_crash_unless_it_has_other_jobs_now() {
+    for place in [5, 4] {
+        let mut site = Site::with_overdue_probe();
+        site.answer(&json!({"error": {"err_code": 10084}}));
+        site.crash();
+        assert!(site.asks_within(2));
+        site.accept_as_old_origin();
+        assert_eq!(site.config()["opt_start_seq"], 6);
         let has_error = |site: &mut Site| {
             site.server.api("STREAM.INFO.M", Value::Null)["sources"][0]["error"].is_object()
         };
-        assert_eq!(has_error(&mut site), code == 10084 && !is_late);
-        assert_eq!(site.asks_within(0), code == 10090);
-        if code == 10090 {
-            assert_eq!(site.config()["opt_start_seq"], 2);
+        assert!(site.next_question().is_some() && !has_error(&mut site));
+        let check = site.next_question().unwrap();
+        assert!(has_error(&mut site));
+        let info = json!({"config": {}, "delivered": {"stream_seq": place}});
+        site.server
+            .send(&Message::new(&check.reply, info.to_string()));
+        let sweep = site.next_question().map(|it| it.json()["config"].take());
+        assert_eq!(sweep.is_some(), place == 5);
+        if let Some(config) = sweep {
+            assert_eq!(config["opt_start_seq"], 5);
+            assert_eq!(config["ack_policy"], "none");
+            let mut delivery = Message::new(config["deliver_subject"].as_str().unwrap(), "");
+            delivery.reply = "$JS.ACK.S.D.1.5.1.99.3@s.a".to_owned();
+            site.server.send(&delivery);
         }
-        site.server.send(&receipt);
-        assert!(!has_error(&mut site));
+        assert!(site.next_question().is_none() && !has_error(&mut site));
+        assert_eq!(site.server.payloads("M"), ["5"]);
     }
 }

@@ -1,58 +1,48 @@
-//! What a copy remembers of the rollbacks on both sides of a named consumer.
+//! Whether a copy trusts the floor of its named consumer.
+//!
+//! A copy cannot tell whether it has been loaded from an older volume. It therefore doubts the
+//! first floor that it hears. A later one beyond its position is the will of the consumer's owner.
 
 use std::collections::BTreeMap;
-use std::iter::zip;
-
-use crate::interface::Nanos;
 
 /// How far the position of a copy agrees with its named consumer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Agreement {
-    /// The last epoch of the copy in which it has accepted the floor of the consumer, or 0.
-    epoch: Nanos,
-    /// The times between which a nats-server has replaced the origin. A backup can bring back
-    /// messages of that span which were never copied.
-    gap: [Nanos; 2],
+    /// The sequence after the last floor that the copy has accepted, or 0 without one.
+    next: u64,
+    /// Whether it has accepted a floor since it was loaded.
+    is_current: bool,
 }
 
-fn keys(key: &str) -> [String; 3] {
-    ["agreed", "parted", "rejoined"].map(|name| format!("{key} {name}"))
+fn key_of(source: &str) -> String {
+    format!("{source} accepted")
 }
 
 impl Agreement {
-    /// Returns whether a rollback that has begun this `epoch` may have cost confirmed copies.
-    pub(crate) fn is_broken_by(self, epoch: Nanos, has_copies: bool) -> bool {
-        self.epoch != epoch && (self.epoch != 0 || has_copies)
+    /// Returns the sequence from which a copy at `position` may have lost confirmed messages.
+    ///
+    /// An imported position can be too low, so it counts only if it `is_restored` from a backup.
+    pub(crate) fn first_in_doubt(self, position: u64, is_restored: bool) -> Option<u64> {
+        let has_read = self.next > 0 || (is_restored && position > 0);
+        (has_read && !self.is_current).then(|| self.next.max(position + 1))
     }
 
-    /// Notes that the copy accepts the floor in an epoch. Returns whether that is news.
-    pub(crate) fn renew(&mut self, epoch: Nanos) -> bool {
-        std::mem::replace(&mut self.epoch, epoch) != epoch
+    /// Notes that the copy accepts a floor. Returns whether the journal lacks it.
+    pub(crate) fn accept(&mut self, floor: u64) -> bool {
+        self.is_current = true;
+        std::mem::replace(&mut self.next, floor + 1) != floor + 1
     }
 
-    /// Notes the times of the `last` copy from a stream, and of the `next` one from its successor.
-    pub(crate) fn widen_gap(&mut self, last: Nanos, next: Nanos) {
-        let [start, end] = self.gap;
-        self.gap = [if end == 0 { last } else { start }, end.max(next)];
+    /// Returns the stored key and number for the source `key`. Other sources have none.
+    pub(super) fn stored(self, key: &str) -> Option<(String, u64)> {
+        (self.next > 0).then(|| (key_of(key), self.next))
     }
 
-    pub(crate) fn is_in_gap(self, time: Nanos) -> bool {
-        self.gap[0] < time && time < self.gap[1]
-    }
-
-    /// Returns the stored keys and numbers for the source `key`. Other sources have none.
-    pub(super) fn stored(self, key: &str) -> impl Iterator<Item = (String, u64)> + use<> {
-        let keys = (self.epoch != 0).then(|| keys(key));
-        let numbers = [self.epoch, self.gap[0], self.gap[1]];
-        zip(
-            keys.into_iter().flatten(),
-            numbers.map(|it| it.max(0).cast_unsigned()),
-        )
-    }
-
-    /// Removes the entries of the source `key` from `stored`, and decodes them.
+    /// Removes the entry of the source `key` from `stored`, and decodes it.
     pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
-        let [epoch, gap @ ..] = keys(key).map(|it| stored.remove(&it).unwrap_or(0).cast_signed());
-        Self { epoch, gap }
+        Self {
+            next: stored.remove(&key_of(key)).unwrap_or(0),
+            is_current: false,
+        }
     }
 }

@@ -8,15 +8,14 @@ mod marks;
 mod origin;
 mod position;
 mod roots;
+mod spans;
 
 use std::collections::BTreeMap;
 
-use self::agreement::Agreement;
 pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
 use self::position::TABLE_START;
-use self::roots::Roots;
 use crate::api::source_keys::source_key;
 use crate::api::{Source, StreamConfig};
 use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX};
@@ -72,8 +71,7 @@ impl Positions {
                 let sequence = self.former.remove(&key).filter(|_| goes_on);
                 let origin = Origin::take(&key, &mut self.former);
                 let mut position = SourcePosition::new(key, start, sequence.unwrap_or(0), origin);
-                *position.agreement() = Agreement::take(position.key(), &mut self.former);
-                position.roots = Roots::take(position.key(), &mut self.former);
+                position.resume_notes(&mut self.former);
                 position
             });
             position.configure(start, inputs_max);
@@ -152,6 +150,7 @@ impl Positions {
             all.extend(position.stored_details());
             all.extend(position.roots.stored(position.key()).filter(|it| it.1 > 0));
             all.extend(position.stored_table(None));
+            all.extend(position.stored_spans(None));
             // A nats-server would take its restored stream for a new one.
             if position.origin.epoch().is_some() {
                 all.extend(position.stored_origin());

@@ -240,6 +240,21 @@ impl Sources {
         self.readers.iter().position(|it| it.has_attempt(id))
     }
 
+    /// Handles an answer or a delivery if it belongs to the sweep of a reader.
+    #[cold]
+    fn handle_sweep(
+        &mut self,
+        id: u64,
+        message: Message,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        if let Some(index) = self.readers.iter().position(|it| it.has_sweep(id)) {
+            let position = contents.positions().get(index);
+            self.readers[index].go_on_with_sweep(message, position, &self.account, committer);
+        }
+    }
+
     /// Handles the answer to an inquiry, or to the creation of a consumer.
     pub(super) fn handle_answer(
         &mut self,
@@ -248,7 +263,9 @@ impl Sources {
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
-        let Some(index) = self.find(id) else { return };
+        let Some(index) = self.find(id) else {
+            return self.handle_sweep(id, message, contents, committer);
+        };
         self.account.runtime().charge(1000);
         let reader = &mut self.readers[index];
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
@@ -256,7 +273,8 @@ impl Sources {
         let named = identity.and_then(Origin::named);
         let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
         let is_work_queue = has_error(ApiError::PULL_WITHOUT_ACK);
-        if reader.takes_probe_answer(message, is_work_queue, &self.account)
+        let position = contents.positions().get(index);
+        if reader.takes_probe_answer(message, is_work_queue, position, &self.account, committer)
             || reader.takes_reset_answer(&answer, committer.gate())
         {
             return;
@@ -264,7 +282,6 @@ impl Sources {
         reader.note_answered(self.account.runtime().now());
         let is_missing = has_error(ApiError::CONSUMER_DOES_NOT_EXIST);
         let tells_retention = is_work_queue || has_error(ApiError::DIRECT_PULL);
-        let position = contents.positions().get(index);
         let error = match (reader.inquiry(), answer.get("config")) {
             (Some(Inquiry::State), _) if is_created_anew(&answer, position) => {
                 Some(ApiError::ORIGIN_CREATED_ANEW)
@@ -294,6 +311,10 @@ impl Sources {
             (Some(Inquiry::Contact), _) if tells_retention => return reader.stop(&self.account),
             (Some(Inquiry::Place(_)), Some(_)) => {
                 return self.handle_place(index, start_of(&answer), named, contents, committer);
+            }
+            (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
+                let place = (start_of(&answer), named);
+                return self.handle_span(index, (number, end), place, contents, committer);
             }
             (None, Some(_)) if reader.is_named() => {
                 return self.handle_reset(index, &answer, identity, contents, committer);
@@ -366,6 +387,7 @@ impl Sources {
         buffers: &mut Buffers,
     ) -> Result<(), Fault> {
         let Some(index) = self.find(id) else {
+            self.handle_sweep(id, message, contents, committer);
             return Ok(());
         };
         let reader = &mut self.readers[index];
@@ -411,8 +433,8 @@ impl Sources {
         }
         reader.note_copied(message, committer.gate());
         let position = contents.positions().get(index);
-        if !position.has_copies() || !unmarked.is_empty() {
-            // Only the journal has the origin of a first copy, and the input of an unmarked one.
+        // Only the journal has the input of an unmarked copy.
+        if position.needs_journal_for(time) || !unmarked.is_empty() {
             committer.demand_journal();
         }
         position.note_copied(sequence, time, message.headers);

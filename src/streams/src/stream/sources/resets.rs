@@ -21,18 +21,16 @@ impl Sources {
         if let Err(error) = reader.check_named(info) {
             return self.handle_refusal(index, Some(error), contents, committer);
         }
-        let epoch = contents.rolled_back_at().unwrap_or(contents.created());
-        let is_rolled_back = contents.rolled_back_at().is_some();
+        let is_restored = contents.rolled_back_at().is_some();
         let position = contents.positions().get(index);
-        let has_copies = position.sequence > 0;
+        let copied = position.sequence;
+        let doubted = position.agreement().first_in_doubt(copied, is_restored);
         let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0);
-        let next = start.max(position.sequence + 1);
         let floor = start_of(info);
-        // At any other time, a floor beyond the position is the will of the consumer's owner.
-        let is_broken = is_rolled_back && position.agreement().is_broken_by(epoch, has_copies);
-        if is_broken && next <= floor && reader.rewind(next, committer.gate()) {
+        let next = start.max(doubted.unwrap_or(floor + 1));
+        if next <= floor && reader.rewind(next, committer.gate()) {
             return;
-        } else if position.agreement().renew(epoch) {
+        } else if position.agreement().accept(floor) {
             committer.demand_journal();
         }
         let named = identity.and_then(Origin::named);
@@ -58,7 +56,7 @@ impl Sources {
     }
 
     /// Handles a delivery from the `successor` of an origin. A nats-server does not tell a restored
-    /// stream from a new one, but the histories part at the first message with a later time.
+    /// stream from a new one, but the copy has all messages before the first outside of its spans.
     #[cold]
     pub(super) fn compare_successor(
         &mut self,
@@ -68,12 +66,8 @@ impl Sources {
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
-        let position = contents.positions().get(index);
-        let last = Some(position.exact_time())
-            .filter(|it| *it > 0)
-            .unwrap_or(position.seen_at());
-        if sequence > position.sequence || time > last || position.agreement().is_in_gap(time) {
-            position.agreement().widen_gap(last, time);
+        let spans = contents.positions().get(index).spans();
+        if !spans.iter().any(|it| it.has(sequence, time)) {
             self.handle_place(index, sequence - 1, Some(successor), contents, committer);
         }
     }

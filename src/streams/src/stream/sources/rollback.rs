@@ -31,8 +31,7 @@ impl Sources {
         let mismatch = ApiError::identity_mismatch("").err_code;
         if error.as_ref().is_some_and(|it| it.err_code == mismatch) {
             // A nats-server does not tell a restored origin from a new one, but the times do.
-            let inquiry = Inquiry::Place(position.seen_at().max(0).saturating_add(1));
-            return reader.inquire(inquiry, &self.account, committer.gate());
+            return self.search(index, 0, None, contents, committer);
         }
         let is_following = match (changed, &error) {
             (Some((next, history)), _) if next >= before || !reader.is_mirror() => {
@@ -63,7 +62,45 @@ impl Sources {
         self.go_on(index, before, contents, committer);
     }
 
-    /// Handles the answer to [`Inquiry::Place`]: the origin has only newer messages after `place`.
+    /// Asks the successor of an origin where the span with this `number` ends, or with that answer
+    /// as `end` where it starts.
+    fn search(
+        &mut self,
+        index: usize,
+        number: usize,
+        end: Option<u64>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let time = match (contents.positions().get(index).spans().get(number), end) {
+            (Some(span), Some(_)) => span.start,
+            (span, _) => span.map_or(0, |it| it.end).saturating_add(1),
+        };
+        let inquiry = Inquiry::Span { number, end, time };
+        self.readers[index].inquire(inquiry, &self.account, committer.gate());
+    }
+
+    /// Handles the answer to [`Inquiry::Span`]. The copy goes on after the newest span in which the
+    /// successor has a message.
+    pub(super) fn handle_span(
+        &mut self,
+        index: usize,
+        (number, end): (usize, Option<u64>),
+        (place, named): (u64, Option<Origin>),
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let place = match (contents.positions().get(index).spans().get(number), end) {
+            (None, _) => 0,
+            (Some(span), None) if span.start <= 0 || place == 0 => place.min(span.last),
+            (Some(span), Some(end)) if place < end => end.min(span.last),
+            (_, None) => return self.search(index, number, Some(place), contents, committer),
+            (_, Some(_)) => return self.search(index, number + 1, None, contents, committer),
+        };
+        self.handle_place(index, place, named, contents, committer);
+    }
+
+    /// Goes on after `place`, which ends the copied messages of the origin, or those in doubt.
     pub(super) fn handle_place(
         &mut self,
         index: usize,
@@ -75,7 +112,8 @@ impl Sources {
         let reader = &mut self.readers[index];
         let position = contents.positions().get(index);
         let before = position.sequence;
-        if position.doubt_end().is_some() {
+        let is_in_doubt = position.doubt_end().is_some();
+        if is_in_doubt {
             position.skip_doubt(place);
         } else if place < before && reader.is_mirror() {
             let error = match place {
@@ -84,10 +122,10 @@ impl Sources {
             };
             return reader.note_refused(Some(error), &self.account);
         } else {
-            position.go_on_after(place);
+            position.enter_successor(place, self.account.runtime().time_of_day());
         }
         position.set_origin(named.unwrap_or_default());
-        if position.sequence > before {
+        if is_in_doubt && position.sequence > before {
             log::warn!(
                 "{} skips the sequences {} to {place} of its source {:?}, as nats-server does \
                  after a restart. If it has never copied some of them, set opt_start_seq of that \

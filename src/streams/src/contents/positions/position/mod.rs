@@ -10,8 +10,10 @@ use super::inputs::{self, Inputs};
 use super::marks::{Marks, Place};
 use super::origin::Origin;
 use super::roots::Roots;
+use super::spans::{Span, Spans};
 use crate::api::source_keys::GoConsumer;
 use crate::api::{Epochs, SECOND};
+use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 
 /// Time after the start of an epoch within which a delivery of the previous one can still be
@@ -41,6 +43,9 @@ pub(crate) struct SourcePosition {
     inputs_max: usize,
     go_consumer: Option<GoConsumer>,
     agreement: Agreement,
+    spans: Spans,
+    /// See [`unswept`](Self::unswept). Only a stored 0 replaces a sequence in the journal.
+    unswept: Option<u64>,
     doubt: Option<Doubt>,
     /// Whether the journal can have a doubt, which only zeros replace.
     has_had_doubt: bool,
@@ -137,6 +142,7 @@ impl SourcePosition {
     /// meaning.
     fn jump_to(&mut self, sequence: u64) {
         if sequence != self.sequence {
+            self.set_unswept(None);
             // A decision stays without its sequences, because the name of the consumer follows it.
             self.doubt = self
                 .is_decided()
@@ -214,11 +220,50 @@ impl SourcePosition {
         is_news
     }
 
+    /// Returns the time after which the present origin has no copied message.
+    pub(crate) fn copied_until(&self) -> Nanos {
+        match self.exact_time() {
+            ..=0 => self.time.max(self.seen_at()).max(0),
+            time => time,
+        }
+    }
+
+    /// See [`Spans::all`].
+    pub(crate) fn spans(&self) -> Vec<Span> {
+        self.spans.all(self.sequence, self.copied_until())
+    }
+
+    /// Goes on after `place` in the stream with which a nats-server has replaced the origin.
+    pub(crate) fn enter_successor(&mut self, place: u64, now: Nanos) {
+        self.spans.close(self.sequence, self.copied_until(), now);
+        let highest = self.spans().iter().map(|it| it.last).max();
+        self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
+    }
+
+    /// Returns whether only the journal can keep what the copy of a message with this time changes:
+    /// the origin of a first copy, or a span.
+    #[inline]
+    pub(crate) fn needs_journal_for(&self, time: Nanos) -> bool {
+        !self.has_copies() || self.spans.is_old(time)
+    }
+
+    /// Returns the sequence from which a work queue that gets no acknowledgements keeps its jobs.
+    pub(crate) fn unswept(&self) -> Option<u64> {
+        self.unswept.filter(|it| *it > 0)
+    }
+
+    pub(crate) fn set_unswept(&mut self, sequence: Option<u64>) {
+        self.unswept = sequence.or(self.unswept.and(Some(0)));
+    }
+
     /// Notes that a delivery is copied.
     #[inline]
     pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
         self.set_last(sequence, time);
         self.origin.note_seen(time);
+        if self.spans.is_old(time) {
+            self.spans.note_old(sequence, time);
+        }
         if let Some(place) = self.place(headers, time) {
             self.inputs.note(place, self.inputs_max);
         }

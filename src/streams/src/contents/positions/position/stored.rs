@@ -12,6 +12,7 @@ use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::inputs::Inputs;
 use crate::contents::positions::roots::Roots;
+use crate::contents::positions::spans::Spans;
 use crate::format::Batch;
 
 /// Start of the keys of the stored tables. No name of a stream has this character.
@@ -22,6 +23,10 @@ fn table_keys(key: &str) -> impl Fn(usize) -> String + use<> {
     // The key of a source can be very long.
     let name = short_hash(key);
     move |index| format!("{TABLE_START}{name} {index}")
+}
+
+fn unswept_key(key: &str) -> String {
+    format!("{key} unswept")
 }
 
 /// Reads up to `length` rows of `N` stored numbers each. A backup can claim any length, so reading
@@ -55,10 +60,24 @@ impl SourcePosition {
         let roots = has_new_roots.then(|| self.roots.stored(&self.key));
         self.stored_table(old)
             .chain(roots.into_iter().flatten())
+            .chain(self.stored_spans(old))
             .chain(self.stored_details())
             .chain(self.stored_origin())
             .chain(go_consumer)
+            .chain(self.unswept.map(|it| (unswept_key(&self.key), it)))
             .for_each(|(key, number)| batch.source(&key, number));
+    }
+
+    /// Returns the keys and numbers of the spans, unless `old` has the same.
+    pub(in crate::contents::positions) fn stored_spans(
+        &self,
+        old: Option<&Self>,
+    ) -> impl Iterator<Item = (String, u64)> {
+        let are_new = old.is_none_or(|it| it.spans != self.spans);
+        are_new
+            .then(|| self.spans.stored(&self.key))
+            .into_iter()
+            .flatten()
     }
 
     /// Returns a number with the counts of the epochs and inputs, and then their rows.
@@ -108,6 +127,17 @@ impl SourcePosition {
         self.stored_doubt(None)
     }
 
+    /// Loads what the journal keeps of a removed source, too, and removes it from `stored`.
+    pub(in crate::contents::positions) fn resume_notes(
+        &mut self,
+        stored: &mut BTreeMap<String, u64>,
+    ) {
+        self.agreement = Agreement::take(&self.key, stored);
+        self.roots = Roots::take(&self.key, stored);
+        self.spans = Spans::take(&self.key, stored);
+        self.unswept = stored.remove(&unswept_key(&self.key));
+    }
+
     /// Loads the sequence, time, doubt, epochs and inputs of this source, and removes their entries
     /// from `stored`.
     pub(in crate::contents::positions) fn resume(&mut self, stored: &mut BTreeMap<String, u64>) {
@@ -115,8 +145,7 @@ impl SourcePosition {
         let name = self.key.split(' ').next().unwrap_or_default();
         let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
         self.sequence = sequence.unwrap_or(0);
-        self.agreement = Agreement::take(&self.key, stored);
-        self.roots = Roots::take(&self.key, stored);
+        self.resume_notes(stored);
         let mut take = |key: String| stored.remove(&key).unwrap_or(0);
         let [exact, bound] = time_keys(&self.key).map(&mut take);
         self.time = exact.max(bound).cast_signed();

@@ -1,13 +1,14 @@
 //! Acknowledging copies to a nats-server before 2.14.
 //!
 //! Mirrors and sources in nats-server send no acknowledgements, so a setup may block them. The
-//! reader finds that out with a *probe*, an acknowledgement that asks for an answer. A work queue
-//! then keeps its jobs, which is an error. Any other origin gets a new consumer, because the end of
-//! the old one releases its messages.
+//! reader finds that out with a *probe*, an acknowledgement that asks for an answer. It then asks
+//! for a new consumer, because the end of the old one releases the messages of an interest stream.
+//! A work queue also needs a [sweep](super::sweep).
 
 use super::{EXTERNAL_SILENCE_MAX, Inquiry, SourceReader};
 use crate::api::{self, ApiError};
-use crate::commit::Gate;
+use crate::commit::{Committer, Gate};
+use crate::contents::SourcePosition;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::services::Account;
@@ -38,6 +39,7 @@ impl SourceReader {
         else {
             return;
         };
+        self.first_unproven.get_or_insert(attempt.stream_sequence);
         let now = attempt.active_at;
         let is_due = match attempt.probe {
             Probe::Unsent => true,
@@ -73,7 +75,9 @@ impl SourceReader {
         &mut self,
         answer: Message,
         is_work_queue: bool,
+        position: &mut SourcePosition,
         account: &Account,
+        committer: &mut Committer,
     ) -> bool {
         let Some(attempt) = &mut self.attempt else {
             return false;
@@ -86,14 +90,20 @@ impl SourceReader {
             (_, true) => {
                 attempt.probe = Probe::Closed(now + PROBE_INTERVAL);
                 self.error.take_if(|it| *it == ApiError::ACKS_LOST);
+                self.first_unproven = None;
             }
             // Deliveries can overtake the answer to the creation of their consumer.
             _ if self.answered != self.consumer => return false,
-            (Probe::Overdue, _) if is_work_queue => {
-                attempt.probe = Probe::Closed(now);
-                self.error = Some(ApiError::ACKS_LOST);
-            }
             (Probe::Overdue, _) => {
+                if is_work_queue && position.unswept().is_none() {
+                    log::warn!(
+                        "The work queue {:?} answers no acknowledgement of its copy, so it keeps \
+                         each job for about 20 s. Let $JS.ACK.> reach it as a service",
+                        self.source.name
+                    );
+                    position.set_unswept(self.first_unproven);
+                    committer.demand_journal();
+                }
                 self.stop(account);
                 // The origin is the same, and an inquiry could outlast the old consumer.
                 self.inquiry = Some(Inquiry::State);

@@ -24,6 +24,13 @@ pub(in crate::stream::sources) enum Inquiry {
     Contact,
     /// The last sequence before a time. A consumer that nobody reads tells it with its start.
     Place(Nanos),
+    /// The [`Place`](Self::Place) of the end of the copied span with this `number`, or of its start
+    /// once that `end` is known.
+    Span {
+        number: usize,
+        end: Option<u64>,
+        time: Nanos,
+    },
     /// Whether the origin has the consumer of nats-server after all. An older gnatsd denies that to
     /// each update with `sourcing`. Without that, it objects that the consumer is durable.
     Consumer,
@@ -95,7 +102,7 @@ impl SourceReader {
                 config.flow_control = false;
                 config.idle_heartbeat = 0;
             }
-            Inquiry::Place(time) => {
+            Inquiry::Place(time) | Inquiry::Span { time, .. } => {
                 config.deliver_policy = DeliverPolicy::ByStartTime;
                 config.opt_start_time = Some(Time(time));
             }

@@ -8,6 +8,7 @@
 mod acks;
 mod inquiry;
 mod named;
+mod sweep;
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use self::acks::Probe;
 pub(super) use self::inquiry::Inquiry;
+use self::sweep::Sweep;
 use crate::api::source_keys::source_key;
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
@@ -107,6 +109,9 @@ pub(super) struct SourceReader {
     /// Name of the last consumer with acknowledgements whose creation the origin has answered.
     answered: String,
     attempt: Option<Attempt>,
+    sweep: Option<Box<Sweep>>,
+    /// The first sequence that was acknowledged since the origin has answered a probe.
+    first_unproven: Option<u64>,
     /// When a new consumer is created.
     due: Nanos,
     retry_delay: Nanos,
@@ -134,6 +139,26 @@ fn address(purpose: Purpose, id: u64, account: &Account) -> Address {
 }
 
 impl Attempt {
+    /// Returns an attempt that waits for an answer.
+    fn begin(account: &Account) -> Self {
+        let runtime = account.runtime();
+        let attempt = Self {
+            id: runtime.next_id(),
+            reply: subjects::server_reply(&runtime.random_name(12)),
+            active_at: runtime.now(),
+            ..Self::default()
+        };
+        attempt.subscribe(Purpose::SourceAnswer, &attempt.reply, account);
+        attempt
+    }
+
+    fn end(self, account: &Account) {
+        let links = account.services().links();
+        for purpose in [Purpose::Source, Purpose::SourceAnswer] {
+            links.unsubscribe(account.control(), address(purpose, self.id, account));
+        }
+    }
+
     fn subscribe(&self, purpose: Purpose, subject: &str, account: &Account) {
         let address = address(purpose, self.id, account);
         let links = account.services().links();
@@ -248,11 +273,12 @@ impl SourceReader {
 
     /// Ends the attempt. The next one is due at once.
     pub(super) fn stop(&mut self, account: &Account) {
-        if let Some(Attempt { id, .. }) = self.attempt.take() {
-            let links = account.services().links();
-            for purpose in [Purpose::Source, Purpose::SourceAnswer] {
-                links.unsubscribe(account.control(), address(purpose, id, account));
-            }
+        // The consumer of the attempt must outlast that of the sweep.
+        if let Some(sweep) = self.sweep.take() {
+            sweep.end(account);
+        }
+        if let Some(attempt) = self.attempt.take() {
+            attempt.end(account);
         }
         self.due = 0;
     }
@@ -260,15 +286,7 @@ impl SourceReader {
     /// Replaces the attempt by one that waits for an answer.
     fn begin_attempt(&mut self, account: &Account) -> &mut Attempt {
         self.stop(account);
-        let runtime = account.runtime();
-        let attempt = self.attempt.insert(Attempt {
-            id: runtime.next_id(),
-            reply: subjects::server_reply(&runtime.random_name(12)),
-            active_at: runtime.now(),
-            ..Attempt::default()
-        });
-        attempt.subscribe(Purpose::SourceAnswer, &attempt.reply, account);
-        attempt
+        self.attempt.insert(Attempt::begin(account))
     }
 
     /// Ends the attempt, and gives up the consumer.
@@ -298,6 +316,7 @@ impl SourceReader {
     pub(super) fn forget_consumer(&mut self, account: &Account) {
         self.stop(account);
         self.consumer.clear();
+        self.first_unproven = None;
         self.inquiry = None;
         // No delivery may overtake the answer that names the origin.
         self.note_outage();
@@ -410,6 +429,7 @@ impl SourceReader {
             gate,
         );
         if self.confirmation == Confirmation::Acknowledgements {
+            self.plan_sweep(position, account);
             self.delete(&previous, account, gate);
             // The attempts during an outage have deleted nothing.
             if self.answered != previous {
@@ -655,7 +675,8 @@ impl SourceReader {
         self.is_hurried = false;
         self.error
             .take_if(|error| *error == ApiError::ORIGIN_SILENT);
-        if self.has_old_origin() {
+        // The answer to a probe would end the attempt with its sweep.
+        if self.has_old_origin() && !self.watch_sweep(account, gate) {
             self.watch_probe(account, gate);
         }
         // A durable consumer repeats the messages whose confirmation it lacks.
