@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use snap::write::FrameEncoder;
@@ -94,6 +95,8 @@ struct StateEntry<'a> {
 struct ConsumerEntry<C> {
     config: C,
     state: State,
+    #[serde(default, skip_serializing_if = "Range::is_empty")]
+    skipped: Range<u64>,
 }
 
 /// Reads a compressed archive of either kind. More than `room` plain bytes give
@@ -173,7 +176,11 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
             let Some(consumer) = restored_config(json, config)? else {
                 return Ok(());
             };
-            let definition = ConsumerDefinition::new(entry.time.max(0), consumer);
+            let definition = ConsumerDefinition {
+                created: entry.time.max(0),
+                config: consumer,
+                skipped: saved.skipped,
+            };
             content.add_consumer(name, definition, &saved.state, config)
         };
         add().map_err(|error| invalid(format!("consumer {name:?}: {error}")))?;
@@ -239,6 +246,7 @@ impl ArchiveWriter {
         let entry = ConsumerEntry {
             config: feeds::archived(&consumer.definition.config),
             state: State::of(consumer),
+            skipped: consumer.definition.skipped.clone(),
         };
         self.add_json(
             &format!("consumers/{name}"),

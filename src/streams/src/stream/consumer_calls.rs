@@ -582,9 +582,9 @@ impl ConsumerCalls<'_> {
         }
         loop {
             let next = self.contents.search().next(sequence, &filter).await?;
-            match next.map(|it| it.sequence) {
-                Some(next) if skipped.contains(&next) => sequence = skipped.end,
-                next => return Ok(next.filter(|it| *it <= floor)),
+            match next.map(|it| it.sequence).filter(|it| *it <= floor) {
+                Some(next) if skipped.contains(&next) => sequence = skipped.end.min(floor + 1),
+                next => return Ok(next),
             }
         }
     }

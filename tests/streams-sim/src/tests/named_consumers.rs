@@ -222,6 +222,7 @@ fn copy_that_goes_back_passes_what_the_owner_has_skipped_in_its_absence() {
         server.api("CONSUMER.RESET.S.T", json!({"seq": sequence}));
         server.crash();
     }
+    back_up(&mut server, "S")(&mut server);
     restore(&mut server);
     server.advance(5 * SECOND);
     assert_eq!(server.payloads("T"), ["1", "4"]);

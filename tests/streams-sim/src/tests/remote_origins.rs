@@ -275,33 +275,7 @@ fn source_gets_each_message_once_from_backups_in_any_order() {
         (&[110], 1),
     ];
     for (number, (times, count)) in streams.into_iter().enumerate() {
-        let identity = format!("stream0{number}");
-        let first = loop {
-            let config = site.config();
-            let known = site.request.header("Nats-Stream-Identity");
-            let time = config["opt_start_time"].as_str().and_then(parse_time);
-            let body = match time {
-                _ if known.is_some_and(|it| it != identity) => {
-                    json!({"error": {"err_code": 10225}})
-                }
-                Some(time) => {
-                    let place = times.partition_point(|it| *it < time);
-                    json!({"config": {}, "delivered": {"stream_seq": place}})
-                }
-                None => json!({"config": {"sourcing": true}}),
-            };
-            let answer = Message::new(&site.request.reply, body.to_string());
-            site.server
-                .send(&answer.with("Nats-Stream-Identity", &identity));
-            if !site.asks_within(0) {
-                break config["opt_start_seq"].as_u64().unwrap_or(1) as usize;
-            }
-        };
-        for (delivery, sequence) in (1..).zip(first..=count) {
-            let time = times[sequence - 1];
-            let reply = format!("$JS.ACK.S.C.1.{sequence}.{delivery}.{time}.0@s.a");
-            site.deliver(&reply, &time.to_string());
-        }
+        site.play_successor(number, times, count);
         if number == 0 {
             site.server.restart();
         } else {
@@ -313,7 +287,54 @@ fn source_gets_each_message_once_from_backups_in_any_order() {
     assert_eq!(site.server.payloads("M"), expected.map(|it| it.to_string()));
 }
 
+#[test]
+fn mirror_outlasts_restores_of_an_origin_that_has_removed_its_messages() {
+    let mut site = Site::new();
+    site.server.api("STREAM.DELETE.M", Value::Null);
+    site.server.add_stream(
+        "M",
+        json!({"mirror": {"name": "S", "external": {"api": "far"}}}),
+    );
+    for (number, times) in [&[10][..], &[0, 20], &[0, 0, 30]].into_iter().enumerate() {
+        assert!(site.asks_within(11));
+        site.play_successor(number, times, times.len());
+    }
+    assert_eq!(site.server.payloads("M"), ["10", "20", "30"]);
+}
+
 impl Site {
+    /// Plays the stream with this `number` on nats-server 2.15, and delivers up to the sequence
+    /// `count`. Its messages have these `times`, and 0 stands for a removed one.
+    fn play_successor(&mut self, number: usize, times: &[i64], count: usize) {
+        let identity = format!("stream0{number}");
+        let first = loop {
+            let config = self.config();
+            let known = self.request.header("Nats-Stream-Identity");
+            let time = config["opt_start_time"].as_str().and_then(parse_time);
+            let body = match time {
+                _ if known.is_some_and(|it| it != identity) => {
+                    json!({"error": {"err_code": 10225}})
+                }
+                Some(time) => {
+                    let place = times.partition_point(|it| *it < time);
+                    json!({"config": {}, "delivered": {"stream_seq": place}})
+                }
+                None => json!({"config": {"sourcing": true}}),
+            };
+            let answer = Message::new(&self.request.reply, body.to_string());
+            self.server
+                .send(&answer.with("Nats-Stream-Identity", &identity));
+            if !self.asks_within(0) {
+                break config["opt_start_seq"].as_u64().unwrap_or(1) as usize;
+            }
+        };
+        for (delivery, sequence) in (1..).zip(first..=count) {
+            let time = times[sequence - 1];
+            let reply = format!("$JS.ACK.S.C.1.{sequence}.{delivery}.{time}.0@s.a");
+            self.deliver(&reply, &time.to_string());
+        }
+    }
+
     /// Plays an origin without `sourcing`, up to the creation of the consumer.
     fn accept_as_old_origin(&mut self) {
         self.answer(&json!({"config": {}}));
@@ -355,33 +376,38 @@ fn lost_acknowledgements_renew_the_consumer_but_late_ones_do_not() {
 }
 
 #[test]
-fn work_queue_is_swept_even_after_a_crash_unless_it_has_other_jobs_now() {
-    for place in [5, 4] {
+fn work_queue_is_swept_after_a_crash_but_keeps_other_jobs_with_old_sequences() {
+    for (time, first) in [(99, 5), (i64::MAX / 2, 6)] {
         let mut site = Site::with_overdue_probe();
-        site.answer(&json!({"error": {"err_code": 10084}}));
         site.crash();
         assert!(site.asks_within(2));
         site.accept_as_old_origin();
-        assert_eq!(site.config()["opt_start_seq"], 6);
+        assert_eq!(site.config()["opt_start_seq"], 5);
+        site.deliver(&format!("$JS.ACK.S.C.1.5.1.{time}.0@s.a"), "witness");
+        site.deliver(&format!("$JS.ACK.S.C.1.6.2.{time}.1@s.a"), "6");
+        if first == 6 {
+            site.deliver(&format!("$JS.ACK.S.C.1.7.3.{time}.0@s.a"), "7");
+        }
+        assert!(site.next_question().is_some());
+        site.answer(&json!({"error": {"err_code": 10084}}));
+        assert!(site.asks_within(0));
+        assert_eq!(site.config()["opt_start_seq"], first + 2);
         let has_error = |site: &mut Site| {
             site.server.api("STREAM.INFO.M", Value::Null)["sources"][0]["error"].is_object()
         };
         assert!(site.next_question().is_some() && !has_error(&mut site));
-        let check = site.next_question().unwrap();
+        let guard = site.next_question().unwrap();
         assert!(has_error(&mut site));
-        let info = json!({"config": {}, "delivered": {"stream_seq": place}});
+        assert_eq!(guard.json()["config"]["opt_start_seq"], first + 2);
         site.server
-            .send(&Message::new(&check.reply, info.to_string()));
-        let sweep = site.next_question().map(|it| it.json()["config"].take());
-        assert_eq!(sweep.is_some(), place == 5);
-        if let Some(config) = sweep {
-            assert_eq!(config["opt_start_seq"], 5);
-            assert_eq!(config["ack_policy"], "none");
-            let mut delivery = Message::new(config["deliver_subject"].as_str().unwrap(), "");
-            delivery.reply = "$JS.ACK.S.D.1.5.1.99.3@s.a".to_owned();
-            site.server.send(&delivery);
-        }
+            .send(&Message::new(&guard.reply, r#"{"config": {}}"#));
+        let config = site.next_question().unwrap().json()["config"].take();
+        assert_eq!(config["opt_start_seq"], first);
+        assert_eq!(config["ack_policy"], "none");
+        let mut delivery = Message::new(config["deliver_subject"].as_str().unwrap(), "");
+        delivery.reply = "$JS.ACK.S.D.1.7.1.99.3@s.a".to_owned();
+        site.server.send(&delivery);
         assert!(site.next_question().is_none() && !has_error(&mut site));
-        assert_eq!(site.server.payloads("M"), ["5"]);
+        assert_eq!(site.server.payloads("M")[..2], ["5", "6"]);
     }
 }

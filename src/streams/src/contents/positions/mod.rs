@@ -72,6 +72,9 @@ impl Positions {
                 let origin = Origin::take(&key, &mut self.former);
                 let mut position = SourcePosition::new(key, start, sequence.unwrap_or(0), origin);
                 position.resume_notes(&mut self.former);
+                // Others may have used the origin and its consumer meanwhile.
+                *position.agreement() = Default::default();
+                position.set_unswept(None);
                 position
             });
             position.configure(start, inputs_max);

@@ -12,8 +12,11 @@ use std::collections::BTreeMap;
 
 use crate::interface::Nanos;
 
-/// Most spans for the present stream, and most for all its predecessors.
+/// Most spans for the older messages of one stream.
 const SPANS_MAX: usize = 8;
+
+/// Most spans for all predecessors. They cover at least four streams after the first one.
+const EARLIER_MAX: usize = 4 * (SPANS_MAX + 1) + 1;
 
 /// Copied messages with the times from `start` to `end`, and with sequences up to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +61,7 @@ impl Spans {
     /// Notes that the origin is replaced after the message with this sequence and time.
     pub(super) fn close(&mut self, last: u64, end: Nanos, now: Nanos) {
         self.closed = self.all(last, end);
-        while self.closed.len() > SPANS_MAX {
+        while self.closed.len() > EARLIER_MAX {
             self.join(self.closed.len() - 1);
         }
         self.earlier = self.closed.len();
@@ -114,10 +117,12 @@ impl Spans {
         let ([[since, count @ (1..), earlier], rows @ ..], _) = numbers.as_chunks() else {
             return Self::default();
         };
-        let rows = rows.iter().take((*count as usize).min(2 * SPANS_MAX));
+        let rows = rows
+            .iter()
+            .take((*count as usize).min(EARLIER_MAX + SPANS_MAX));
         Self {
             since: since.cast_signed(),
-            earlier: (*earlier as usize).min(SPANS_MAX),
+            earlier: (*earlier as usize).min(EARLIER_MAX),
             closed: Vec::from_iter(rows.map(|&[start, end, last]| Span {
                 start: start.cast_signed(),
                 end: end.cast_signed(),
@@ -136,7 +141,7 @@ mod tests {
         let mut spans = Spans::default();
         let mut journal = BTreeMap::new();
         let mut copied = vec![10];
-        for base in (0..5000).step_by(1000) {
+        for base in (0..9000).step_by(1000) {
             spans.close(1, *copied.last().unwrap(), base + 1000);
             for time in (100..200).chain(500..600).map(|it| base + it) {
                 assert!(spans.is_old(time));
@@ -146,8 +151,12 @@ mod tests {
             }
             let all = spans.all(1, base + 599);
             let has = |time: &Nanos| all.iter().any(|it| it.has(1, *time));
-            assert!(all.len() <= 2 * SPANS_MAX && copied.iter().all(has));
-            assert!(![base + 50, base + 300, base + 700].iter().any(has));
+            assert!(all.len() <= EARLIER_MAX + SPANS_MAX && copied.iter().all(has));
+            assert!(
+                ![base + 50, base + 300, base + 700, (base - 3700).max(50)]
+                    .iter()
+                    .any(has)
+            );
             assert_eq!(Spans::take("O", &mut journal.clone()), spans);
         }
     }

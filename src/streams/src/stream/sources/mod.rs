@@ -274,7 +274,7 @@ impl Sources {
         let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
         let is_work_queue = has_error(ApiError::PULL_WITHOUT_ACK);
         let position = contents.positions().get(index);
-        if reader.takes_probe_answer(message, is_work_queue, position, &self.account, committer)
+        if reader.takes_probe_answer(message, is_work_queue, position, &self.account)
             || reader.takes_reset_answer(&answer, committer.gate())
         {
             return;
@@ -350,7 +350,8 @@ impl Sources {
             committer.demand_journal();
         }
         let is_told = history.is_some() || named.is_some();
-        if !is_told && !config.is_durable() && passed < position.sequence {
+        let end = passed + u64::from(reader.awaits_witness());
+        if !is_told && !config.is_durable() && end < position.sequence {
             reader.note_behind();
         }
         let is_news = match history {
@@ -406,8 +407,12 @@ impl Sources {
             return Ok(());
         }
         let position = contents.positions().get(index);
-        if reader.passes(position, message, sequence, time) {
-            reader.note_copied(message, committer.gate());
+        if reader.awaits_witness()
+            && reader.takes_witness(message, (sequence, time), position, committer)
+        {
+            return Ok(());
+        } else if reader.passes(position, message, sequence, time) {
+            reader.note_copied(message, position, committer);
             return Ok(());
         }
         let marks = marks(reader, index, message, (sequence, time), contents);
@@ -431,8 +436,8 @@ impl Sources {
             reader.note_not_copied(error, &self.account);
             return result;
         }
-        reader.note_copied(message, committer.gate());
         let position = contents.positions().get(index);
+        reader.note_copied(message, position, committer);
         // Only the journal has the input of an unmarked copy.
         if position.needs_journal_for(time) || !unmarked.is_empty() {
             committer.demand_journal();

@@ -90,13 +90,16 @@ impl Sources {
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
-        let place = match (contents.positions().get(index).spans().get(number), end) {
-            (None, _) => 0,
-            (Some(span), None) if span.start <= 0 || place == 0 => place.min(span.last),
-            (Some(span), Some(end)) if place < end => end.min(span.last),
+        let (place, last) = match (contents.positions().get(index).spans().get(number), end) {
+            (None, _) => (0, 0),
+            (Some(span), None) if span.start <= 0 || place == 0 => (place, span.last),
+            (Some(span), Some(end)) if place < end => (end, span.last),
             (_, None) => return self.search(index, number, Some(place), contents, committer),
             (_, Some(_)) => return self.search(index, number + 1, None, contents, committer),
         };
+        // A killed source knows only a later time. For a mirror, the origin has removed the rest.
+        let is_exact = self.readers[index].is_mirror();
+        let place = if is_exact { place } else { place.min(last) };
         self.handle_place(index, place, named, contents, committer);
     }
 
@@ -178,7 +181,7 @@ impl Sources {
         let last = contents.store().last();
         let is_repeat = sequence <= last && trial.passes_repeat(sequence, time, message.headers);
         if is_repeat && sequence < last {
-            reader.note_copied(message, committer.gate());
+            reader.note_copied(message, &mut trial, committer);
             self.trial = Some(trial);
             return;
         }

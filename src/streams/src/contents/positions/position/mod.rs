@@ -75,6 +75,7 @@ impl SourcePosition {
                 .is_some_and(|it| it.decide(self.sequence))
         {
             self.move_to(0);
+            self.set_unswept(None);
             self.is_reset = true;
         }
     }
@@ -247,7 +248,7 @@ impl SourcePosition {
         !self.has_copies() || self.spans.is_old(time)
     }
 
-    /// Returns the sequence from which a work queue that gets no acknowledgements keeps its jobs.
+    /// Returns the sequence from which the acknowledgements may not have reached the origin.
     pub(crate) fn unswept(&self) -> Option<u64> {
         self.unswept.filter(|it| *it > 0)
     }

@@ -4,6 +4,10 @@
 //! reader finds that out with a *probe*, an acknowledgement that asks for an answer. It then asks
 //! for a new consumer, because the end of the old one releases the messages of an interest stream.
 //! A work queue also needs a [sweep](super::sweep).
+//!
+//! Such an origin does not tell that it is restored or created anew, and a sweep must not remove
+//! other jobs with the old sequences. Each other new consumer therefore starts with a *witness*,
+//! the last copied message, whose time is known. Its acknowledgement is also the next probe.
 
 use super::{EXTERNAL_SILENCE_MAX, Inquiry, SourceReader};
 use crate::api::{self, ApiError};
@@ -30,8 +34,49 @@ pub(super) enum Probe {
 }
 
 impl SourceReader {
+    /// Returns whether the next consumer must start with a witness.
+    pub(super) fn needs_witness(&self, position: &SourcePosition) -> bool {
+        self.has_old_origin()
+            && !self.is_sweep_due
+            && position.unswept().is_some()
+            && position.sequence >= self.source.opt_start_seq.max(1)
+    }
+
+    /// Returns whether the consumer starts with a witness that has not arrived yet.
+    #[inline]
+    pub(in crate::stream::sources) fn awaits_witness(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|it| it.awaits_witness)
+    }
+
+    /// Handles the first delivery in place of the witness. Returns `false` if it must be copied.
+    #[cold]
+    pub(in crate::stream::sources) fn takes_witness(
+        &mut self,
+        delivery: Message,
+        (sequence, time): (u64, Nanos),
+        position: &mut SourcePosition,
+        committer: &mut Committer,
+    ) -> bool {
+        self.attempt
+            .iter_mut()
+            .for_each(|it| it.awaits_witness = false);
+        let is_repeat = sequence == position.sequence;
+        if is_repeat && time <= position.copied_until() {
+            self.acknowledge(delivery.reply, position, committer);
+        } else {
+            position.set_unswept(None);
+            committer.demand_journal();
+        }
+        is_repeat
+    }
+
     /// Acknowledges a delivery after its commit. A probe waits until no delivery is on its way.
-    pub(super) fn acknowledge(&mut self, subject: &[u8], gate: &mut Gate) {
+    pub(super) fn acknowledge(
+        &mut self,
+        subject: &[u8],
+        position: &mut SourcePosition,
+        committer: &mut Committer,
+    ) {
         let Some(attempt) = self
             .attempt
             .as_mut()
@@ -39,7 +84,10 @@ impl SourceReader {
         else {
             return;
         };
-        self.first_unproven.get_or_insert(attempt.stream_sequence);
+        if position.unswept().is_none() {
+            position.set_unswept(Some(attempt.stream_sequence));
+            committer.demand_journal();
+        }
         let now = attempt.active_at;
         let is_due = match attempt.probe {
             Probe::Unsent => true,
@@ -54,7 +102,7 @@ impl SourceReader {
             attempt.probe = Probe::Open(now);
             message.reply = attempt.reply.as_bytes();
         }
-        message.publish(gate.events());
+        message.publish(committer.gate().events());
     }
 
     /// Asks for the retention of the origin if it still sends, but has not answered the probe.
@@ -77,7 +125,6 @@ impl SourceReader {
         is_work_queue: bool,
         position: &mut SourcePosition,
         account: &Account,
-        committer: &mut Committer,
     ) -> bool {
         let Some(attempt) = &mut self.attempt else {
             return false;
@@ -90,19 +137,20 @@ impl SourceReader {
             (_, true) => {
                 attempt.probe = Probe::Closed(now + PROBE_INTERVAL);
                 self.error.take_if(|it| *it == ApiError::ACKS_LOST);
-                self.first_unproven = None;
+                position.set_unswept(None);
             }
             // Deliveries can overtake the answer to the creation of their consumer.
             _ if self.answered != self.consumer => return false,
             (Probe::Overdue, _) => {
-                if is_work_queue && position.unswept().is_none() {
+                self.is_sweep_due = is_work_queue;
+                if !is_work_queue {
+                    position.set_unswept(None);
+                } else if !std::mem::replace(&mut self.has_warned_of_acks, true) {
                     log::warn!(
                         "The work queue {:?} answers no acknowledgement of its copy, so it keeps \
                          each job for about 20 s. Let $JS.ACK.> reach it as a service",
                         self.source.name
                     );
-                    position.set_unswept(self.first_unproven);
-                    committer.demand_journal();
                 }
                 self.stop(account);
                 // The origin is the same, and an inquiry could outlast the old consumer.

@@ -22,7 +22,7 @@ use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
     SourceInfo, SubjectTransform, subjects,
 };
-use crate::commit::Gate;
+use crate::commit::{Committer, Gate};
 use crate::contents::{Marks, Origin, SourcePosition};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::{Mutant, Nanos};
@@ -89,6 +89,7 @@ struct Attempt {
     /// Time of the request, or of the last sign of the consumer.
     active_at: Nanos,
     probe: Probe,
+    awaits_witness: bool,
     reset: Option<Box<named::Reset>>,
 }
 
@@ -110,8 +111,9 @@ pub(super) struct SourceReader {
     answered: String,
     attempt: Option<Attempt>,
     sweep: Option<Box<Sweep>>,
-    /// The first sequence that was acknowledged since the origin has answered a probe.
-    first_unproven: Option<u64>,
+    /// Whether the next attempt replaces a working consumer, so that a sweep can follow.
+    is_sweep_due: bool,
+    has_warned_of_acks: bool,
     /// When a new consumer is created.
     due: Nanos,
     retry_delay: Nanos,
@@ -316,7 +318,6 @@ impl SourceReader {
     pub(super) fn forget_consumer(&mut self, account: &Account) {
         self.stop(account);
         self.consumer.clear();
-        self.first_unproven = None;
         self.inquiry = None;
         // No delivery may overtake the answer that names the origin.
         self.note_outage();
@@ -410,6 +411,10 @@ impl SourceReader {
             config.start_at(0);
             config.deliver_policy = DeliverPolicy::All;
         }
+        let awaits_witness = self.needs_witness(position);
+        if awaits_witness {
+            config.start_at(position.sequence);
+        }
         let mut body = json!({ "stream_name": self.source.name, "config": config });
         if position.go_consumer().is_some() && !has_found_consumer {
             // Copies on other servers can have the same names, so this must create no consumer.
@@ -418,6 +423,7 @@ impl SourceReader {
         let awaits_answer = self.confirmation == Confirmation::Unknown;
         let attempt = self.begin_attempt(account);
         attempt.deliver_subject = config.deliver_subject;
+        attempt.awaits_witness = awaits_witness;
         if !awaits_answer {
             attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
         }
@@ -429,14 +435,27 @@ impl SourceReader {
             gate,
         );
         if self.confirmation == Confirmation::Acknowledgements {
-            self.plan_sweep(position, account);
-            self.delete(&previous, account, gate);
-            // The attempts during an outage have deleted nothing.
-            if self.answered != previous {
-                self.delete(&self.answered, account, gate);
-            }
+            self.follow_consumer(&previous, position, account, gate);
         }
         self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
+    }
+
+    /// Cleans up after the `previous` consumer with acknowledgements.
+    fn follow_consumer(
+        &mut self,
+        previous: &str,
+        position: &SourcePosition,
+        account: &Account,
+        gate: &mut Gate,
+    ) {
+        if std::mem::take(&mut self.is_sweep_due) {
+            self.plan_sweep(position, account);
+        }
+        self.delete(previous, account, gate);
+        // The attempts during an outage have deleted nothing.
+        if self.answered != previous {
+            self.delete(&self.answered, account, gate);
+        }
     }
 
     /// Adds to a request what tells the origin which stream the consumer belongs to.
@@ -460,6 +479,7 @@ impl SourceReader {
     fn note_outage(&mut self) {
         if self.is_external() {
             self.confirmation = Confirmation::Unknown;
+            self.is_sweep_due = false;
         }
     }
 
@@ -696,7 +716,8 @@ impl SourceReader {
             {
                 attempt.consumer_sequence = consumer_sequence;
                 attempt.stream_sequence = sequence;
-                return (sequence > copied).then_some((sequence, time.cast_signed()));
+                let is_wanted = sequence > copied || (sequence == copied && attempt.awaits_witness);
+                return is_wanted.then_some((sequence, time.cast_signed()));
             }
         } else if protocol::nats_field(message.headers, "Last-Consumer")
             .is_none_or(|last| protocol::number(last) == Some(attempt.consumer_sequence))
@@ -718,10 +739,15 @@ impl SourceReader {
     }
 
     /// Notes that the stream has accepted the copy of a delivery.
-    pub(super) fn note_copied(&mut self, delivery: Message, gate: &mut Gate) {
+    pub(super) fn note_copied(
+        &mut self,
+        delivery: Message,
+        position: &mut SourcePosition,
+        committer: &mut Committer,
+    ) {
         self.retry_delay = 0;
         if self.has_old_origin() {
-            self.acknowledge(delivery.reply, gate);
+            self.acknowledge(delivery.reply, position, committer);
         }
     }
 

@@ -4,21 +4,20 @@
 //! another consumer needs it. The consumer of the reader needs each job after the committed
 //! position at which it has started, so a second one removes exactly the jobs before that.
 //!
-//! A third consumer, the *guard*, starts after the time of the last copy. Its start shows whether a
-//! restore has given the sequences to other jobs. It also protects the later jobs if a cluster has
-//! changed its leader, because the consumer of the reader stays on the old one.
+//! A third one, the *guard*, starts at the same position. It protects the later jobs if a cluster
+//! has changed its leader, because the consumer of the reader stays on the old one. Neither may
+//! start at a time, which crashes nats-server 2.9 if a stream in memory has gaps.
 
 use serde_json::{Value, json};
 
 use super::{ACK_WAIT, Attempt, EXTERNAL_ANSWER_TIMEOUT, SourceReader};
-use crate::api::{AckPolicy, ApiError, DeliverPolicy, SECOND, Time, subjects};
+use crate::api::{AckPolicy, ApiError, SECOND, subjects};
 use crate::commit::{Committer, Gate};
 use crate::contents::SourcePosition;
 use crate::interface::Nanos;
 use crate::links::Purpose;
 use crate::links::protocol::{Message, nats_field};
 use crate::services::Account;
-use crate::stream::sources::start_of;
 
 /// Time within which a nats-server deletes a consumer that nobody reads. The previous consumer of
 /// the reader needs the copied jobs until then, because permissions may deny its deletion.
@@ -30,7 +29,7 @@ enum Stage {
     Planned,
     Waiting,
     /// The guard is requested.
-    Checking,
+    Guarding,
     Running,
 }
 
@@ -43,8 +42,6 @@ pub(super) struct Sweep {
     /// The sequences of the jobs.
     first: u64,
     last: u64,
-    /// Time after which no job was copied when the reader's consumer started.
-    until: Nanos,
 }
 
 impl Sweep {
@@ -78,7 +75,6 @@ impl SourceReader {
                 stage: Stage::Planned,
                 first,
                 last: position.sequence,
-                until: position.copied_until(),
             })
         });
     }
@@ -126,12 +122,9 @@ impl SourceReader {
         let gate = committer.gate();
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
         let is_done = match (sweep.stage, subjects::delivery_numbers(message.reply)) {
-            (Stage::Checking, _) if answer["config"].is_object() => {
-                let is_replaced = start_of(&answer) < sweep.last;
-                if !is_replaced {
-                    self.run_sweep(&mut sweep, account, gate);
-                }
-                is_replaced
+            (Stage::Guarding, _) if answer["config"].is_object() => {
+                self.run_sweep(&mut sweep, account, gate);
+                false
             }
             (Stage::Running, Some([_, sequence, .., pending])) => {
                 sweep.enter(Stage::Running, account);
@@ -146,7 +139,7 @@ impl SourceReader {
         };
         if is_done {
             self.error.take_if(|it| *it == ApiError::ACKS_LOST);
-            position.set_unswept(Some(sweep.last + 1));
+            position.set_unswept(Some(sweep.last + 1).filter(|it| *it <= position.sequence));
             committer.demand_journal();
             sweep.end(account);
         } else {
@@ -157,8 +150,7 @@ impl SourceReader {
     fn request_guard(&self, sweep: &mut Sweep, account: &Account, gate: &mut Gate) {
         let name = account.runtime().random_name(12);
         let (subject, mut config) = self.plain_request(&name, &name);
-        config.deliver_policy = DeliverPolicy::ByStartTime;
-        config.opt_start_time = Some(Time(sweep.until.saturating_add(1)));
+        config.start_at(sweep.last + 1);
         config.ack_policy = AckPolicy::Explicit;
         config.ack_wait = ACK_WAIT;
         config.max_ack_pending = 1;
@@ -169,7 +161,7 @@ impl SourceReader {
             deliver_subject: config.deliver_subject,
             ..Attempt::begin(account)
         });
-        sweep.enter(Stage::Checking, account);
+        sweep.enter(Stage::Guarding, account);
     }
 
     fn run_sweep(&self, sweep: &mut Sweep, account: &Account, gate: &mut Gate) {
