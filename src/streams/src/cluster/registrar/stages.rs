@@ -73,23 +73,13 @@ impl Stages {
         let mut barriers = std::mem::take(&mut self.barriers);
         let mut placer = None;
         for old in cluster.catalogue().unsettled() {
-            // A restore takes as long as its data needs, while the first holder and a majority are
-            // there.
-            let absent = cluster.roster().absent(&old);
-            let is_restoring = old.restore.as_ref().is_some_and(|call| {
-                cluster
-                    .roster()
-                    .pulse(&old.holders[0])
-                    .is_some_and(|it| it.profile.run == call.run)
-            }) && 2 * absent.len() < old.holders.len();
-            let since = before
-                .get(&old.id)
-                .map_or(cluster.now(), |it| *it)
-                .max(if is_restoring {
+            let since = before.get(&old.id).map_or(cluster.now(), |it| *it).max(
+                if is_restoring(cluster, &old) {
                     cluster.now() - PATIENCE / 2
                 } else {
                     0
-                });
+                },
+            );
             self.seen_at.insert(old.id, since);
             let key = Key::Stream(old.id);
             let mut proposals = cluster.proposals();
@@ -110,6 +100,23 @@ impl Stages {
             }
         }
     }
+}
+
+/// Returns whether a restore can still succeed. It may take as long as its data needs, while it has
+/// its first holder, a majority of the holders, and a leader for its growing group.
+fn is_restoring(cluster: &Cluster, entry: &Entry) -> bool {
+    let roster = cluster.roster();
+    let is_led = || {
+        roster
+            .holdings(entry)
+            .any(|it| matches!(it.1.progress, Progress::Prepared(_)))
+    };
+    entry.restore.as_ref().is_some_and(|call| {
+        roster
+            .pulse(&entry.holders[0])
+            .is_some_and(|it| it.profile.run == call.run)
+    }) && 2 * roster.absent(entry).len() < entry.holders.len()
+        && (entry.stage != Stage::Growing || is_led())
 }
 
 /// Returns what an entry should be, after it has been unsettled for some time.

@@ -210,6 +210,16 @@ impl World<'_> {
         self.interrupt_within(100);
     }
 
+    /// Lets a member lose its disk at any step of the growth of a new group.
+    pub(super) fn empty_disk_in_growth(&mut self) {
+        self.members.run_turns(self.random.below(600), SECOND);
+        let victim = self.any();
+        self.members.kill(victim, self.random.chance(50));
+        let time = self.millis(&[0, 3000, 6000]);
+        self.members.advance(time);
+        self.empty_disk(victim);
+    }
+
     pub(super) fn choose_plot(&mut self) -> Option<Plot> {
         let plots = Vec::from_iter(PLOTS.iter().filter(|it| it.1(self)));
         self.random.chance(40).then(|| *self.random.pick(&plots))
@@ -315,7 +325,6 @@ fn emptied_disk(world: &mut World, leader: usize) {
     world.traffic(2 * SECOND);
 }
 
-/// Members lose their disks, each at any step of the growth of a new group.
 fn emptied_disk_in_creation(world: &mut World, _: usize) {
     for _ in 0..4 {
         let member = world.any();
@@ -323,12 +332,7 @@ fn emptied_disk_in_creation(world: &mut World, _: usize) {
         world.request(member, Intent::Delete("Y"));
         world.recover();
         world.ask(member, Intent::Create("X", "a"));
-        world.members.run_turns(world.random.below(600), SECOND);
-        let victim = world.any();
-        world.members.kill(victim, world.random.chance(50));
-        let time = world.millis(&[0, 3000, 6000]);
-        world.members.advance(time);
-        world.empty_disk(victim);
+        world.empty_disk_in_growth();
         world.recover();
     }
 }

@@ -136,7 +136,10 @@ impl World<'_> {
         let mut subject = "$JS.API.STREAM.RESTORE.S".to_owned();
         for (step, payload) in [request.as_bytes(), first, second, &[]].iter().enumerate() {
             let number = self.ask(member, Intent::Other(Message::new(&subject, payload)));
-            if faulty_step == Some(step) {
+            let may_lose_disk = step == 3 && self.fewest_replicas > 2;
+            if faulty_step == Some(step) && may_lose_disk && self.random.chance(50) {
+                self.empty_disk_in_growth();
+            } else if faulty_step == Some(step) {
                 self.interrupt_within([100, 20, 20, 600][step]);
             }
             self.publish();

@@ -64,6 +64,13 @@ impl SourceReader {
         if is_repeat && time <= position.copied_until() {
             self.acknowledge(delivery.reply, position, committer);
         } else {
+            if is_repeat && position.exact_time() > 0 {
+                log::warn!(
+                    "The origin {:?} has another message with the copied sequence {sequence}. If \
+                     it was restored or created anew, its copy skips messages: create that again",
+                    self.source.name
+                );
+            }
             position.set_unswept(None);
             committer.demand_journal();
         }
