@@ -376,6 +376,20 @@ fn lost_acknowledgements_renew_the_consumer_but_late_ones_do_not() {
 }
 
 #[test]
+fn other_message_in_place_of_the_witness_is_an_error() {
+    for time in [99, 100] {
+        let mut site = Site::with_overdue_probe();
+        site.deliver("$JS.ACK.S.C.1.9.9.99.0@s.a", "after a gap");
+        assert!(site.asks_within(2));
+        site.answer(&json!({"name": "new", "config": {}, "delivered": {"stream_seq": 4}}));
+        site.deliver(&format!("$JS.ACK.S.C.1.5.1.{time}.0@s.a"), "witness");
+        let info = site.server.api("STREAM.INFO.M", Value::Null);
+        assert_eq!(info["sources"][0]["error"].is_object(), time == 100);
+        assert_eq!(site.server.payloads("M"), ["5"]);
+    }
+}
+
+#[test]
 fn work_queue_is_swept_after_a_crash_but_keeps_other_jobs_with_old_sequences() {
     for (time, first) in [(99, 5), (i64::MAX / 2, 6)] {
         let mut site = Site::with_overdue_probe();
@@ -392,6 +406,7 @@ fn work_queue_is_swept_after_a_crash_but_keeps_other_jobs_with_old_sequences() {
         site.answer(&json!({"error": {"err_code": 10084}}));
         assert!(site.asks_within(0));
         assert_eq!(site.config()["opt_start_seq"], first + 2);
+        site.answer(&json!({"name": "new", "config": {}, "delivered": {"stream_seq": first + 1}}));
         let has_error = |site: &mut Site| {
             site.server.api("STREAM.INFO.M", Value::Null)["sources"][0]["error"].is_object()
         };

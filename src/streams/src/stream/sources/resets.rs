@@ -1,10 +1,8 @@
 //! How a copy brings its position into agreement with that of a named consumer.
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Sources, start_of};
-use crate::api::Time;
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
 use crate::interface::Nanos;
@@ -33,16 +31,10 @@ impl Sources {
             // A backup of the copy has no identity.
             _ => named.is_some() && position.exact_time() > 0 && floor < position.sequence,
         };
-        let created = Time::deserialize(&info["created"]).unwrap_or_default().0;
-        // The position says nothing about what a later consumer of another stream has confirmed.
-        let is_unrelated = may_be_successor && created > position.copied_until();
         let copied = position.sequence;
-        let next = match position.agreement().first_in_doubt(copied, is_restored) {
-            None => floor + 1,
-            Some(_) if is_unrelated => 1,
-            Some(first) => first,
-        };
-        let next = next.max(info["config"]["opt_start_seq"].as_u64().unwrap_or(0));
+        let doubted = position.agreement().first_in_doubt(copied, is_restored);
+        let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0);
+        let next = start.max(doubted.unwrap_or(floor + 1));
         if next <= floor && reader.rewind(next, committer.gate()) {
             return;
         } else if position.agreement().accept(floor) {

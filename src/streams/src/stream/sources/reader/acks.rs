@@ -65,6 +65,7 @@ impl SourceReader {
             self.acknowledge(delivery.reply, position, committer);
         } else {
             if is_repeat && position.exact_time() > 0 {
+                self.error = Some(ApiError::ORIGIN_DIFFERS);
                 log::warn!(
                     "The origin {:?} has another message with the copied sequence {sequence}. If \
                      it was restored or created anew, its copy skips messages: create that again",
