@@ -261,6 +261,8 @@ fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
         ("new-copy", [10, 25]),
         ("created2", [40, 50]),
         ("created2", [40, 50]),
+        ("returned", [35, 50]),
+        ("returned", [35, 50]),
     ] {
         if identity == "new-copy" {
             back_up(&mut server, "T")(&mut server);
@@ -278,5 +280,8 @@ fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
         }
         server.advance(11 * SECOND);
     }
-    assert_eq!(server.payloads("T"), ["10", "20", "30", "25", "40", "50"]);
+    assert_eq!(
+        server.payloads("T"),
+        ["10", "20", "30", "25", "40", "50", "35"]
+    );
 }

@@ -75,6 +75,13 @@ impl Spans {
         time < self.since
     }
 
+    /// Returns whether a message was copied from a predecessor of the present stream.
+    #[inline]
+    pub(super) fn has_earlier(&self, sequence: u64, time: Nanos) -> bool {
+        let mut earlier = self.closed.iter().take(self.earlier);
+        self.is_old(time) && earlier.any(|it| it.has(sequence, time))
+    }
+
     #[cold]
     pub(super) fn note_old(&mut self, last: u64, time: Nanos) {
         self.closed.push(Span {

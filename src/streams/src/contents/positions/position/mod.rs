@@ -241,6 +241,16 @@ impl SourcePosition {
         self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
     }
 
+    /// Returns whether a delivery lies in an earlier span, and then counts it as copied.
+    #[inline]
+    pub(crate) fn passes_earlier(&mut self, sequence: u64, time: Nanos) -> bool {
+        let is_copied = self.spans.has_earlier(sequence, time);
+        if is_copied {
+            self.set_last(sequence, time);
+        }
+        is_copied
+    }
+
     /// Returns whether only the journal can keep what the copy of a message with this time changes:
     /// the origin of a first copy, or a span.
     #[inline]

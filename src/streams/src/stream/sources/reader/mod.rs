@@ -236,6 +236,8 @@ impl SourceReader {
         };
         position.passes_repeat(sequence, time, message.headers)
             || position.passes_decided(sequence, is_before_start)
+            // Only a named consumer can go on before the last message that both streams have.
+            || (self.is_named() && position.passes_earlier(sequence, time))
     }
 
     pub(super) fn is_mirror(&self) -> bool {
