@@ -135,7 +135,10 @@ fn other_servers_leave_out_the_address() {
             .wait_address("Listening for route connections on", LIMIT)
             .expect("a port");
         let route = format!("\"nats-route://127.0.0.1:{port}\"");
+        let mut client = client(&first);
         let second = Server::with(driver).conf(&cluster(&route)).start();
+        let update = client.line();
+        assert!(update.contains(&second.address().to_string()), "{update}");
         let address = first.address().to_string();
         let is_known = || {
             second.bare_client().info()["connect_urls"]
@@ -143,7 +146,6 @@ fn other_servers_leave_out_the_address() {
                 .contains(&address)
         };
         wait_until(LIMIT, "the address of the first server", is_known);
-        let mut client = client(&first);
         first.signal(Signal::USR2);
         expect_announcement(&mut client);
         wait_until(LIMIT, "the address to be left out", || !is_known());
