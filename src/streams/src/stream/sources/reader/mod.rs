@@ -8,27 +8,26 @@
 mod acks;
 mod inquiry;
 mod named;
+mod request;
+mod rewrite;
 mod sweep;
 
-use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use self::acks::Probe;
 pub(super) use self::inquiry::Inquiry;
 use self::sweep::Sweep;
 use crate::api::source_keys::source_key;
 use crate::api::{
-    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, MILLISECOND, SECOND, Source,
-    SourceInfo, SubjectTransform, subjects,
+    self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform,
+    subjects,
 };
 use crate::commit::{Committer, Gate};
-use crate::contents::{Marks, Origin, SourcePosition};
+use crate::contents::SourcePosition;
 use crate::format::SEQUENCE_MAX;
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{self, Headers, Message};
 use crate::links::{Address, Purpose};
-use crate::runtime::Runtime;
 use crate::services::Account;
 
 /// Time without an answer, message or heartbeat after which the consumer counts as gone.
@@ -460,23 +459,6 @@ impl SourceReader {
         }
     }
 
-    /// Adds to a request what tells the origin which stream the consumer belongs to.
-    fn name_owner(&self, config: &mut ConsumerConfig, owner: &Owner, account: &Account) {
-        if let Some(place) = owner
-            .place
-            .as_ref()
-            .filter(|_| config.feeds_external_copy())
-        {
-            config.set_copy_place(self.digest(place), owner.is_in_memory);
-        }
-        if self.is_clustered
-            && self.source.external.is_none()
-            && let Some(own) = account.definitions().get(&owner.name)
-        {
-            config.set_copy_entry(own.number, &owner.name);
-        }
-    }
-
     /// Forgets what an external origin can do, because it may return with another version.
     fn note_outage(&mut self) {
         if self.is_external() {
@@ -495,11 +477,6 @@ impl SourceReader {
             };
     }
 
-    /// Returns a hash of this source and its `owner`.
-    fn digest(&self, owner: &str) -> String {
-        HEXLOWER.encode(&Sha256::digest(format!("{owner} {}", self.key))[..8])
-    }
-
     /// Reports an origin that ends before the last copy, and cannot tell whether it is the same.
     pub(super) fn note_behind(&mut self) {
         // Deliveries can overtake the answer, and have then moved the position.
@@ -510,88 +487,6 @@ impl SourceReader {
         {
             self.error = Some(ApiError::ORIGIN_BEHIND);
         }
-    }
-
-    /// Returns the name for the next request. That of a durable consumer outlasts a restart.
-    fn next_name(&self, owner: &Owner, is_decided: bool, runtime: &Runtime) -> String {
-        let is_reused = self.confirmation != Confirmation::Acknowledgements;
-        if is_reused && self.is_external() {
-            // A mirror that becomes a source must keep its consumer.
-            let place = owner.place.as_ref().filter(|_| self.has_rival);
-            let suffix = if is_decided { DECIDED_SUFFIX } else { "" };
-            format!(
-                "JS_SRC_{}{suffix}",
-                self.digest(place.unwrap_or(&owner.identity))
-            )
-        } else if is_reused && !self.consumer.is_empty() {
-            self.consumer.clone()
-        } else {
-            runtime.random_name(12)
-        }
-    }
-
-    /// Returns the subject and the configuration for a consumer with the filters of the source.
-    fn plain_request(&self, name: &str, token: &str) -> (String, ConsumerConfig) {
-        let source = &self.source;
-        let external = source.external.clone().unwrap_or_default();
-        let mut config = ConsumerConfig {
-            deliver_subject: subjects::copies(&external.deliver, self.is_mirror, token),
-            name: name.to_owned(),
-            max_deliver: 1,
-            flow_control: true,
-            idle_heartbeat: SECOND,
-            direct: true,
-            mem_storage: !self.is_external(),
-            ..ConsumerConfig::default()
-        };
-        let mut subject = subjects::consumer_create(&external.api, &source.name);
-        match source.filters()[..] {
-            // An export can restrict the filter, because it is a part of the subject.
-            [filter] => {
-                subject = format!("{subject}.{name}.{filter}");
-                config.filter_subject = filter.into();
-            }
-            ref filters => {
-                config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
-            }
-        }
-        (subject, config)
-    }
-
-    /// Returns the subject and the configuration for a consumer that begins after `position`.
-    fn request(
-        &self,
-        position: &SourcePosition,
-        token: &str,
-        runtime: &Runtime,
-    ) -> (String, ConsumerConfig) {
-        let source = &self.source;
-        let (subject, mut config) = self.plain_request(&self.consumer, token);
-        config.sourcing = self.confirmation != Confirmation::Acknowledgements;
-        if !config.sourcing && runtime.mutant() != Some(Mutant::UnconfirmedCopies) {
-            // Without a limit, the deliveries also go on if no acknowledgement reaches the origin.
-            config.max_ack_pending = -1;
-            config.ack_policy = AckPolicy::Explicit;
-            config.ack_wait = ACK_WAIT;
-        }
-        if position.sequence > 0 || source.opt_start_seq > 0 {
-            config.start_at(source.opt_start_seq.max(position.sequence + 1));
-        } else if source.opt_start_time.is_some() {
-            config.deliver_policy = DeliverPolicy::ByStartTime;
-            config.opt_start_time = source.opt_start_time;
-        }
-        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin() {
-            config.set_origin_seen(time, self.is_mirror);
-        }
-        if position.relies_on_go_consumer() {
-            config.set_start_stale();
-        }
-        config.set_copied_time(position.exact_time());
-        if let Some(time) = position.origin().epoch() {
-            config.set_origin_created(time);
-            config.set_copied_epochs(&position.copied_epochs());
-        }
-        (subject, config)
     }
 
     fn note_heard(&mut self, now: Nanos) {
@@ -761,62 +656,5 @@ impl SourceReader {
         } else {
             self.retry(Some(error), account);
         }
-    }
-
-    /// Returns the subject of a copy.
-    pub(super) fn subject<'a>(
-        &self,
-        original: &'a [u8],
-        runtime: &Runtime,
-        buffer: &'a mut Vec<u8>,
-    ) -> &'a [u8] {
-        runtime.charge(self.transforms.len() * (2 + original.len() / 8));
-        let mut rules = self.transforms.iter();
-        let is_renamed = rules.any(|it| it.apply(original, runtime.random(), buffer));
-        if is_renamed { buffer } else { original }
-    }
-
-    /// Returns the headers of a copy.
-    pub(super) fn headers<'a>(
-        &self,
-        message: Message,
-        sequence: u64,
-        marks: Marks,
-        buffer: &'a mut Vec<u8>,
-    ) -> &'a [u8] {
-        if self.is_mirror {
-            return Headers::copy(buffer, message.headers, &["Nats-Expected-", "Nats-Batch-"])
-                .end();
-        }
-        let (origin, rules) = self.key.split_once(' ').unwrap_or_default();
-        let mut digits = itoa::Buffer::new();
-        let words = [
-            origin.as_bytes(),
-            b" ",
-            digits.format(sequence).as_bytes(),
-            b" ",
-            rules.as_bytes(),
-            b" ",
-            message.subject,
-        ];
-        let [epoch, since, input] = Marks::LINES;
-        let headers = Headers::copy(
-            buffer,
-            message.headers,
-            &[
-                "Nats-Expected-",
-                "Nats-Batch-",
-                "Nats-Stream-Source:",
-                epoch,
-                since,
-                input,
-            ],
-        );
-        marks
-            .add_to(headers)
-            .with("Stream-Source", |out| {
-                words.iter().for_each(|word| out.extend_from_slice(word))
-            })
-            .end()
     }
 }

@@ -1,0 +1,117 @@
+//! The name and the configuration of the consumer that a reader asks for.
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest, Sha256};
+
+use super::{ACK_WAIT, Confirmation, DECIDED_SUFFIX, Owner, SourceReader};
+use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
+use crate::contents::{Origin, SourcePosition};
+use crate::interface::Mutant;
+use crate::runtime::Runtime;
+use crate::services::Account;
+
+impl SourceReader {
+    /// Adds to a request what tells the origin which stream the consumer belongs to.
+    pub(super) fn name_owner(&self, config: &mut ConsumerConfig, owner: &Owner, account: &Account) {
+        if let Some(place) = owner
+            .place
+            .as_ref()
+            .filter(|_| config.feeds_external_copy())
+        {
+            config.set_copy_place(self.digest(place), owner.is_in_memory);
+        }
+        if self.is_clustered
+            && self.source.external.is_none()
+            && let Some(own) = account.definitions().get(&owner.name)
+        {
+            config.set_copy_entry(own.number, &owner.name);
+        }
+    }
+
+    /// Returns a hash of this source and its `owner`.
+    fn digest(&self, owner: &str) -> String {
+        HEXLOWER.encode(&Sha256::digest(format!("{owner} {}", self.key))[..8])
+    }
+
+    /// Returns the name for the next request. That of a durable consumer outlasts a restart.
+    pub(super) fn next_name(&self, owner: &Owner, is_decided: bool, runtime: &Runtime) -> String {
+        let is_reused = self.confirmation != Confirmation::Acknowledgements;
+        if is_reused && self.is_external() {
+            // A mirror that becomes a source must keep its consumer.
+            let place = owner.place.as_ref().filter(|_| self.has_rival);
+            let suffix = if is_decided { DECIDED_SUFFIX } else { "" };
+            format!(
+                "JS_SRC_{}{suffix}",
+                self.digest(place.unwrap_or(&owner.identity))
+            )
+        } else if is_reused && !self.consumer.is_empty() {
+            self.consumer.clone()
+        } else {
+            runtime.random_name(12)
+        }
+    }
+
+    /// Returns the subject and the configuration for a consumer with the filters of the source.
+    pub(super) fn plain_request(&self, name: &str, token: &str) -> (String, ConsumerConfig) {
+        let source = &self.source;
+        let external = source.external.clone().unwrap_or_default();
+        let mut config = ConsumerConfig {
+            deliver_subject: subjects::copies(&external.deliver, self.is_mirror, token),
+            name: name.to_owned(),
+            max_deliver: 1,
+            flow_control: true,
+            idle_heartbeat: SECOND,
+            direct: true,
+            mem_storage: !self.is_external(),
+            ..ConsumerConfig::default()
+        };
+        let mut subject = subjects::consumer_create(&external.api, &source.name);
+        match source.filters()[..] {
+            // An export can restrict the filter, because it is a part of the subject.
+            [filter] => {
+                subject = format!("{subject}.{name}.{filter}");
+                config.filter_subject = filter.into();
+            }
+            ref filters => {
+                config.filter_subjects = filters.iter().map(|filter| (*filter).into()).collect()
+            }
+        }
+        (subject, config)
+    }
+
+    /// Returns the subject and the configuration for a consumer that begins after `position`.
+    pub(super) fn request(
+        &self,
+        position: &SourcePosition,
+        token: &str,
+        runtime: &Runtime,
+    ) -> (String, ConsumerConfig) {
+        let source = &self.source;
+        let (subject, mut config) = self.plain_request(&self.consumer, token);
+        config.sourcing = self.confirmation != Confirmation::Acknowledgements;
+        if !config.sourcing && runtime.mutant() != Some(Mutant::UnconfirmedCopies) {
+            // Without a limit, the deliveries also go on if no acknowledgement reaches the origin.
+            config.max_ack_pending = -1;
+            config.ack_policy = AckPolicy::Explicit;
+            config.ack_wait = ACK_WAIT;
+        }
+        if position.sequence > 0 || source.opt_start_seq > 0 {
+            config.start_at(source.opt_start_seq.max(position.sequence + 1));
+        } else if source.opt_start_time.is_some() {
+            config.deliver_policy = DeliverPolicy::ByStartTime;
+            config.opt_start_time = source.opt_start_time;
+        }
+        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin() {
+            config.set_origin_seen(time, self.is_mirror);
+        }
+        if position.relies_on_go_consumer() {
+            config.set_start_stale();
+        }
+        config.set_copied_time(position.exact_time());
+        if let Some(time) = position.origin().epoch() {
+            config.set_origin_created(time);
+            config.set_copied_epochs(&position.copied_epochs());
+        }
+        (subject, config)
+    }
+}
