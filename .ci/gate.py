@@ -130,6 +130,12 @@ JOBS = [
     suite("faults", "scenarios/faults/run.py --seconds 10 --mode kill --mode power-all --mode partition --mode wipe "
           "--mode replicas -- --cores 2", before=NEEDS_ROOT),
     script("failover", "failover"),
+    Job("restored-origins", WAITS, f"""
+        source target/tools/peers
+        export PATH="$PWD/target/tools:$PATH"
+        for origin in ${{NATS_DEBIAN:-}} ${{NATS_2_12:-}} nats-server; do
+            python3 -B scripts/restored-origins {SERVER} "$origin"
+        done""", ("release", "tools")),
     script("browsers", "check-page", "websocket-browser"),
     # The pages need the newest nats-server, and not that of Debian.
     Job("pages", WAITS, f'PATH="$PWD/target/tools:$PATH" scripts/pages {SERVER}', ("release", "tools")),

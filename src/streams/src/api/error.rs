@@ -123,7 +123,7 @@ constants! {
     ORIGIN_SILENT = 500 10045 "the origin sends neither messages nor heartbeats";
     ORIGIN_CATCHES_UP = 500 10045 "the origin has lost messages that are copied here, and has not fetched all of them again";
     ORIGIN_BEHIND = 500 10045 "the origin ends before the last copy: if it was created anew, its first messages are skipped";
-    ORIGIN_DIFFERS = 500 10045 "the origin has another message in place of the last copy: if it was restored or created anew, messages are skipped";
+    ORIGIN_DIFFERS = 500 10045 "the origin ends before the last copy, or has other messages with its sequences: if it was restored or created anew, create this copy again";
     ACKS_LOST = 500 10045 "the origin is a work queue that answers no acknowledgement, so it may keep the copied jobs: let $JS.ACK.> reach it as a service";
     DELIVERIES_LOST = 500 10045 "a delivery of the origin does not arrive: check max_payload and the permissions on its way";
     SOURCE_MESSAGE_SIZE = 400 10046 "stream source must have max message size >= target";

@@ -51,6 +51,20 @@ impl Site {
         self.answer(&json!({"error": {"err_code": 10090}}));
     }
 
+    /// Refuses the sample that follows the contact. The source then goes on without a search.
+    fn refuse_sample(&mut self) {
+        assert!(self.asks_within(2));
+        assert_eq!(self.config()["headers_only"], true);
+        self.answer(&json!({"error": {"err_code": 10026}}));
+    }
+
+    /// Tells that the origin has another identity, and then that it is no work queue.
+    fn refuse_identity(&mut self) {
+        self.answer(&json!({"error": {"err_code": 10225}}));
+        assert!(self.asks_within(0));
+        self.answer(&json!({"error": {"err_code": 10090}}));
+    }
+
     fn accept(&mut self) {
         self.answer(&json!({"config": {"sourcing": true, "ack_policy": "flow_control"}}));
     }
@@ -71,6 +85,7 @@ fn source_skips_repeated_messages_and_confirms_after_its_commit() {
         site.accept();
         site.deliver(&format!("$JS.ACK.{names}.1.7.1.99.0@s.a"), "7");
         site.crash();
+        site.refuse_sample();
         assert!(site.asks_within(0));
         assert_eq!(site.config()["name"], name);
         site.accept();
@@ -202,6 +217,9 @@ fn older_origin_that_is_created_anew_is_copied_from_its_start() {
             let state = json!({"messages": 9, "first_seq": 1, "first_ts": first});
             site.answer(&json!({"config": {}, "created": created, "state": state}));
         }
+        if start.is_some() {
+            site.refuse_sample();
+        }
         assert!(site.asks_within(2));
         assert_eq!(site.config()["opt_start_seq"].as_u64(), start);
     }
@@ -222,7 +240,7 @@ fn source_asks_by_time_where_an_origin_with_another_identity_goes_on() {
         site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
         site.server.put("m.a", "later");
         assert!(site.asks_within(11));
-        site.answer(&json!({"error": {"err_code": 10225}}));
+        site.refuse_identity();
         assert!(site.asks_within(0));
         assert_eq!(
             site.config()["opt_start_time"],
@@ -255,7 +273,7 @@ fn later_messages_of_a_killed_source_hide_none_of_a_new_origin() {
     let killed_at = site.server.time_of_day();
     assert!(site.asks_within(5));
     site.server.put("m.a", "later");
-    site.answer(&json!({"error": {"err_code": 10225}}));
+    site.refuse_identity();
     assert!(site.asks_within(0));
     let time = parse_time(site.config()["opt_start_time"].as_str().unwrap());
     assert!((101..=killed_at).contains(&time.unwrap()));
@@ -315,6 +333,7 @@ impl Site {
                 _ if known.is_some_and(|it| it != identity) => {
                     json!({"error": {"err_code": 10225}})
                 }
+                _ if config["deliver_subject"].is_null() => json!({"error": {"err_code": 10090}}),
                 Some(time) => {
                     let place = times.partition_point(|it| *it < time);
                     json!({"config": {}, "delivered": {"stream_seq": place}})
@@ -381,6 +400,9 @@ fn other_message_in_place_of_the_witness_is_an_error() {
         let mut site = Site::with_overdue_probe();
         site.deliver("$JS.ACK.S.C.1.9.9.99.0@s.a", "after a gap");
         assert!(site.asks_within(2));
+        site.answer(&json!({"error": {"err_code": 10090}}));
+        site.refuse_sample();
+        assert!(site.asks_within(2));
         site.answer(&json!({"name": "new", "config": {}, "delivered": {"stream_seq": 4}}));
         site.deliver(&format!("$JS.ACK.S.C.1.5.1.{time}.0@s.a"), "witness");
         let info = site.server.api("STREAM.INFO.M", Value::Null);
@@ -394,6 +416,7 @@ fn work_queue_is_swept_after_a_crash_but_keeps_other_jobs_with_old_sequences() {
     for (time, first) in [(99, 5), (i64::MAX / 2, 6)] {
         let mut site = Site::with_overdue_probe();
         site.crash();
+        site.refuse_sample();
         assert!(site.asks_within(2));
         site.accept_as_old_origin();
         assert_eq!(site.config()["opt_start_seq"], 5);
@@ -424,5 +447,101 @@ fn work_queue_is_swept_after_a_crash_but_keeps_other_jobs_with_old_sequences() {
         site.server.send(&delivery);
         assert!(site.next_question().is_none() && !has_error(&mut site));
         assert_eq!(site.server.payloads("M")[..2], ["5", "6"]);
+    }
+}
+
+impl Site {
+    /// Plays a stream on nats-server 2.12 until the copy has read it. Its messages
+    /// have these `times`, 0 stands for a removed one, and its clock is ahead by `lead`.
+    fn play_old_origin(&mut self, times: &[i64], lead: i64) {
+        loop {
+            let config = self.config();
+            let end = times.len() + 1;
+            let start = match config["deliver_policy"] == "new" {
+                true => end,
+                false => end.min(config["opt_start_seq"].as_u64().unwrap_or(1) as usize),
+            };
+            let mut rest = Vec::from_iter((start..end).filter(|it| times[it - 1] > 0));
+            if config["deliver_subject"].is_null() {
+                self.answer(&json!({"error": {"err_code": 10090}}));
+            } else if config["sourcing"] == true {
+                self.answer(&json!({"error": {"err_code": 10025}}));
+            } else {
+                self.answer(&json!({
+                    "config": {},
+                    "created": time_text(self.server.time_of_day() + lead),
+                    "delivered": {"stream_seq": start - 1},
+                    "num_pending": rest.len(),
+                }));
+                rest.truncate(config["max_ack_pending"].as_u64().map_or(end, |_| 1));
+                for (delivery, sequence) in (1..).zip(rest) {
+                    let time = times[sequence - 1];
+                    let reply = format!("$JS.ACK.S.C.1.{sequence}.{delivery}.{time}.0@s.a");
+                    self.deliver(&reply, &time.to_string());
+                }
+            }
+            if !self.asks_within(0) {
+                return;
+            }
+        }
+    }
+}
+
+#[test]
+fn source_finds_its_place_in_each_history_of_an_origin_without_an_identity() {
+    let mut site = Site::new();
+    let streams: [&[i64]; 8] = [
+        &[10, 20, 30, 40],
+        &[10, 20, 0, 0, 50],
+        &[10, 20, 70, 80, 0, 90],
+        &[10, 20, 30, 40, 50, 60],
+        // A mirror that fetches its messages again.
+        &[10],
+        &[10, 20, 30, 40, 50, 60],
+        &[],
+        &[100],
+    ];
+    for times in streams {
+        site.play_old_origin(times, 0);
+        site.server.restart();
+        assert!(site.asks_within(0));
+    }
+    let expected = [10, 20, 30, 40, 50, 70, 80, 90, 60, 100];
+    assert_eq!(site.server.payloads("M"), expected.map(|it| it.to_string()));
+}
+
+#[test]
+fn killed_source_tells_a_clock_that_is_ahead_from_a_restore() {
+    for (later, count) in [(0, 2), (60 * SECOND, 3)] {
+        let mut site = Site::new();
+        let lead = 3600 * SECOND;
+        let time = site.server.time_of_day() + lead;
+        site.play_old_origin(&[10, time], lead);
+        site.server.crash();
+        assert!(site.asks_within(0));
+        site.play_old_origin(&[10, time + later], lead);
+        assert_eq!(site.server.payloads("M").len(), count);
+    }
+}
+
+#[test]
+fn source_moves_its_durable_consumer_back_once_after_a_start() {
+    let mut site = Site::new();
+    let resets = site.server.subscribe("far.CONSUMER.RESET.S.*");
+    for (restarts, floor, rewound) in [
+        (false, 3, None),
+        (true, 3, None),
+        (true, 8, Some(4)),
+        (false, 8, None),
+    ] {
+        if restarts {
+            site.server.crash();
+        }
+        assert!(site.asks_within(30));
+        let place = json!({"stream_seq": floor});
+        let config = json!({"sourcing": true, "durable_name": "C"});
+        site.answer(&json!({"config": config, "delivered": place, "ack_floor": place}));
+        let reset = site.server.received(resets).pop();
+        assert_eq!(reset.and_then(|it| it.json()["seq"].as_u64()), rewound);
     }
 }

@@ -1,17 +1,19 @@
-//! Whether a copy trusts the floor of its named consumer.
+//! Whether a copy trusts the floor of its durable consumer.
 //!
 //! A copy cannot tell whether it has been loaded from an older volume. It therefore doubts the
 //! first floor that it hears. A later one beyond its position is the will of the consumer's owner.
 
 use std::collections::BTreeMap;
 
-/// How far the position of a copy agrees with its named consumer.
+/// How far the position of a copy agrees with its durable consumer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Agreement {
     /// The sequence after the last floor that the copy has accepted, or 0 without one.
     next: u64,
     /// Whether it has accepted a floor since it was loaded.
     is_current: bool,
+    /// See [`doubt_all`](Self::doubt_all).
+    is_all_in_doubt: bool,
 }
 
 fn key_of(source: &str) -> String {
@@ -23,13 +25,22 @@ impl Agreement {
     ///
     /// An imported position can be too low, so it counts only if it `is_restored` from a backup.
     pub(crate) fn first_in_doubt(self, position: u64, is_restored: bool) -> Option<u64> {
+        if self.is_all_in_doubt {
+            return Some(1);
+        }
         let has_read = self.next > 0 || (is_restored && position > 0);
         (has_read && !self.is_current).then(|| self.next.max(position + 1))
+    }
+
+    /// Notes that the copy may lack any confirmed message, because the origin is another stream.
+    pub(crate) fn doubt_all(&mut self) {
+        self.is_all_in_doubt = true;
     }
 
     /// Notes that the copy accepts a floor. Returns whether the journal lacks it.
     pub(crate) fn accept(&mut self, floor: u64) -> bool {
         self.is_current = true;
+        self.is_all_in_doubt = false;
         std::mem::replace(&mut self.next, floor + 1) != floor + 1
     }
 
@@ -42,7 +53,7 @@ impl Agreement {
     pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
         Self {
             next: stored.remove(&key_of(key)).unwrap_or(0),
-            is_current: false,
+            ..Self::default()
         }
     }
 }

@@ -75,6 +75,9 @@ impl Positions {
                 // Others may have used the origin and its consumer meanwhile.
                 *position.agreement() = Default::default();
                 position.set_unswept(None);
+                if !goes_on {
+                    position.spans.forget();
+                }
                 position
             });
             position.configure(start, inputs_max);

@@ -69,6 +69,13 @@ impl Spans {
         self.since = ends.fold(now, Nanos::max);
     }
 
+    /// Lets all messages be copied again. An empty span replaces those in the journal.
+    pub(super) fn forget(&mut self) {
+        if !std::mem::take(self).closed.is_empty() {
+            self.close(0, 0, 0);
+        }
+    }
+
     /// Returns whether a message may come from a backup, so that its copy must be noted.
     #[inline]
     pub(super) fn is_old(&self, time: Nanos) -> bool {

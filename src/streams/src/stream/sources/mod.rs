@@ -4,28 +4,29 @@
 //! creates a push consumer through the API, also in another account. At any gap it creates a new
 //! one that starts behind the last copy, so each message is copied exactly once.
 
+mod answers;
 pub(super) mod continuity;
 mod reader;
 mod resets;
 mod rollback;
+mod search;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use serde::Deserialize;
 use serde_json::Value;
 
-use self::reader::{Inquiry, SourceReader};
+use self::reader::SourceReader;
 use super::checks::check_size;
 use super::failure::Failure;
 use super::publish::{Buffers, Intake};
 use crate::api::source_keys::source_key;
-use crate::api::{ApiError, ConsumerConfig, SourceInfo, Time};
+use crate::api::{ApiError, SourceInfo};
 use crate::commit::{Committer, Gate};
-use crate::contents::{Contents, Marks, Origin, SourcePosition};
+use crate::contents::{Contents, Marks, SourcePosition};
 use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::Nanos;
-use crate::links::protocol::{Message, nats_field};
+use crate::links::protocol::Message;
 use crate::runtime::NEVER;
 use crate::services::Account;
 use crate::store::Fault;
@@ -62,24 +63,6 @@ fn place(account: &Account, contents: &Contents) -> Option<String> {
         account.name(),
         contents.config().name
     ))
-}
-
-/// Returns whether the `info` of an origin shows a new stream that uses copied sequences again.
-fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
-    let seen_at = position.seen_at();
-    if seen_at == 0 || position.sequence == 0 || position.origin().epoch().is_some() {
-        return false;
-    }
-    let time = |value| Time::deserialize(value).unwrap_or_default().0;
-    let state = &info["state"];
-    let number = |name: &str| state[name].as_u64().unwrap_or(0);
-    let created = time(&info["created"]);
-    // A restored stream can have a new creation time, but its messages keep theirs.
-    created > seen_at
-        && match number("messages") {
-            0 => number("last_seq") < position.sequence,
-            _ => number("first_seq") <= position.sequence && time(&state["first_ts"]) >= created,
-        }
 }
 
 /// Returns the sequence after which a new consumer with this `info` starts.
@@ -255,126 +238,41 @@ impl Sources {
         }
     }
 
-    /// Handles the answer to an inquiry, or to the creation of a consumer.
-    pub(super) fn handle_answer(
+    /// Returns the sequence and time of a delivery that must be copied, and handles all else.
+    #[inline]
+    fn receive(
         &mut self,
-        id: u64,
+        index: usize,
         message: Message,
         contents: &mut Contents,
         committer: &mut Committer,
-    ) {
-        let Some(index) = self.find(id) else {
-            return self.handle_sweep(id, message, contents, committer);
-        };
-        self.account.runtime().charge(1000);
+    ) -> Option<(u64, Nanos)> {
         let reader = &mut self.readers[index];
-        let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
-        let identity = nats_field(message.headers, "Stream-Identity");
-        let named = identity.and_then(Origin::named);
-        let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
-        let is_work_queue = has_error(ApiError::PULL_WITHOUT_ACK);
+        if reader.search().is_some() {
+            self.handle_sample(index, message, contents, committer);
+            return None;
+        }
+        let copied = position(&mut self.trial, contents, index).sequence;
+        let successor = reader.successor();
+        let passed = successor.map_or(copied, |_| 0);
+        let (sequence, time) = reader.receive(message, passed, &self.account, committer.gate())?;
+        if let Some(successor) = successor.filter(|it| it.must_compare(sequence, copied)) {
+            self.compare_successor(index, successor, (sequence, time), contents, committer);
+            return None;
+        } else if self.trial.is_some() {
+            self.go_on_with_trial(message, sequence, time, contents, committer);
+            return None;
+        }
         let position = contents.positions().get(index);
-        if reader.takes_probe_answer(message, is_work_queue, position, &self.account)
-            || reader.takes_reset_answer(&answer, committer.gate())
+        if reader.awaits_witness()
+            && reader.takes_witness(message, (sequence, time), position, committer)
         {
-            return;
+            return None;
+        } else if reader.passes(position, message, sequence, time) {
+            reader.note_copied(message, position, committer);
+            return None;
         }
-        reader.note_answered(self.account.runtime().now());
-        let is_missing = has_error(ApiError::CONSUMER_DOES_NOT_EXIST);
-        let tells_retention = is_work_queue || has_error(ApiError::DIRECT_PULL);
-        let error = match (reader.inquiry(), answer.get("config")) {
-            (Some(Inquiry::State), _) if is_created_anew(&answer, position) => {
-                Some(ApiError::ORIGIN_CREATED_ANEW)
-            }
-            (Some(Inquiry::State), _) => return reader.stop(&self.account),
-            // A work queue has removed each job that nats-server has copied.
-            (Some(Inquiry::Retention), _) if is_work_queue => {
-                position.end_doubt(0);
-                return reader.stop(&self.account);
-            }
-            (Some(Inquiry::Retention), _) if tells_retention => {
-                let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
-                return reader.inquire(place, &self.account, committer.gate());
-            }
-            (None, None) if is_missing && position.go_consumer().is_some() => {
-                return reader.inquire(Inquiry::Consumer, &self.account, committer.gate());
-            }
-            (Some(Inquiry::Consumer), _) if has_error(ApiError::DIRECT_DURABLE) => {
-                return reader.note_found_consumer(&self.account);
-            }
-            (Some(Inquiry::Consumer), _) if answer.is_object() => {
-                position.forget_go_consumer();
-                self.trial = None;
-                committer.demand_journal();
-                return reader.forget_consumer(&self.account);
-            }
-            (Some(Inquiry::Contact), _) if tells_retention => return reader.stop(&self.account),
-            (Some(Inquiry::Place(_)), Some(_)) => {
-                return self.handle_place(index, start_of(&answer), named, contents, committer);
-            }
-            (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
-                let place = (start_of(&answer), named);
-                return self.handle_span(index, (number, end), place, contents, committer);
-            }
-            (None, Some(_)) if reader.is_named() => {
-                return self.handle_reset(index, &answer, identity, contents, committer);
-            }
-            (None, Some(_)) => {
-                return self.handle_creation(index, &answer, named, contents, committer);
-            }
-            _ => ApiError::deserialize(&answer["error"]).ok(),
-        };
-        self.handle_refusal(index, error, contents, committer);
-    }
-
-    /// Handles the `info` of a new consumer. A nats-server may have `named` the origin with it.
-    fn handle_creation(
-        &mut self,
-        index: usize,
-        info: &Value,
-        named: Option<Origin>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        let own_history = contents.rollbacks().history();
-        let is_changeable = !contents.config().sealed && committer.health().is_writing();
-        let position = position(&mut self.trial, contents, index);
-        reader.note_created(info, &self.account, committer.gate());
-        let passed = start_of(info);
-        let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
-        let history = config.origin_history();
-        if position.relies_on_go_consumer() && !reader.has_old_origin() {
-            // The info of a nats-server can count deliveries that it will repeat.
-            position.end_doubt(if history.is_some() { passed } else { 0 });
-            committer.demand_journal();
-        }
-        let is_told = history.is_some() || named.is_some();
-        let end = passed + u64::from(reader.awaits_witness());
-        if !is_told && !config.is_durable() && end < position.sequence {
-            reader.note_behind();
-        }
-        let is_news = match history {
-            Some(history) => {
-                let is_news = position.enter(&history, position.sequence);
-                if !reader.is_mirror() && position.choose_plain_epoch(&history, &own_history) {
-                    committer.demand_journal();
-                }
-                is_news
-            }
-            None => named.is_some_and(|it| position.set_origin(it)),
-        };
-        position.set_base(config.origin_base());
-        if position.has_copies() {
-            if is_news {
-                committer.demand_journal();
-            }
-        } else if reader.is_mirror() && passed > 0 && is_changeable {
-            // A new mirror has the last sequence of its origin even if that has no messages.
-            position.sequence = passed;
-            contents.skip_to(passed, 0);
-            committer.demand_journal();
-        }
+        Some((sequence, time))
     }
 
     /// Handles a message from the consumer of a reader.
@@ -391,30 +289,10 @@ impl Sources {
             self.handle_sweep(id, message, contents, committer);
             return Ok(());
         };
-        let reader = &mut self.readers[index];
-        let copied = position(&mut self.trial, contents, index).sequence;
-        let successor = reader.successor();
-        let copied = successor.map_or(copied, |_| 0);
-        let received = reader.receive(message, copied, &self.account, committer.gate());
-        let Some((sequence, time)) = received else {
+        let Some((sequence, time)) = self.receive(index, message, contents, committer) else {
             return Ok(());
         };
-        if let Some(origin) = successor {
-            self.compare_successor(index, origin, (sequence, time), contents, committer);
-            return Ok(());
-        } else if self.trial.is_some() {
-            self.go_on_with_trial(message, sequence, time, contents, committer);
-            return Ok(());
-        }
-        let position = contents.positions().get(index);
-        if reader.awaits_witness()
-            && reader.takes_witness(message, (sequence, time), position, committer)
-        {
-            return Ok(());
-        } else if reader.passes(position, message, sequence, time) {
-            reader.note_copied(message, position, committer);
-            return Ok(());
-        }
+        let reader = &mut self.readers[index];
         let marks = marks(reader, index, message, (sequence, time), contents);
         let mut renamed = Vec::new();
         let subject = reader.subject(message.subject, self.account.runtime(), &mut renamed);

@@ -1,8 +1,11 @@
-//! How a copy brings its position into agreement with that of a named consumer.
+//! How a copy brings its position into agreement with that of a durable consumer.
 
+use serde::Deserialize;
 use serde_json::Value;
 
+use super::reader::{Inquiry, Successor};
 use super::{Sources, start_of};
+use crate::api::ConsumerConfig;
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
 use crate::interface::Nanos;
@@ -25,22 +28,32 @@ impl Sources {
         let position = contents.positions().get(index);
         let floor = start_of(info);
         let named = identity.and_then(Origin::named);
-        let may_be_successor = match position.origin() {
-            known @ Origin::Named(_) => identity.is_some() && named != Some(known),
+        let known = position.origin();
+        let may_be_successor = match known {
+            Origin::Named(_) => identity.is_some() && named != Some(known),
             Origin::CreatedAt(_) => false,
             // A backup of the copy has no identity.
             _ => named.is_some() && position.exact_time() > 0 && floor < position.sequence,
         };
         let copied = position.sequence;
         let doubted = position.agreement().first_in_doubt(copied, is_restored);
-        let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0);
+        let has_no_identity = identity.is_none() && matches!(known, Origin::SeenAt(_));
+        let is_floor_in_doubt = (may_be_successor || (has_no_identity && floor != copied))
+            && copied > 0
+            && doubted == Some(copied + 1);
+        let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0).max(1);
         let next = start.max(doubted.unwrap_or(floor + 1));
-        if next <= floor && reader.rewind(next, committer.gate()) {
+        // A copied message must show that the floor belongs to the same history.
+        let first = match is_floor_in_doubt {
+            true => start.max(copied.min(floor)),
+            false => next,
+        };
+        if first <= floor && reader.rewind(first, committer.gate()) {
             return;
         } else if position.agreement().accept(floor) {
             committer.demand_journal();
         }
-        if reader.is_rewind_refused() {
+        if reader.is_rewind_refused() && next <= floor {
             log::warn!(
                 "{} cannot fetch the sequences {next} to {floor} of its source {:?}, whose \
                  consumer refuses to go back. That matters only after a restore or rescue, or on \
@@ -49,9 +62,15 @@ impl Sources {
                 reader.key()
             );
         }
+        let successor = |origin| Successor {
+            origin,
+            is_floor_in_doubt,
+        };
         if may_be_successor {
-            reader.note_successor(named.unwrap_or_default());
+            reader.note_successor(successor(named.unwrap_or_default()));
             return reader.note_created(info, &self.account, committer.gate());
+        } else if has_no_identity {
+            reader.note_successor(successor(known));
         }
         self.handle_creation(index, info, named, contents, committer);
     }
@@ -62,14 +81,64 @@ impl Sources {
     pub(super) fn compare_successor(
         &mut self,
         index: usize,
-        successor: Origin,
+        mut successor: Successor,
         (sequence, time): (u64, Nanos),
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
-        let spans = contents.positions().get(index).spans();
-        if !spans.iter().any(|it| it.has(sequence, time)) {
-            self.handle_place(index, sequence - 1, Some(successor), contents, committer);
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        let is_copied = match successor.is_certain() {
+            true => position.spans().iter().any(|it| it.has(sequence, time)),
+            false => {
+                sequence <= position.sequence
+                    && !position.lacks(sequence, time, reader.clock_margin())
+            }
+        };
+        if is_copied {
+            successor.is_floor_in_doubt = false;
+            reader.note_successor(successor);
+        } else if successor.is_floor_in_doubt && sequence > 1 {
+            position.agreement().doubt_all();
+            reader.stop(&self.account);
+        } else {
+            self.handle_place(
+                index,
+                sequence - 1,
+                Some(successor.origin),
+                contents,
+                committer,
+            );
+        }
+    }
+
+    /// Moves the durable consumer with this `info` back if the copy lacks confirmed messages, as on
+    /// an older volume. A nats-server ignores the start in the request.
+    pub(super) fn check_floor(
+        &mut self,
+        index: usize,
+        info: &Value,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
+        let floor = info["ack_floor"]["stream_seq"]
+            .as_u64()
+            .unwrap_or(0)
+            .min(start_of(info));
+        if !config.is_durable() || config.origin_created().is_some() {
+            return;
+        }
+        let is_restored = contents.rolled_back_at().is_some();
+        let position = contents.positions().get(index);
+        let copied = position.sequence;
+        let doubted = position.agreement().first_in_doubt(copied, is_restored);
+        let next = doubted.map_or(floor + 1, |it| it.max(config.opt_start_seq));
+        if position.agreement().accept(floor.min(next - 1)) {
+            committer.demand_journal();
+        }
+        if next <= floor {
+            self.readers[index].inquire(Inquiry::Rewind(next), &self.account, committer.gate());
         }
     }
 }

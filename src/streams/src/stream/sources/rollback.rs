@@ -31,7 +31,7 @@ impl Sources {
         let mismatch = ApiError::identity_mismatch("").err_code;
         if error.as_ref().is_some_and(|it| it.err_code == mismatch) {
             // A nats-server does not tell a restored origin from a new one, but the times do.
-            return self.search(index, 0, None, contents, committer);
+            return reader.inquire(Inquiry::Successor, &self.account, committer.gate());
         }
         let is_following = match (changed, &error) {
             (Some((next, history)), _) if next >= before || !reader.is_mirror() => {
@@ -62,9 +62,24 @@ impl Sources {
         self.go_on(index, before, contents, committer);
     }
 
+    /// Handles an origin whose state shows that it is created anew.
+    pub(super) fn handle_new_origin(
+        &mut self,
+        index: usize,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        if contents.positions().get(index).doubt_end().is_some() {
+            let error = Some(ApiError::ORIGIN_CREATED_ANEW);
+            return self.handle_refusal(index, error, contents, committer);
+        }
+        // The spans are needed if it gets its old messages back.
+        self.handle_place(index, 0, None, contents, committer);
+    }
+
     /// Asks the successor of an origin where the span with this `number` ends, or with that answer
     /// as `end` where it starts.
-    fn search(
+    pub(super) fn ask_for_span(
         &mut self,
         index: usize,
         number: usize,
@@ -94,13 +109,54 @@ impl Sources {
             (None, _) => (0, 0),
             (Some(span), None) if span.start <= 0 || place == 0 => (place, span.last),
             (Some(span), Some(end)) if place < end => (end, span.last),
-            (_, None) => return self.search(index, number, Some(place), contents, committer),
-            (_, Some(_)) => return self.search(index, number + 1, None, contents, committer),
+            (_, None) => return self.ask_for_span(index, number, Some(place), contents, committer),
+            (_, Some(_)) => return self.ask_for_span(index, number + 1, None, contents, committer),
         };
         // A killed source knows only a later time. For a mirror, the origin has removed the rest.
         let is_exact = self.readers[index].is_mirror();
         let place = if is_exact { place } else { place.min(last) };
+        let goes_on = !is_exact || place >= contents.positions().get(index).sequence;
         self.handle_place(index, place, named, contents, committer);
+        if goes_on {
+            self.readers[index].end_search(&self.account, committer.gate());
+        }
+    }
+
+    /// Handles a message from the sample of a [search](super::search).
+    #[cold]
+    pub(super) fn handle_sample(
+        &mut self,
+        index: usize,
+        message: Message,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let position = contents.positions().get(index);
+        let place =
+            self.readers[index].receive_sample(message, position, &self.account, committer.gate());
+        self.handle_search(index, place, contents, committer);
+    }
+
+    /// Goes on after the `place` that a search has found, if it is over.
+    pub(super) fn handle_search(
+        &mut self,
+        index: usize,
+        place: Option<u64>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        let origin = position.origin();
+        match place {
+            None => return,
+            Some(place) if place >= position.sequence => {}
+            Some(_) if reader.is_mirror() => {
+                return reader.note_refused(Some(ApiError::ORIGIN_DIFFERS), &self.account);
+            }
+            Some(place) => self.handle_place(index, place, Some(origin), contents, committer),
+        }
+        self.readers[index].end_search(&self.account, committer.gate());
     }
 
     /// Goes on after `place`, which ends the copied messages of the origin, or those in doubt.

@@ -43,7 +43,7 @@ pub(crate) struct SourcePosition {
     inputs_max: usize,
     go_consumer: Option<GoConsumer>,
     agreement: Agreement,
-    spans: Spans,
+    pub(super) spans: Spans,
     /// See [`unswept`](Self::unswept). Only a stored 0 replaces a sequence in the journal.
     unswept: Option<u64>,
     doubt: Option<Doubt>,
@@ -75,6 +75,7 @@ impl SourcePosition {
                 .is_some_and(|it| it.decide(self.sequence))
         {
             self.move_to(0);
+            self.spans.forget();
             self.set_unswept(None);
             self.is_reset = true;
         }
@@ -234,9 +235,27 @@ impl SourcePosition {
         self.spans.all(self.sequence, self.copied_until())
     }
 
+    /// Returns whether the copy surely lacks a message that has a copied sequence in the origin.
+    ///
+    /// After a kill, it knows only the time of its last copy, which can be `margin` too early.
+    pub(crate) fn lacks(&self, sequence: u64, time: Nanos, margin: Nanos) -> bool {
+        // The times of a cluster can go back at a change of its leader.
+        let end = self.time.max(self.seen_at());
+        if self.exact_time() <= 0 {
+            return time > end.saturating_add(margin);
+        }
+        let spans = self.spans.all(self.sequence, end);
+        !spans.iter().any(|it| it.has(sequence, time))
+    }
+
     /// Goes on after `place` in the stream with which a nats-server has replaced the origin.
     pub(crate) fn enter_successor(&mut self, place: u64, now: Nanos) {
-        self.spans.close(self.sequence, self.copied_until(), now);
+        let end = match self.copied_until() {
+            // An origin without an identity can return to an earlier history unnoticed.
+            end if self.spans.is_old(end) => end.max(self.seen_at()),
+            end => end,
+        };
+        self.spans.close(self.sequence, end, now);
         let highest = self.spans().iter().map(|it| it.last).max();
         self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
     }

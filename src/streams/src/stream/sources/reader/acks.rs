@@ -66,11 +66,6 @@ impl SourceReader {
         } else {
             if is_repeat && position.exact_time() > 0 {
                 self.error = Some(ApiError::ORIGIN_DIFFERS);
-                log::warn!(
-                    "The origin {:?} has another message with the copied sequence {sequence}. If \
-                     it was restored or created anew, its copy skips messages: create that again",
-                    self.source.name
-                );
             }
             position.set_unswept(None);
             committer.demand_journal();
@@ -162,7 +157,7 @@ impl SourceReader {
                 }
                 self.stop(account);
                 // The origin is the same, and an inquiry could outlast the old consumer.
-                self.inquiry = Some(Inquiry::State);
+                self.inquiry = Some(Inquiry::Deletion);
             }
             _ => {}
         }

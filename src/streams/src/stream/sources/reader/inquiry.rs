@@ -8,6 +8,10 @@ use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
 use crate::services::Account;
+use crate::stream::sources::search::Search;
+
+/// Longest random delay that a nats-server adds to the lifetime of a consumer.
+const EXPIRY_DELAY_MAX: Nanos = SECOND;
 
 /// The question of an inquiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,6 +26,8 @@ pub(in crate::stream::sources) enum Inquiry {
     /// [`State`](Self::State). It is asked like [`Retention`](Self::Retention), which no permission
     /// denies. An unread consumer would make the work queue of a nats-server keep finished jobs.
     Contact,
+    /// The [`Retention`](Self::Retention) of an origin with a new identity.
+    Successor,
     /// The last sequence before a time. A consumer that nobody reads tells it with its start.
     Place(Nanos),
     /// The [`Place`](Self::Place) of the end of the copied span with this `number`, or of its start
@@ -34,6 +40,13 @@ pub(in crate::stream::sources) enum Inquiry {
     /// Whether the origin has the consumer of nats-server after all. An older gnatsd denies that to
     /// each update with `sourcing`. Without that, it objects that the consumer is durable.
     Consumer,
+    /// The next [sample](super::samples) of a search.
+    Sample(Search),
+    /// The end of the consumer of the last inquiry, until which a work queue would keep the copied
+    /// jobs. Permissions may leave it unanswered.
+    Deletion,
+    /// A reset of the durable consumer to this sequence. Permissions may leave it unanswered.
+    Rewind(u64),
 }
 
 impl SourceReader {
@@ -47,7 +60,11 @@ impl SourceReader {
     /// open has timed out.
     pub(super) fn next_inquiry(&mut self, position: &SourcePosition) -> Option<Inquiry> {
         let mut last = self.inquiry.take();
-        if self.attempt.is_some() && last != Some(Inquiry::State) {
+        let may_be_denied = matches!(
+            last,
+            Some(Inquiry::State | Inquiry::Deletion | Inquiry::Rewind(_))
+        );
+        if self.attempt.is_some() && !may_be_denied {
             self.error = Some(ApiError::ORIGIN_SILENT);
             self.note_outage();
             last = None;
@@ -56,12 +73,15 @@ impl SourceReader {
         if position.doubt_end().is_some() && position.go_consumer().is_none() {
             return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
+        let search = self.due_search(position);
         match (position.origin(), last) {
+            (_, None) if search.is_some() => Some(Inquiry::Contact),
             (Origin::SeenAt(_) | Origin::Named(_), None) if self.has_old_origin() => {
                 Some(Inquiry::State)
             }
             (Origin::SeenAt(_), None) if self.source.external.is_some() => Some(Inquiry::Contact),
             (_, Some(Inquiry::Contact)) => Some(Inquiry::State),
+            (_, Some(Inquiry::State)) => search.map(Inquiry::Sample),
             _ => None,
         }
     }
@@ -74,10 +94,20 @@ impl SourceReader {
         gate: &mut Gate,
     ) {
         let runtime = account.runtime();
-        let (subject, body) = self.question(inquiry, &runtime.random_name(12));
-        self.begin_attempt(account).ask(&subject, None, &body, gate);
+        if inquiry != Inquiry::Deletion && self.inquiry.is_some_and(|it| self.holds_jobs(it)) {
+            self.delete(&self.inquirer, account, gate);
+        }
+        let token = runtime.random_name(12);
+        let (subject, body) = self.question(inquiry, &token);
+        let deliver_subject = self.plain_request(&token, &token).1.deliver_subject;
+        self.inquirer = token;
+        let attempt = self.begin_attempt(account);
+        attempt.deliver_subject = deliver_subject;
+        attempt.ask(&subject, None, &body, gate);
+        let denied_at = runtime.now() + SECOND + 2 * self.round_trip;
         match inquiry {
-            Inquiry::State => self.due = runtime.now() + SECOND + 2 * self.round_trip,
+            Inquiry::State | Inquiry::Rewind(_) => self.due = denied_at,
+            Inquiry::Deletion => self.due = denied_at + self.inquirer_lifetime() + EXPIRY_DELAY_MAX,
             _ => self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT),
         }
         self.inquiry = Some(inquiry);
@@ -92,12 +122,20 @@ impl SourceReader {
         };
         let (subject, mut config) = self.plain_request(name, token);
         let mut body = json!({ "stream_name": self.source.name });
+        let api = self.source.external.as_ref().map_or("", |it| &it.api);
+        let stream = &self.source.name;
         match inquiry {
-            Inquiry::State => {
-                let api = self.source.external.as_ref().map_or("", |it| &it.api);
-                return (subjects::stream_info(api, &self.source.name), String::new());
+            Inquiry::State => return (subjects::stream_info(api, stream), String::new()),
+            Inquiry::Deletion => {
+                let subject = subjects::consumer_delete(api, stream, &self.inquirer);
+                return (subject, String::new());
             }
-            Inquiry::Contact | Inquiry::Retention => {
+            Inquiry::Rewind(sequence) => {
+                let subject = subjects::consumer_reset(api, stream, &self.consumer);
+                return (subject, json!({ "seq": sequence }).to_string());
+            }
+            Inquiry::Sample(search) => self.configure_sample(search, &mut config),
+            Inquiry::Contact | Inquiry::Retention | Inquiry::Successor => {
                 config.deliver_subject.clear();
                 config.flow_control = false;
                 config.idle_heartbeat = 0;
@@ -108,8 +146,22 @@ impl SourceReader {
             }
             Inquiry::Consumer => body["action"] = json!("update"),
         }
+        if self.holds_jobs(inquiry) {
+            config.inactive_threshold = self.inquirer_lifetime();
+        }
         body["config"] = json!(config);
         (subject, body.to_string())
+    }
+
+    /// Returns whether the consumer of an inquiry must end before the next one reads. An interest
+    /// stream could instead release messages in between.
+    fn holds_jobs(&self, inquiry: Inquiry) -> bool {
+        self.reads_work_queue && matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. })
+    }
+
+    /// Returns how long a work queue keeps such a consumer.
+    fn inquirer_lifetime(&self) -> Nanos {
+        SECOND + 2 * self.round_trip
     }
 
     /// Lets the next request replace the consumer that [`Inquiry::Consumer`] has found.

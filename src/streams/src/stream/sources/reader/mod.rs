@@ -10,16 +10,19 @@ mod inquiry;
 mod named;
 mod request;
 mod rewrite;
+mod samples;
 mod sweep;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::acks::Probe;
 pub(super) use self::inquiry::Inquiry;
+pub(super) use self::named::Successor;
 use self::sweep::Sweep;
 use crate::api::source_keys::source_key;
 use crate::api::{
-    self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform,
+    self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform, Time,
     subjects,
 };
 use crate::commit::{Committer, Gate};
@@ -89,6 +92,8 @@ struct Attempt {
     active_at: Nanos,
     probe: Probe,
     awaits_witness: bool,
+    /// The sequence after which a [sample](samples) starts, once the origin has told it.
+    sample_start: Option<u64>,
     reset: Option<Box<named::Reset>>,
 }
 
@@ -124,6 +129,14 @@ pub(super) struct SourceReader {
     has_found_consumer: bool,
     /// The question of the last attempt, if that was an inquiry.
     inquiry: Option<Inquiry>,
+    /// Name of the consumer that the last inquiry may have created.
+    inquirer: String,
+    /// Whether the next consumer needs no [search](super::search).
+    is_compared: bool,
+    /// Whether the last inquiry about the retention has found a work queue.
+    reads_work_queue: bool,
+    /// Most time by which the clock of the origin is ahead.
+    clock_lead: Nanos,
     /// Time that the origin has taken for its last answer.
     round_trip: Nanos,
     /// Time of the last message, heartbeat or answer of the origin.
@@ -235,8 +248,7 @@ impl SourceReader {
         };
         position.passes_repeat(sequence, time, message.headers)
             || position.passes_decided(sequence, is_before_start)
-            // Only a named consumer can go on before the last message that both streams have.
-            || (self.is_named() && position.passes_earlier(sequence, time))
+            || position.passes_earlier(sequence, time)
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -329,6 +341,9 @@ impl SourceReader {
         self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
         self.due = account.runtime().now() + self.retry_delay;
         self.is_hurried = false;
+        // A full copy starts again at short intervals, which leave no time for a restore.
+        self.is_compared &= self.retry_delay == RETRY_DELAY_MIN;
+        self.inquiry = None;
         self.error = error;
     }
 
@@ -464,6 +479,7 @@ impl SourceReader {
         if self.is_external() {
             self.confirmation = Confirmation::Unknown;
             self.is_sweep_due = false;
+            self.is_compared = false;
         }
     }
 
@@ -498,8 +514,14 @@ impl SourceReader {
     }
 
     /// Notes that the origin has answered the request of the attempt.
-    pub(super) fn note_answered(&mut self, now: Nanos) {
+    pub(super) fn note_answered(&mut self, answer: &Value, account: &Account) {
+        let now = account.runtime().now();
         self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
+        // nats-server 2.9 tells its time only as that of a new consumer.
+        if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
+            let asked_at = account.runtime().time_of_day() - self.round_trip;
+            self.clock_lead = time.0.saturating_sub(asked_at).max(0);
+        }
     }
 
     /// Handles the `info` of the consumer that the origin has created.
@@ -563,6 +585,7 @@ impl SourceReader {
             _ => {
                 let unanswered =
                     ApiError::source_setup_failed("the API of the origin does not answer");
+                self.is_compared = false;
                 self.retry(error.or(Some(unanswered)), account);
             }
         }
@@ -627,12 +650,16 @@ impl SourceReader {
             }
             return None;
         }
-        if self.outlasts_gap(gate) {
-            return None;
+        if !self.outlasts_gap(gate) {
+            self.note_gap(account);
         }
+        None
+    }
+
+    /// Ends the attempt because a delivery is missing.
+    fn note_gap(&mut self, account: &Account) {
         let is_lasting = self.retry_delay >= SECOND;
         self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
-        None
     }
 
     /// Notes that the stream has accepted the copy of a delivery.

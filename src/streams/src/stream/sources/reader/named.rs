@@ -40,8 +40,27 @@ pub(super) struct Reset {
     subject: String,
     body: Value,
     stage: Stage,
-    /// The new identity of the origin, until a delivery shows which messages it has kept.
-    successor: Option<Origin>,
+    successor: Option<Successor>,
+}
+
+/// A stream that may have replaced the origin, until a delivery shows which messages it has kept.
+#[derive(Clone, Copy)]
+pub(in crate::stream::sources) struct Successor {
+    pub(in crate::stream::sources) origin: Origin,
+    /// Whether the copy may lack messages before the next delivery, as on an older volume.
+    pub(in crate::stream::sources) is_floor_in_doubt: bool,
+}
+
+impl Successor {
+    /// Returns whether a delivery can tell a copy with the last sequence `copied` anything.
+    pub(in crate::stream::sources) fn must_compare(self, sequence: u64, copied: u64) -> bool {
+        self.is_certain() || self.is_floor_in_doubt || sequence <= copied
+    }
+
+    /// Returns `false` for an origin that tells no identity, which is usually the same.
+    pub(in crate::stream::sources) fn is_certain(self) -> bool {
+        !matches!(self.origin, Origin::SeenAt(_))
+    }
 }
 
 impl Attempt {
@@ -151,15 +170,15 @@ impl SourceReader {
     }
 
     /// Notes that the deliveries of this attempt come from a successor of the copied stream.
-    pub(in crate::stream::sources) fn note_successor(&mut self, origin: Origin) {
+    pub(in crate::stream::sources) fn note_successor(&mut self, successor: Successor) {
         if let Some(reset) = self.attempt.as_mut().and_then(|it| it.reset.as_mut()) {
-            reset.successor = Some(origin);
+            reset.successor = Some(successor);
         }
     }
 
     /// Returns the argument of [`note_successor`](Self::note_successor), if it was called.
     #[inline]
-    pub(in crate::stream::sources) fn successor(&self) -> Option<Origin> {
+    pub(in crate::stream::sources) fn successor(&self) -> Option<Successor> {
         self.attempt.as_ref()?.reset.as_ref()?.successor
     }
 

@@ -1,0 +1,199 @@
+//! What a copy does with the answers of its origin.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::reader::Inquiry;
+use super::{Sources, position, start_of};
+use crate::api::{ApiError, ConsumerConfig, Time};
+use crate::commit::Committer;
+use crate::contents::{Contents, Origin, SourcePosition};
+use crate::links::protocol::{Message, nats_field};
+
+/// Returns whether the `info` of an origin shows a new stream that uses copied sequences again.
+fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
+    let seen_at = position.seen_at();
+    if seen_at == 0 || position.sequence == 0 || position.origin().epoch().is_some() {
+        return false;
+    }
+    let time = |value| Time::deserialize(value).unwrap_or_default().0;
+    let state = &info["state"];
+    let number = |name: &str| state[name].as_u64().unwrap_or(0);
+    let created = time(&info["created"]);
+    // A restored stream can have a new creation time, but its messages keep theirs.
+    created > seen_at
+        && match number("messages") {
+            0 => number("last_seq") < position.sequence,
+            _ => number("first_seq") <= position.sequence && time(&state["first_ts"]) >= created,
+        }
+}
+
+/// Returns whether an answer to [`Inquiry::Retention`] comes from a work queue.
+fn tells_work_queue(answer: &Value) -> bool {
+    answer["error"]["err_code"] == ApiError::PULL_WITHOUT_ACK.err_code
+}
+
+impl Sources {
+    /// Handles the answer to an inquiry, or to the creation of a consumer.
+    pub(in crate::stream) fn handle_answer(
+        &mut self,
+        id: u64,
+        message: Message,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let Some(index) = self.find(id) else {
+            return self.handle_sweep(id, message, contents, committer);
+        };
+        self.account.runtime().charge(1000);
+        let reader = &mut self.readers[index];
+        let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
+        let identity = nats_field(message.headers, "Stream-Identity");
+        let is_work_queue = tells_work_queue(&answer);
+        let position = contents.positions().get(index);
+        if reader.takes_probe_answer(message, is_work_queue, position, &self.account)
+            || reader.takes_reset_answer(&answer, committer.gate())
+        {
+            return;
+        }
+        reader.note_answered(&answer, &self.account);
+        self.follow_answer(index, &answer, identity, contents, committer);
+    }
+
+    /// Takes the step that follows an inquiry about the retention of the origin.
+    fn follow_retention(
+        &mut self,
+        index: usize,
+        is_work_queue: bool,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        reader.note_retention(is_work_queue, &self.account);
+        match reader.inquiry() {
+            // A work queue has removed each job that nats-server has copied.
+            Some(Inquiry::Retention) if is_work_queue => position.end_doubt(0),
+            Some(Inquiry::Retention) => {
+                let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
+                reader.inquire(place, &self.account, committer.gate());
+            }
+            Some(Inquiry::Successor) => self.ask_for_span(index, 0, None, contents, committer),
+            _ => {}
+        }
+    }
+
+    /// Takes the step that follows an answer, which may come with the `identity` of the origin.
+    fn follow_answer(
+        &mut self,
+        index: usize,
+        answer: &Value,
+        identity: Option<&[u8]>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let account = &self.account;
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        let named = identity.and_then(Origin::named);
+        let error = || ApiError::deserialize(&answer["error"]).ok();
+        let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
+        let is_work_queue = tells_work_queue(answer);
+        let is_missing = has_error(ApiError::CONSUMER_DOES_NOT_EXIST);
+        let tells_retention = is_work_queue || has_error(ApiError::DIRECT_PULL);
+        match (reader.inquiry(), answer.get("config")) {
+            (Some(Inquiry::State), _) if is_created_anew(answer, position) => {
+                self.handle_new_origin(index, contents, committer)
+            }
+            (Some(Inquiry::State), _) => reader.note_state(answer, position, account),
+            (Some(Inquiry::Sample(_)), _) if answer.is_object() => {
+                let place = reader.note_sample_created(answer, position, account, committer.gate());
+                self.handle_search(index, place, contents, committer);
+            }
+            (Some(Inquiry::Deletion), _) if answer["success"] != true => {}
+            (Some(Inquiry::Deletion | Inquiry::Rewind(_)), _) => reader.stop(account),
+            (Some(Inquiry::Retention | Inquiry::Contact | Inquiry::Successor), _)
+                if tells_retention =>
+            {
+                self.follow_retention(index, is_work_queue, contents, committer);
+            }
+            (None, None) if is_missing && position.go_consumer().is_some() => {
+                reader.inquire(Inquiry::Consumer, account, committer.gate());
+            }
+            (Some(Inquiry::Consumer), _) if has_error(ApiError::DIRECT_DURABLE) => {
+                reader.note_found_consumer(account);
+            }
+            (Some(Inquiry::Consumer), _) if answer.is_object() => {
+                position.forget_go_consumer();
+                self.trial = None;
+                committer.demand_journal();
+                reader.forget_consumer(account);
+            }
+            (Some(Inquiry::Place(_)), Some(_)) => {
+                self.handle_place(index, start_of(answer), named, contents, committer);
+            }
+            (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
+                let place = (start_of(answer), named);
+                self.handle_span(index, (number, end), place, contents, committer);
+            }
+            (None, Some(_)) if reader.is_named() => {
+                self.handle_reset(index, answer, identity, contents, committer);
+            }
+            (None, Some(_)) => {
+                self.handle_creation(index, answer, named, contents, committer);
+                self.check_floor(index, answer, contents, committer);
+            }
+            _ => self.handle_refusal(index, error(), contents, committer),
+        }
+    }
+
+    /// Handles the `info` of a new consumer. A nats-server may have `named` the origin with it.
+    pub(super) fn handle_creation(
+        &mut self,
+        index: usize,
+        info: &Value,
+        named: Option<Origin>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let own_history = contents.rollbacks().history();
+        let is_changeable = !contents.config().sealed && committer.health().is_writing();
+        let position = position(&mut self.trial, contents, index);
+        reader.note_created(info, &self.account, committer.gate());
+        let passed = start_of(info);
+        let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
+        let history = config.origin_history();
+        if position.relies_on_go_consumer() && !reader.has_old_origin() {
+            // The info of a nats-server can count deliveries that it will repeat.
+            position.end_doubt(if history.is_some() { passed } else { 0 });
+            committer.demand_journal();
+        }
+        let is_told = history.is_some() || named.is_some();
+        let end = passed + u64::from(reader.awaits_witness());
+        if !is_told && !config.is_durable() && end < position.sequence {
+            reader.note_behind();
+        }
+        let is_news = match history {
+            Some(history) => {
+                let is_news = position.enter(&history, position.sequence);
+                if !reader.is_mirror() && position.choose_plain_epoch(&history, &own_history) {
+                    committer.demand_journal();
+                }
+                is_news
+            }
+            None => named.is_some_and(|it| position.set_origin(it)),
+        };
+        position.set_base(config.origin_base());
+        if position.has_copies() {
+            if is_news {
+                committer.demand_journal();
+            }
+        } else if reader.is_mirror() && passed > 0 && is_changeable {
+            // A new mirror has the last sequence of its origin even if that has no messages.
+            position.sequence = passed;
+            contents.skip_to(passed, 0);
+            committer.demand_journal();
+        }
+    }
+}

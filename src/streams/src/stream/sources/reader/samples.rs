@@ -1,0 +1,153 @@
+//! Taking the samples of a [`Search`].
+//!
+//! Each is a consumer for the headers of one message, which is never acknowledged. A start at a
+//! time would need fewer, but crashes nats-server 2.9 if a stream in memory has gaps.
+
+use serde_json::Value;
+
+use super::{ACK_WAIT, Inquiry, SourceReader};
+use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
+use crate::commit::Gate;
+use crate::contents::{Origin, SourcePosition};
+use crate::format::SEQUENCE_MAX;
+use crate::interface::Nanos;
+use crate::links::Purpose;
+use crate::links::protocol::{Message, nats_field};
+use crate::services::Account;
+use crate::stream::sources::search::Search;
+use crate::stream::sources::start_of;
+
+/// How far the clocks of two servers may have drifted apart since the last copy.
+const DRIFT_MAX: Nanos = 2 * SECOND;
+
+impl SourceReader {
+    /// Returns the search that must precede the next consumer.
+    pub(super) fn due_search(&self, position: &SourcePosition) -> Option<Search> {
+        let is_due = !self.is_compared
+            && self.source.external.is_some()
+            && matches!(position.origin(), Origin::SeenAt(_))
+            && position.doubt_end().is_none();
+        Search::new(self.source.opt_start_seq, position.sequence).filter(|_| is_due)
+    }
+
+    /// Handles an answer that tells whether the origin is a work queue.
+    pub(in crate::stream::sources) fn note_retention(&mut self, is_queue: bool, account: &Account) {
+        self.reads_work_queue = is_queue;
+        self.stop(account);
+    }
+
+    /// Handles the `info` of the origin. One without any copied sequence needs no search.
+    pub(in crate::stream::sources) fn note_state(
+        &mut self,
+        info: &Value,
+        position: &SourcePosition,
+        account: &Account,
+    ) {
+        self.is_compared |= info["state"]["first_seq"].as_u64() > Some(position.sequence);
+        self.stop(account);
+    }
+
+    pub(super) fn configure_sample(&self, search: Search, config: &mut ConsumerConfig) {
+        match search.start() {
+            Some(sequence) => config.start_at(sequence),
+            None => config.deliver_policy = DeliverPolicy::New,
+        }
+        config.ack_policy = AckPolicy::Explicit;
+        config.ack_wait = ACK_WAIT;
+        config.max_ack_pending = 1;
+        config.headers_only = true;
+        config.flow_control = false;
+        // An origin on gnatsd would otherwise warn of a copy that cannot go back.
+        config.set_copied_time(0);
+    }
+
+    /// Returns by how much the time of a message can exceed that of its copy.
+    pub(in crate::stream::sources) fn clock_margin(&self) -> Nanos {
+        self.clock_lead.saturating_add(DRIFT_MAX)
+    }
+
+    /// Returns the search that the attempt belongs to.
+    #[inline]
+    pub(in crate::stream::sources) fn search(&self) -> Option<Search> {
+        match self.inquiry {
+            Some(Inquiry::Sample(search)) => Some(search),
+            _ => None,
+        }
+    }
+
+    /// Handles the `info` of a sample. Returns the place if the search is over.
+    pub(in crate::stream::sources) fn note_sample_created(
+        &mut self,
+        info: &Value,
+        position: &SourcePosition,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> Option<u64> {
+        let search = self.search()?;
+        let attempt = self.attempt.as_mut()?;
+        // In a cluster, several replicas can answer.
+        if attempt.sample_start.is_some() {
+            return None;
+        } else if !info["delivered"].is_object() {
+            // An origin that refuses samples may still accept the consumer.
+            return Some(search.place());
+        }
+        attempt.sample_start = Some(start_of(info));
+        if info["num_pending"] == 0 {
+            return self.end_sample(None, position, account, gate);
+        }
+        attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
+        self.wait_from(account.runtime().now(), super::EXTERNAL_SILENCE_MAX);
+        None
+    }
+
+    /// Handles a delivery or heartbeat of a sample. Returns the place if the search is over.
+    pub(in crate::stream::sources) fn receive_sample(
+        &mut self,
+        message: Message,
+        position: &SourcePosition,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> Option<u64> {
+        let first = subjects::delivery_numbers(message.reply)
+            .map(|[_, sequence, _, time, _]| (sequence.min(SEQUENCE_MAX), time.cast_signed()));
+        if first.is_none() && nats_field(message.headers, "Last-Consumer") != Some(b"0") {
+            self.note_gap(account);
+            return None;
+        }
+        self.end_sample(first, position, account, gate)
+    }
+
+    /// Notes the sequence and time of the `first` message of a sample, and takes the next sample.
+    fn end_sample(
+        &mut self,
+        first: Option<(u64, Nanos)>,
+        position: &SourcePosition,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> Option<u64> {
+        let mut search = self.search()?;
+        let margin = match search.place() < position.sequence {
+            true => self.clock_lead,
+            false => self.clock_margin(),
+        };
+        let first =
+            first.map(|(sequence, time)| (sequence, position.lacks(sequence, time, margin)));
+        search.note(self.attempt.as_ref()?.sample_start?, first);
+        if search.is_over() || (self.is_mirror && search.place() < position.sequence) {
+            return Some(search.place());
+        }
+        self.inquire(Inquiry::Sample(search), account, gate);
+        None
+    }
+
+    /// Goes on to the request for a consumer.
+    pub(in crate::stream::sources) fn end_search(&mut self, account: &Account, gate: &mut Gate) {
+        self.is_compared = true;
+        self.inquiry = Some(Inquiry::Deletion);
+        match self.reads_work_queue {
+            true => self.inquire(Inquiry::Deletion, account, gate),
+            false => self.stop(account),
+        }
+    }
+}
