@@ -241,16 +241,19 @@ fn damaged_copies_give_way_or_leave_their_stream_in_doubt() {
     expect_doubt(&all[0], "PURGED", "only on n0");
 }
 
-/// Each member gets the volume of the killed server, without the end of a block.
+/// Each member gets the volume of the killed server, without the ends of blocks and a state.
 #[test]
-fn messages_that_only_the_raft_logs_have_are_imported() {
+fn changes_that_only_the_raft_logs_have_are_imported() {
     for version in ["2.12.4", "2.15.3"] {
         let (killed, expected) = volumes_of(version);
-        let block = fs::File::options()
-            .write(true)
-            .open(go_stream(&killed, 0, "UPDATED/msgs/1.blk"))
-            .unwrap();
-        block.set_len(block.metadata().unwrap().len() / 2).unwrap();
+        // The last 30 bytes of the work queue are a deletion, which no consumer may repeat.
+        for (name, bytes) in [("UPDATED", 300), ("JOBS", 30)] {
+            let path = go_stream(&killed, 0, name).join("msgs/1.blk");
+            let block = fs::read(&path).unwrap();
+            fs::write(path, &block[..block.len() - bytes]).unwrap();
+        }
+        fs::remove_dir_all(go_stream(&killed, 0, "JOBS/obs")).unwrap();
+        fs::write(go_stream(&killed, 0, "BEHIND/obs/moved/o.dat"), "").unwrap();
         let members = Members::new(Driver::Epoll, 1, 3);
         for at in 0..3 {
             let status = Command::new("cp")
@@ -271,6 +274,14 @@ fn messages_that_only_the_raft_logs_have_are_imported() {
             r#"{"seq":10}"#,
         );
         assert_eq!(last["message"], expected["UPDATED"]["messages"][9]);
+        assert_eq!(all[0].wait_stream("JOBS", |_| true)["state"]["messages"], 7);
+        all[0].wait_stream("BEHIND", |_| true);
+        let info = request(
+            &mut login(&all[0], ""),
+            "$JS.API.CONSUMER.INFO.BEHIND.moved",
+            "",
+        );
+        assert_eq!(info["ack_floor"]["stream_seq"], 3);
     }
 }
 

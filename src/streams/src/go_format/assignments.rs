@@ -97,6 +97,21 @@ struct Named {
     name: String,
 }
 
+impl Group {
+    /// Returns the ids of the servers.
+    pub(super) fn peers(&self) -> impl Iterator<Item = &String> {
+        self.peers.iter().flatten()
+    }
+}
+
+impl Assignment {
+    /// Returns whether both are states of one stream. nats-server 2.9 draws a new identity when a
+    /// client repeats the creation, and others rename the group when it grows.
+    pub(super) fn is_same_stream(&self, other: &Self) -> bool {
+        self.identity == other.identity || self.group.name == other.group.name
+    }
+}
+
 impl Client {
     fn key(&self, stream: &str) -> String {
         format!("{}/{stream}", self.svc.as_ref().unwrap_or(&self.acc))

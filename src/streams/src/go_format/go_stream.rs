@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
 use super::build::build;
-use super::content::{Content, SavedConsumer, Sink};
+use super::content::{ConsumerGroups, Content, SavedConsumer, Sink};
 use super::input::{Input, invalid};
 use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
@@ -55,13 +55,14 @@ impl Reader<'_> {
     pub(super) fn consumers(
         &self,
         last_sequence: u64,
+        groups: &ConsumerGroups,
     ) -> io::Result<BTreeMap<String, SavedConsumer>> {
         let mut content = Content {
             last_sequence,
             ..Content::default()
         };
         self.survey
-            .add_consumers(&self.definition.config, &mut content)?;
+            .add_consumers(&self.definition.config, groups, &mut content)?;
         Ok(content.consumers)
     }
 

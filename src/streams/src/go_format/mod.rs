@@ -5,12 +5,12 @@
 //! | file | content |
 //! | --- | --- |
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
-//! | `volume.rs`, `choice.rs`, `takeover.rs` | taking over the stores of a cluster |
+//! | `volume.rs`, `choice/`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
-//! | `block.rs`, `index.rs`, `loss.rs`, `content.rs` | messages, their fate, and consumers |
+//! | `block.rs`, `index.rs`, `loss.rs`, `content/` | messages, their fate, and consumers |
 //! | `feeds.rs` | the consumers of mirrors and sources |
 //! | `starts.rs`, `last_copies.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |

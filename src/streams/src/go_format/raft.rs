@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::block::Block;
 use super::input::{Input, ensure, hasher, invalid, open};
 use super::s2;
-use super::tree::{list, walk_directory};
+use super::tree::{list, number_of, walk_directory};
 use crate::api::is_valid_name;
 use crate::format::NUMBER_MAX;
 use crate::interface::Disk;
@@ -112,7 +112,7 @@ impl<'a> GoGroup<'a> {
     ) -> io::Result<Extent> {
         let mut committed = place.1;
         walk_directory(self.disk, &self.path, &mut |path, file, length| {
-            let Some(number) = super::survey::number_of(path, ".blk") else {
+            let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
             };
             Block::read(self.name, number, file, length)?

@@ -13,14 +13,14 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::block::{Block, ERASED, TOMBSTONE};
-use super::content::{CONSUMERS_BYTES_MAX, Content, Sink, State, check_message};
+use super::content::{CONSUMERS_BYTES_MAX, ConsumerGroups, Content, Sink, State, check_message};
 use super::feeds;
 use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
 use super::starts::Starts;
-use super::tree::Visitor;
+use super::tree::{Visitor, number_of};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::NUMBER_MAX;
@@ -93,14 +93,6 @@ pub(super) struct Survey {
     /// Number and last hash of the last block.
     end: (u64, [u8; 8]),
     suspects: Suspects,
-}
-
-/// Returns the number of a block or its index, if the path has this ending.
-pub(super) fn number_of(path: &str, ending: &str) -> Option<u64> {
-    path.strip_prefix("msgs/")?
-        .strip_suffix(ending)?
-        .parse()
-        .ok()
 }
 
 impl Survey {
@@ -249,7 +241,7 @@ impl Survey {
             last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
             ..Content::default()
         };
-        self.add_consumers(config, &mut content)?;
+        self.add_consumers(config, &ConsumerGroups::new(), &mut content)?;
         let consumers = content.consumers.iter_mut();
         let without_state = consumers.filter(|(name, _)| self.consumers[*name].state.is_empty());
         let mut starts = Starts::new(without_state.map(|(_, consumer)| consumer));
@@ -331,6 +323,7 @@ impl Survey {
     pub(super) fn add_consumers(
         &self,
         stream: &StreamConfig,
+        groups: &ConsumerGroups,
         content: &mut Content,
     ) -> io::Result<()> {
         for (name, meta) in &self.consumers {
@@ -341,7 +334,7 @@ impl Survey {
             if is_absent || (feeds::feeds_a_copy(&meta.json) && !holds_messages) {
                 continue;
             }
-            if let Err(error) = self.add_consumer(name, meta, stream, content) {
+            if let Err(error) = self.add_consumer(name, meta, stream, groups, content) {
                 ensure(
                     self.origin == Origin::Store,
                     &format!("consumer {name:?}: {error}"),
@@ -359,6 +352,7 @@ impl Survey {
         name: &str,
         meta: &Meta,
         stream: &StreamConfig,
+        groups: &ConsumerGroups,
         content: &mut Content,
     ) -> io::Result<()> {
         // nats-server writes the checksum last, and loads a consumer without it.
@@ -380,10 +374,20 @@ impl Survey {
                 "consumer {name:?} has a damaged state and starts again"
             ));
         }
+        let mut state = state.unwrap_or_default();
+        if let Some(group) = groups.get(name) {
+            match state.with_log(group, &config) {
+                Ok(logged) => state = logged,
+                Err(error) => log::warn!(
+                    "Import cannot use the Raft log of the consumer {name:?} of {:?}: {error}",
+                    self.name
+                ),
+            }
+        }
         content.add_consumer(
             name,
             ConsumerDefinition::new(created, config),
-            &state.unwrap_or_default(),
+            &state,
             stream,
         )
     }

@@ -1,7 +1,7 @@
 //! The *tail* of a replicated stream of nats-server: the messages that only its Raft log has.
 //!
 //! Since 2.12, nats-server acknowledges a message before it writes it to the blocks of the stream.
-//! After a kill of all servers, the tail can therefore have acknowledged messages.
+//! After a kill of all servers, the tail can therefore have acknowledged messages and removals.
 
 use std::io;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use super::content::{Content, Sink, check_message};
 use super::input::{Input, invalid};
 use super::raft::{Extent, GoGroup, expand, take_sized};
 use crate::api::{Discard, PurgeRequest, StreamConfig};
-use crate::format::Record;
+use crate::format::{Record, Runs};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
 
@@ -102,7 +102,7 @@ impl Tail {
             let data = match kind {
                 kind::MESSAGE => data,
                 kind::COMPRESSED_MESSAGE => &expand(data)?,
-                _ => return tail.add_other(kind, data),
+                _ => return tail.add_other(kind, data, stored.last_sequence),
             };
             let Some(record) = decode(data)?.filter(|it| {
                 tail.last > 0 || (it.sequence > stored.last_sequence && it.time > stored.last_time)
@@ -118,14 +118,16 @@ impl Tail {
             tail.time = record.time;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
-        if tail.last == 0 {
-            tail.removed = Vec::new();
+        // A mirror fetches these messages again.
+        if config.mirror.is_some() {
+            tail.last = 0;
         }
+        tail.removed = Runs::from_unordered(tail.removed).iter().collect();
         Ok(tail)
     }
 
-    /// Notes an operation that is no message.
-    fn add_other(&mut self, kind: u8, data: &[u8]) -> io::Result<()> {
+    /// Notes an operation that is no message. The blocks end with the sequence `stored`.
+    fn add_other(&mut self, kind: u8, data: &[u8], stored: u64) -> io::Result<()> {
         if !matches!(kind, kind::DELETE | kind::PURGE) {
             self.is_plain = false;
             return Ok(());
@@ -136,8 +138,13 @@ impl Tail {
             request,
         } = serde_json::from_slice(data).map_err(invalid)?;
         let purge = request.unwrap_or_default();
-        self.is_plain &= purge.filter.is_empty() && purge.keep == 0;
+        if !purge.filter.is_empty() || purge.keep > 0 {
+            self.is_plain = false;
+            return Ok(());
+        }
         self.removed.push(match kind {
+            // Such a deletion fails, and leaves a later message with its sequence alone.
+            kind::DELETE if seq > self.last.max(stored) => return Ok(()),
             kind::DELETE => seq..seq.saturating_add(1),
             _ if (1..=last_seq).contains(&purge.seq) => 0..purge.seq,
             _ => 0..last_seq.saturating_add(1),

@@ -263,8 +263,7 @@ fn import(
         let Some(copy) = choice.copy else {
             return Ok(Content::default());
         };
-        let removed =
-            Runs::from_unordered(choice.tail.map(|it| it.removed.clone()).unwrap_or_default());
+        let removed = Runs::from_unordered(choice.removed.clone());
         let mut is_removed = removed.tester();
         let mut consumers = choice.consumers.clone();
         let restarted = consumers

@@ -105,3 +105,11 @@ pub(super) fn walk_tar(input: &mut dyn Read, visit: Visitor) -> io::Result<()> {
         input.pass(length.next_multiple_of(512) - length)?;
     }
 }
+
+/// Returns the number of a block or its index, if the path has this ending.
+pub(super) fn number_of(path: &str, ending: &str) -> Option<u64> {
+    path.strip_prefix("msgs/")?
+        .strip_suffix(ending)?
+        .parse()
+        .ok()
+}

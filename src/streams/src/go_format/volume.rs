@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
-use super::content::SavedConsumer;
+use super::content::{ConsumerGroups, SavedConsumer};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::{Extent, GoGroup};
@@ -34,6 +34,8 @@ pub(super) struct GoCopy {
     pub(super) last: u64,
     pub(super) last_time: Nanos,
     pub(super) messages: u64,
+    /// Sequence and time of the first and of the last message that is not removed.
+    pub(super) ends: Option<[(u64, Nanos); 2]>,
     /// The first message that is damaged or missing.
     pub(super) first_lost: Option<u64>,
     /// Whether the index has all records, as after an orderly stop.
@@ -110,6 +112,18 @@ impl Volume {
         GoGroup::new(disk, &self.system, &self.assignment(key)?.group.name).ok()
     }
 
+    fn consumer_groups<'a>(&'a self, disk: &'a dyn Disk, key: &str) -> ConsumerGroups<'a> {
+        let consumers = self
+            .assignment(key)
+            .into_iter()
+            .flat_map(|it| &it.consumers);
+        let groups = consumers.filter_map(|(name, it)| {
+            let group = it.group.as_ref().filter(|it| it.peers().count() > 1)?;
+            Some((&**name, GoGroup::new(disk, &self.system, &group.name).ok()?))
+        });
+        groups.collect()
+    }
+
     fn describe(
         &self,
         disk: &dyn Disk,
@@ -120,42 +134,39 @@ impl Volume {
         let config = &reader.definition().config;
         let mut estimate = SizeEstimate::new(config.compression);
         let mut plain_bytes = 0;
+        let mut ends = None;
         let (content, receipt) = reader.read(&mut |record| {
             plain_bytes += record.length() as u64;
+            let end = (record.sequence, record.time);
+            ends.get_or_insert([end; 2])[1] = end;
             progress.add(&record);
             estimate.add_message(record)
         })?;
-        // A mirror fetches its tail again.
-        let group = self
+        let tail = self
             .group(disk, &stream.key())
-            .filter(|_| config.mirror.is_none());
-        let tail = group
             .map(|it| Tail::read(&it, config, &content, &mut |_| Ok(())))
             .transpose();
         let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?
             .ok()
             .flatten();
-        let consumers = self
-            .assignment(&stream.key())
-            .into_iter()
-            .flat_map(|it| &it.consumers);
-        let consumer_logs = consumers.filter_map(|(name, it)| {
-            let group = GoGroup::new(disk, &self.system, &it.group.as_ref()?.name).ok()?;
-            Some((name.clone(), group.extent().ok()?))
-        });
+        let groups = self.consumer_groups(disk, &stream.key());
+        let consumer_logs = groups
+            .iter()
+            .filter_map(|(name, it)| Some(((*name).to_owned(), it.extent().ok()?)));
+        let last = content
+            .last_sequence
+            .max(tail.as_ref().map_or(0, |it| it.last));
         Ok(GoCopy {
             definition: reader.definition().clone(),
             last: content.last_sequence,
             last_time: content.last_time,
             messages: content.copied.count(),
+            ends,
             first_lost: content.lost.iter().next().map(|it| it.start),
             is_clean: reader.is_clean(),
             plain_bytes,
             stored_bytes: estimate.total()?,
-            consumers: match &tail {
-                Some(it) if it.last > 0 => reader.consumers(it.last)?,
-                _ => content.consumers,
-            },
+            consumers: reader.consumers(last, &groups)?,
             tail,
             consumer_logs: consumer_logs.collect(),
             receipt,

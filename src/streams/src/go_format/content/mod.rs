@@ -1,11 +1,14 @@
 //! What all formats tell about a stream and its consumers.
 
+mod logged;
+
 use std::collections::BTreeMap;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
 use super::input::{Input, ensure, invalid, signed};
+use super::raft::GoGroup;
 use crate::api::{
     AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, SECOND, StreamConfig,
     is_valid_name,
@@ -19,6 +22,9 @@ pub(super) const CONSUMERS_BYTES_MAX: u64 = 128 << 20;
 
 /// Receiver of messages, in the order of their sequences.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Record) -> io::Result<()>;
+
+/// The Raft groups of the replicated consumers of a stream, by the names of the consumers.
+pub(super) type ConsumerGroups<'a> = BTreeMap<&'a str, GoGroup<'a>>;
 
 /// A stream without its configuration and messages.
 #[derive(Default)]
@@ -78,7 +84,7 @@ pub(super) fn check_message(record: &Record) -> io::Result<()> {
 }
 
 /// Progress of a consumer in the form of nats-server.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct State {
     delivered: Sequences,
@@ -91,13 +97,13 @@ pub(super) struct State {
     deaths: BTreeMap<u64, Death>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Sequences {
     consumer_seq: u64,
     stream_seq: u64,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Pending {
     sequence: u64,

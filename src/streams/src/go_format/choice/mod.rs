@@ -1,19 +1,24 @@
 //! Which copy of each stream a cluster takes from its volumes. All members compute the same result.
 //! CLUSTER.md in this crate has the rules.
 
+mod consumers;
+#[cfg(test)]
+mod tests;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::assignments::{AssignedConsumer, Assignment, Assignments};
-use super::content::{Content, SavedConsumer, State};
-use super::feeds::{feeds_a_copy, go_copy};
+use super::assignments::{Assignment, Assignments};
+use super::content::SavedConsumer;
+use super::feeds::go_copy;
 use super::go_stream::GoStream;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
-use crate::api::{ConsumerConfig, DeliverPolicy, SECOND, StreamConfig};
-use crate::files::{ConsumerDefinition, StreamDefinition};
+use crate::api::{SECOND, StreamConfig};
+use crate::files::StreamDefinition;
 use crate::interface::{Member, Nanos};
 
 /// Time by which the creation times of two copies may differ, if nothing else identifies them.
@@ -30,6 +35,8 @@ pub(super) struct Choice<'a> {
     pub(super) copy: Option<&'a GoCopy>,
     /// The tail of that copy, if it is imported.
     pub(super) tail: Option<&'a Tail>,
+    /// The sequences whose removal may be only in the Raft logs.
+    pub(super) removed: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// Names of the consumers whose state is lost.
     pub(super) restarted: BTreeSet<String>,
@@ -50,7 +57,9 @@ struct Candidate<'a> {
 /// The volumes of all members.
 pub(super) struct Volumes<'a> {
     all: &'a [(Member, &'a Volume)],
-    /// The last state of the cluster, if a majority of the volumes has one.
+    /// The last state of the cluster that any volume has.
+    last_known: Option<&'a Assignments>,
+    /// The same state, if a majority of the volumes has one, so that no later one can exist.
     newest: Option<&'a Assignments>,
 }
 
@@ -59,9 +68,9 @@ impl<'a> Volumes<'a> {
     /// servers, unless they are overdue and a minority.
     pub(super) fn new(all: &'a [(Member, &'a Volume)], are_overdue: bool) -> Result<Self, String> {
         let known = || all.iter().filter_map(|it| it.1.assignments.as_ref());
-        let newest = known().max_by_key(|it| it.place);
-        let servers = newest.map_or(0, |it| it.servers);
-        let newest = newest.filter(|_| 2 * known().count() > servers);
+        let last_known = known().max_by_key(|it| it.place);
+        let servers = last_known.map_or(0, |it| it.servers);
+        let newest = last_known.filter(|_| 2 * known().count() > servers);
         if all.len() < servers && !(are_overdue && newest.is_some()) {
             return Err(format!(
                 "the cluster had {servers} servers, but only {} members are connected. If this \
@@ -69,12 +78,16 @@ impl<'a> Volumes<'a> {
                 all.len()
             ));
         }
-        Ok(Self { all, newest })
+        Ok(Self {
+            all,
+            last_known,
+            newest,
+        })
     }
 
     /// Returns the keys of the streams whose group has this kind of `store`.
     pub(super) fn assigned(&self, store: &str) -> impl Iterator<Item = &'a String> {
-        self.newest
+        self.last_known
             .into_iter()
             .flat_map(|it| &it.streams)
             .filter(move |it| it.1.group.store == store)
@@ -118,11 +131,16 @@ impl<'a> Volumes<'a> {
         choices
     }
 
+    /// Returns the last state of a stream in files, if that is certain.
+    fn assignment(&self, key: &str) -> Option<&'a Assignment> {
+        self.newest?
+            .streams
+            .get(key)
+            .filter(|it| it.group.store == "file")
+    }
+
     fn choose(&self, key: &'a str) -> Choice<'a> {
-        let assignment = self
-            .newest
-            .and_then(|it| it.streams.get(key))
-            .filter(|it| it.group.store == "file");
+        let assignment = self.assignment(key);
         let all = Vec::from_iter(self.all.iter().filter_map(|(member, volume)| {
             Some(Candidate {
                 member,
@@ -133,6 +151,7 @@ impl<'a> Volumes<'a> {
             })
         }));
         let mut copies = same_stream(key, &all, assignment);
+        let warnings = remove_abandoned(key, &mut copies, assignment);
         let Some(defining) = copies.iter().max_by_key(|it| {
             let votes = count(&copies, |other| {
                 other.definition.config == it.copy.definition.config
@@ -153,23 +172,11 @@ impl<'a> Volumes<'a> {
         if let Some((at, _)) = tail.filter(|it| it.1.is_plain) {
             copies.swap(0, at);
         }
-        let names = Vec::from_iter(copies.iter().map(|it| &**it.member)).join(", ");
-        let doubt = if self.newest.is_some() && assignment.is_none() {
-            Some(format!(
-                "nats-server had deleted it, but it was still on {names}"
-            ))
-        } else if assignment.is_none() && 2 * copies.len() <= all.len() {
-            Some(format!(
-                "the volumes have different streams with its name. This one is from {names}"
-            ))
-        } else if 2 * copies.len() <= replicas {
-            Some(format!(
-                "it had {replicas} replicas, but was readable only on {names}, so it may be \
-                 deleted or incomplete"
-            ))
-        } else {
-            doubt_about_messages(&copies, tail.map(|it| it.1))
-        };
+        let doubt = self
+            .doubt_about_copies(key, &copies, all.len(), replicas)
+            .or_else(|| doubt_about_messages(&copies, tail.map(|it| it.1)));
+        let tail = tail.map(|it| it.1).filter(|it| it.is_plain);
+        let logs = tail.into_iter().chain(majority_log(&copies, replicas));
         let mut choice = Choice {
             key,
             definition,
@@ -179,12 +186,51 @@ impl<'a> Volumes<'a> {
                 .map(|it| it.member.clone())
                 .collect(),
             copy: Some(copies[0].copy),
-            tail: tail.map(|it| it.1).filter(|it| it.is_plain),
+            tail,
+            removed: logs.flat_map(|it| it.removed.clone()).collect(),
+            warnings,
             doubt,
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
         choice
+    }
+
+    /// Returns why these `copies` may not be the last stream with their key, which was `found` on
+    /// so many volumes.
+    fn doubt_about_copies(
+        &self,
+        key: &str,
+        copies: &[Candidate],
+        found: usize,
+        replicas: usize,
+    ) -> Option<String> {
+        let assignment = self.assignment(key);
+        let names = Vec::from_iter(copies.iter().map(|it| &**it.member)).join(", ");
+        if self.newest.is_some() && assignment.is_none() {
+            Some(format!(
+                "nats-server had deleted it, but it was still on {names}"
+            ))
+        } else if assignment.is_none() && 2 * copies.len() <= found {
+            Some(format!(
+                "the volumes have different streams with its name. This one is from {names}"
+            ))
+        } else if 2 * copies.len() <= replicas {
+            Some(format!(
+                "it had {replicas} replicas, but was readable only on {names}, so it may be \
+                 deleted or incomplete"
+            ))
+        } else if copies
+            .iter()
+            .all(|it| it.shares_server(key, assignment) == Some(false))
+        {
+            Some(format!(
+                "nats-server had given it to other servers, but it was readable only on {names}, \
+                 so it may be incomplete"
+            ))
+        } else {
+            None
+        }
     }
 
     /// Returns an empty stream that keeps the name, so that no client creates it unnoticed.
@@ -244,7 +290,7 @@ fn same_stream<'a>(
                     && own
                         .streams
                         .get(key)
-                        .is_some_and(|it| it.identity == wanted.identity)
+                        .is_some_and(|it| it.is_same_stream(wanted))
             }
             _ => {
                 last_seen >= latest
@@ -253,6 +299,46 @@ fn same_stream<'a>(
         }
     };
     all.iter().copied().filter(is_same).collect()
+}
+
+impl Candidate<'_> {
+    /// Returns whether the group that this server knew has a server in common with the `last` one.
+    fn shares_server(&self, key: &str, last: Option<&Assignment>) -> Option<bool> {
+        let own = self.volume.assignment(key)?.group.peers.as_ref()?;
+        Some(last?.group.peers().any(|it| own.contains(it)))
+    }
+}
+
+/// Removes the copies whose sequences the stream has used again without their server, as after a
+/// `peer-remove`. Returns a warning for each one with messages.
+fn remove_abandoned(
+    key: &str,
+    copies: &mut Vec<Candidate>,
+    last: Option<&Assignment>,
+) -> Vec<String> {
+    let current = copies
+        .iter()
+        .filter(|it| last.is_some() && it.knows_group && it.copy.last > 0);
+    let current = Vec::from_iter(current.map(|it| it.copy));
+    let is_abandoned = |old: &mut Candidate| {
+        let was_alone = old.copy.definition.config.replicas() == 1
+            && old.shares_server(key, last) != Some(true);
+        let is_contradicted = old.copy.ends.is_some_and(|[_, (sequence, time)]| {
+            let mut ends = current.iter().filter_map(|it| it.ends).flatten();
+            ends.any(|it| it.0 <= sequence && it.1 > time)
+        });
+        !old.knows_group && !current.is_empty() && (was_alone || is_contradicted)
+    };
+    let abandoned = copies
+        .extract_if(.., is_abandoned)
+        .filter(|it| it.copy.messages > 0);
+    Vec::from_iter(abandoned.map(|it| {
+        format!(
+            "nats-server had gone on without the copy on {}, whose {} messages stay only in its \
+             old files",
+            it.member, it.copy.messages
+        )
+    }))
 }
 
 fn count(copies: &[Candidate], is_counted: impl Fn(&GoCopy) -> bool) -> usize {
@@ -312,6 +398,14 @@ fn longest_tail<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<(usize,
         .filter(|_| 2 * possible > replicas)
 }
 
+/// Returns the longest log that a majority has. Its removals can be confirmed.
+fn majority_log<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<&'a Tail> {
+    let current = copies.iter().filter(|it| it.knows_group);
+    let mut logs = Vec::from_iter(current.filter_map(|it| it.copy.tail.as_ref()));
+    logs.sort_by_key(|it| Reverse(it.extent.last));
+    logs.get(replicas / 2).copied()
+}
+
 /// Returns why the first copy may lack acknowledged messages that the volumes have.
 fn doubt_about_messages(copies: &[Candidate], tail: Option<&Tail>) -> Option<String> {
     if tail.is_some_and(|it| !it.is_plain) {
@@ -325,149 +419,4 @@ fn doubt_about_messages(copies: &[Candidate], tail: Option<&Tail>) -> Option<Str
         "its newest copy is damaged, and {} may have the missing messages",
         other.member
     ))
-}
-
-/// Returns a consumer with the configuration that most of these copies have, and with its furthest
-/// progress. A copy that is behind does not count, because it may have missed a reset.
-fn merge(name: &str, all: &[(&Candidate, &SavedConsumer)]) -> Option<SavedConsumer> {
-    let logs = || {
-        all.iter()
-            .filter_map(|it| it.0.copy.consumer_logs.get(name))
-    };
-    let (_, furthest) = all.iter().max_by_key(|(holder, it)| {
-        let is_behind = holder
-            .copy
-            .consumer_logs
-            .get(name)
-            .is_some_and(|own| logs().any(|other| own.is_behind(other)));
-        (
-            !is_behind,
-            it.position.floor,
-            it.position.consumer_sequence,
-            Reverse(it.unacknowledged.len()),
-        )
-    })?;
-    let (_, defining) = all.iter().max_by_key(|(holder, it)| {
-        let agreeing = all
-            .iter()
-            .filter(|other| other.1.definition.config == it.definition.config);
-        (
-            agreeing.count(),
-            holder.volume.assignments.as_ref().map(|it| it.place),
-        )
-    })?;
-    Some(SavedConsumer {
-        definition: defining.definition.clone(),
-        ..(*furthest).clone()
-    })
-}
-
-impl Choice<'_> {
-    /// Returns the last sequence of the imported stream.
-    fn last(&self) -> u64 {
-        self.tail
-            .map(|it| it.last)
-            .or(self.copy.map(|it| it.last))
-            .unwrap_or(0)
-    }
-
-    fn add_consumers(&mut self, copies: &[Candidate], assignment: Option<&Assignment>) {
-        let stored = copies.iter().flat_map(|it| it.copy.consumers.keys());
-        for name in
-            BTreeSet::from_iter(stored.chain(assignment.iter().flat_map(|it| it.consumers.keys())))
-        {
-            let assigned = assignment.and_then(|it| it.consumers.get(name));
-            let created = assigned.map(|it| it.created.0);
-            let mut all = Vec::from_iter(
-                copies
-                    .iter()
-                    .filter_map(|it| Some((it, it.copy.consumers.get(name)?))),
-            );
-            let latest = all
-                .iter()
-                .map(|it| it.1.definition.created)
-                .max()
-                .unwrap_or(0);
-            all.retain(
-                |(holder, it)| match assignment.and(holder.volume.assignment(self.key)) {
-                    Some(own) => own.consumers.get(name).map(|it| it.created.0) == created,
-                    None => it.definition.created >= latest.saturating_sub(CREATION_SPREAD),
-                },
-            );
-            // Without a consumer, its stream could remove messages that it still needs.
-            let (consumer, warning) = match (merge(name, &all), assigned) {
-                (_, None) if assignment.is_some() => (None, "is left out, because it was deleted"),
-                (found, None) if 2 * all.len() <= copies.len() => (found, "may have been deleted"),
-                (None, Some(it)) => match self.restart(name, it) {
-                    None => (None, "is left out, because no volume has its state"),
-                    new => {
-                        self.restarted.insert(name.clone());
-                        (new, "starts again, because no volume has its state")
-                    }
-                },
-                (found, _) => (found, ""),
-            };
-            self.warnings
-                .extend((!warning.is_empty()).then(|| format!("consumer {name:?} {warning}")));
-            if let Some(mut consumer) = consumer {
-                consumer.definition.created = created.unwrap_or(consumer.definition.created);
-                // A stream without a group cannot load a consumer that is only in memory.
-                consumer.definition.config.mem_storage &= self.definition.config.replicas() > 1;
-                consumer.end_at(self.last());
-                self.consumers.insert(name.clone(), consumer);
-            }
-        }
-    }
-
-    /// Returns a durable consumer as nats-server would create it again at its start. The import
-    /// moves it if its start depends on the messages.
-    fn restart(&self, name: &str, assigned: &AssignedConsumer) -> Option<SavedConsumer> {
-        let is_feed = feeds_a_copy(assigned.consumer.to_string().as_bytes());
-        let config = ConsumerConfig::deserialize(&assigned.consumer)
-            .ok()
-            .filter(|it| it.is_durable() && !is_feed)?;
-        let start = match config.deliver_policy {
-            DeliverPolicy::New => self.last(),
-            DeliverPolicy::Last if config.filters().is_empty() => self.last().saturating_sub(1),
-            _ => 0,
-        };
-        let mut content = Content {
-            last_sequence: self.last(),
-            ..Content::default()
-        };
-        content
-            .add_consumer(
-                name,
-                ConsumerDefinition::new(0, config),
-                &State::behind(start),
-                &self.definition.config,
-            )
-            .ok()?;
-        content.consumers.remove(name)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
-        let mut stream = Assignment::default();
-        stream.group.store = "file".to_owned();
-        let volume = Volume {
-            assignments: Some(Assignments {
-                servers: 3,
-                streams: [("$G/S".to_owned(), stream)].into(),
-                ..Assignments::default()
-            }),
-            ..Volume::default()
-        };
-        let all = ["a", "b"].map(|it| (Member::from(it), &volume));
-        assert!(Volumes::new(&all, false).is_err());
-        assert!(Volumes::new(&all[..1], true).is_err());
-        let choices = Volumes::new(&all, true).unwrap().choose_all("");
-        assert!(choices[0].doubt.is_some());
-        assert_eq!(choices[0].holders.len(), 1);
-    }
 }

@@ -1,0 +1,133 @@
+//! Which consumers an imported stream gets, and from which copies.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+use super::{CREATION_SPREAD, Candidate, Choice};
+use crate::api::{ConsumerConfig, DeliverPolicy};
+use crate::files::ConsumerDefinition;
+use crate::go_format::assignments::{AssignedConsumer, Assignment};
+use crate::go_format::content::{Content, SavedConsumer, State};
+use crate::go_format::feeds::feeds_a_copy;
+
+/// Returns a consumer with the configuration that most of these copies have, and with its furthest
+/// progress. A copy that is behind does not count, because it may have missed a reset.
+fn merge(name: &str, all: &[(&Candidate, &SavedConsumer)]) -> Option<SavedConsumer> {
+    let logs = || {
+        all.iter()
+            .filter_map(|it| it.0.copy.consumer_logs.get(name))
+    };
+    let (_, furthest) = all.iter().max_by_key(|(holder, it)| {
+        let is_behind = holder
+            .copy
+            .consumer_logs
+            .get(name)
+            .is_some_and(|own| logs().any(|other| own.is_behind(other)));
+        (
+            !is_behind,
+            it.position.floor,
+            it.position.consumer_sequence,
+            Reverse(it.unacknowledged.len()),
+        )
+    })?;
+    let (_, defining) = all.iter().max_by_key(|(holder, it)| {
+        let agreeing = all
+            .iter()
+            .filter(|other| other.1.definition.config == it.definition.config);
+        (
+            agreeing.count(),
+            holder.volume.assignments.as_ref().map(|it| it.place),
+        )
+    })?;
+    Some(SavedConsumer {
+        definition: defining.definition.clone(),
+        ..(*furthest).clone()
+    })
+}
+
+impl Choice<'_> {
+    /// Returns the last sequence of the imported stream.
+    fn last(&self) -> u64 {
+        self.tail
+            .map(|it| it.last)
+            .or(self.copy.map(|it| it.last))
+            .unwrap_or(0)
+    }
+
+    pub(super) fn add_consumers(&mut self, copies: &[Candidate], assignment: Option<&Assignment>) {
+        let stored = copies.iter().flat_map(|it| it.copy.consumers.keys());
+        for name in
+            BTreeSet::from_iter(stored.chain(assignment.iter().flat_map(|it| it.consumers.keys())))
+        {
+            let assigned = assignment.and_then(|it| it.consumers.get(name));
+            let created = assigned.map(|it| it.created.0);
+            let mut all = Vec::from_iter(
+                copies
+                    .iter()
+                    .filter_map(|it| Some((it, it.copy.consumers.get(name)?))),
+            );
+            let latest = all
+                .iter()
+                .map(|it| it.1.definition.created)
+                .max()
+                .unwrap_or(0);
+            all.retain(
+                |(holder, it)| match assignment.and(holder.volume.assignment(self.key)) {
+                    Some(own) => own.consumers.get(name).map(|it| it.created.0) == created,
+                    None => it.definition.created >= latest.saturating_sub(CREATION_SPREAD),
+                },
+            );
+            // Without a consumer, its stream could remove messages that it still needs.
+            let (consumer, warning) = match (merge(name, &all), assigned) {
+                (_, None) if assignment.is_some() => (None, "is left out, because it was deleted"),
+                (found, None) if 2 * all.len() <= copies.len() => (found, "may have been deleted"),
+                (None, Some(it)) => match self.restart(name, it) {
+                    None => (None, "is left out, because no volume has its state"),
+                    new => {
+                        self.restarted.insert(name.clone());
+                        (new, "starts again, because no volume has its state")
+                    }
+                },
+                (found, _) => (found, ""),
+            };
+            self.warnings
+                .extend((!warning.is_empty()).then(|| format!("consumer {name:?} {warning}")));
+            if let Some(mut consumer) = consumer {
+                consumer.definition.created = created.unwrap_or(consumer.definition.created);
+                // A stream without a group cannot load a consumer that is only in memory.
+                consumer.definition.config.mem_storage &= self.definition.config.replicas() > 1;
+                consumer.end_at(self.last());
+                self.consumers.insert(name.clone(), consumer);
+            }
+        }
+    }
+
+    /// Returns a durable consumer as nats-server would create it again at its start. The import
+    /// moves it if its start depends on the messages.
+    fn restart(&self, name: &str, assigned: &AssignedConsumer) -> Option<SavedConsumer> {
+        let is_feed = feeds_a_copy(assigned.consumer.to_string().as_bytes());
+        let config = ConsumerConfig::deserialize(&assigned.consumer)
+            .ok()
+            .filter(|it| it.is_durable() && !is_feed)?;
+        let start = match config.deliver_policy {
+            DeliverPolicy::New => self.last(),
+            DeliverPolicy::Last if config.filters().is_empty() => self.last().saturating_sub(1),
+            _ => 0,
+        };
+        let mut content = Content {
+            last_sequence: self.last(),
+            ..Content::default()
+        };
+        content
+            .add_consumer(
+                name,
+                ConsumerDefinition::new(0, config),
+                &State::behind(start),
+                &self.definition.config,
+            )
+            .ok()?;
+        content.consumers.remove(name)
+    }
+}

@@ -1,0 +1,126 @@
+//! Choices among volumes that the recorded clusters do not have.
+
+use super::*;
+
+#[test]
+fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
+    let mut stream = Assignment::default();
+    stream.group.store = "file".to_owned();
+    let volume = Volume {
+        assignments: Some(Assignments {
+            servers: 3,
+            streams: [("$G/S".to_owned(), stream)].into(),
+            ..Assignments::default()
+        }),
+        ..Volume::default()
+    };
+    let all = ["a", "b"].map(|it| (Member::from(it), &volume));
+    assert!(Volumes::new(&all, false).is_err());
+    assert!(Volumes::new(&all[..1], true).is_err());
+    let choices = Volumes::new(&all, true).unwrap().choose_all("");
+    assert!(choices[0].doubt.is_some());
+    assert_eq!(choices[0].holders.len(), 1);
+}
+
+const KEY: &str = "$G/S";
+
+/// Returns a volume whose log, up to this `index`, gives the stream to `peers`. Its copy has
+/// messages with these `times`.
+fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
+    let mut stream = Assignment::default();
+    stream.group.store = "file".to_owned();
+    stream.group.peers = Some(peers.chars().map(String::from).collect());
+    let copy = times.map(|times| {
+        let last = times.len() as u64;
+        let mut copy = GoCopy {
+            last,
+            messages: last,
+            ends: times.last().map(|it| [(1, times[0]), (last, *it)]),
+            ..GoCopy::default()
+        };
+        copy.definition.config.num_replicas = peers.len() as _;
+        (KEY.to_owned(), Ok(copy))
+    });
+    Volume {
+        assignments: Some(Assignments {
+            place: (1, index),
+            servers: 3,
+            streams: [(KEY.to_owned(), stream)].into(),
+            ..Assignments::default()
+        }),
+        copies: copy.into_iter().collect(),
+        ..Volume::default()
+    }
+}
+
+/// Reads the choice among the volumes of `a`, `b` and `c`.
+fn with_choice<T>(volumes: [Volume; 3], read: impl Fn(&Choice) -> T) -> T {
+    let all = Vec::from_iter(["a", "b", "c"].map(Member::from).into_iter().zip(&volumes));
+    read(&Volumes::new(&all, false).unwrap().choose_all("")[0])
+}
+
+#[test]
+fn copy_of_a_removed_server_counts_until_its_sequences_are_used_again() {
+    for (peers, times, holder, warnings) in [
+        ("a", Some(&[7, 8][..]), "b", 1),
+        ("a", Some(&[7, 8, 9, 10]), "b", 1),
+        ("a", Some(&[]), "a", 0),
+        ("a", None, "a", 0),
+        ("abc", Some(&[1, 8]), "b", 1),
+        ("abc", Some(&[1, 2]), "a", 0),
+    ] {
+        let all = [
+            volume(1, peers, Some(&[1, 2, 3])),
+            volume(2, "b", times),
+            volume(2, "b", None),
+        ];
+        with_choice(all, |it| {
+            assert_eq!((&*it.holders[0], it.warnings.len()), (holder, warnings));
+            assert_eq!(it.doubt.is_some(), times.is_none());
+        });
+    }
+}
+
+#[test]
+fn stream_that_only_a_minority_lists_keeps_its_name() {
+    let all = [volume(1, "b", None), Volume::default(), Volume::default()];
+    assert!(with_choice(all, |it| it.doubt.is_some()));
+}
+
+#[test]
+fn new_identity_makes_another_stream_only_with_a_new_group() {
+    for group in ["", "other"] {
+        let mut all = [
+            volume(1, "a", Some(&[1])),
+            volume(2, "a", None),
+            volume(2, "a", None),
+        ];
+        let old = all[0]
+            .assignments
+            .as_mut()
+            .unwrap()
+            .streams
+            .get_mut(KEY)
+            .unwrap();
+        old.identity = "other".to_owned();
+        old.group.name = group.to_owned();
+        assert_eq!(with_choice(all, |it| it.doubt.is_none()), group.is_empty());
+    }
+}
+
+#[test]
+fn logged_removal_needs_a_majority() {
+    for logs in [1, 2] {
+        let all = [0, 1, 2].map(|at| {
+            let mut volume = volume(1, "abc", Some(&[1, 2]));
+            let copy = volume.copies.get_mut(KEY).unwrap().as_mut().unwrap();
+            let tail = copy.tail.insert(Tail::default());
+            if at < logs {
+                tail.extent.last = (1, 1);
+                tail.removed.push(2..3);
+            }
+            volume
+        });
+        assert_eq!(with_choice(all, |it| it.removed.len()), logs - 1);
+    }
+}
