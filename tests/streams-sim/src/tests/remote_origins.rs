@@ -545,3 +545,33 @@ fn source_moves_its_durable_consumer_back_once_after_a_start() {
         assert_eq!(reset.and_then(|it| it.json()["seq"].as_u64()), rewound);
     }
 }
+
+#[test]
+fn killed_source_that_is_removed_and_added_repeats_nothing() {
+    let mut site = Site::new();
+    let times = [10, site.server.time_of_day()];
+    site.play_old_origin(&times, 0);
+    site.server.crash();
+    let config = site.server.api("STREAM.INFO.M", Value::Null)["config"].take();
+    site.server.api("STREAM.UPDATE.M", json!({"name": "M"}));
+    site.server.api("STREAM.UPDATE.M", config);
+    assert!(site.asks_within(0));
+    site.play_old_origin(&times, 0);
+    assert_eq!(site.server.payloads("M").len(), 2);
+}
+
+#[test]
+fn work_queue_gets_its_consumer_at_once_but_is_read_after_the_samples_have_ended() {
+    let mut site = Site::new();
+    site.play_old_origin(&[10], 0);
+    site.server.restart();
+    assert!(site.asks_within(0));
+    site.answer(&json!({"error": {"err_code": 10084}}));
+    assert!(site.asks_within(0));
+    site.play_old_origin(&[10, 20], 0);
+    assert_eq!(site.config()["max_ack_pending"], -1);
+    assert_eq!(site.server.payloads("M"), ["10"]);
+    assert!(!site.asks_within(3));
+    site.deliver("$JS.ACK.S.C.1.2.1.20.0@s.a", "20");
+    assert_eq!(site.server.payloads("M"), ["10", "20"]);
+}

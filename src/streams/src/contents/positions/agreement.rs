@@ -23,12 +23,12 @@ fn key_of(source: &str) -> String {
 impl Agreement {
     /// Returns the sequence from which a copy at `position` may have lost confirmed messages.
     ///
-    /// An imported position can be too low, so it counts only if it `is_restored` from a backup.
-    pub(crate) fn first_in_doubt(self, position: u64, is_restored: bool) -> Option<u64> {
+    /// An imported position can be too low, so one without a floor counts only if it `is_own`.
+    pub(crate) fn first_in_doubt(self, position: u64, is_own: bool) -> Option<u64> {
         if self.is_all_in_doubt {
             return Some(1);
         }
-        let has_read = self.next > 0 || (is_restored && position > 0);
+        let has_read = self.next > 0 || (is_own && position > 0);
         (has_read && !self.is_current).then(|| self.next.max(position + 1))
     }
 

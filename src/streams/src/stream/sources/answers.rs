@@ -110,8 +110,7 @@ impl Sources {
                 let place = reader.note_sample_created(answer, position, account, committer.gate());
                 self.handle_search(index, place, contents, committer);
             }
-            (Some(Inquiry::Deletion), _) if answer["success"] != true => {}
-            (Some(Inquiry::Deletion | Inquiry::Rewind(_)), _) => reader.stop(account),
+            (Some(Inquiry::Rewind(_)), _) => reader.stop(account),
             (Some(Inquiry::Retention | Inquiry::Contact | Inquiry::Successor), _)
                 if tells_retention =>
             {

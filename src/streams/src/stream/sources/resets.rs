@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::reader::{Inquiry, Successor};
+use super::reader::Successor;
 use super::{Sources, start_of};
 use crate::api::ConsumerConfig;
 use crate::commit::Committer;
@@ -41,6 +41,17 @@ impl Sources {
         let is_floor_in_doubt = (may_be_successor || (has_no_identity && floor != copied))
             && copied > 0
             && doubted == Some(copied + 1);
+        if reader.successor().is_none() && (may_be_successor || has_no_identity) {
+            reader.note_successor(Successor {
+                origin: if may_be_successor {
+                    named.unwrap_or_default()
+                } else {
+                    known
+                },
+                is_floor_in_doubt,
+                is_floor_ahead: floor > copied,
+            });
+        }
         let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0).max(1);
         let next = start.max(doubted.unwrap_or(floor + 1));
         // A copied message must show that the floor belongs to the same history.
@@ -54,23 +65,10 @@ impl Sources {
             committer.demand_journal();
         }
         if reader.is_rewind_refused() && next <= floor {
-            log::warn!(
-                "{} cannot fetch the sequences {next} to {floor} of its source {:?}, whose \
-                 consumer refuses to go back. That matters only after a restore or rescue, or on \
-                 an older volume",
-                contents.name(),
-                reader.key()
-            );
+            warn_of_floor(contents, reader.key(), next, floor);
         }
-        let successor = |origin| Successor {
-            origin,
-            is_floor_in_doubt,
-        };
         if may_be_successor {
-            reader.note_successor(successor(named.unwrap_or_default()));
             return reader.note_created(info, &self.account, committer.gate());
-        } else if has_no_identity {
-            reader.note_successor(successor(known));
         }
         self.handle_creation(index, info, named, contents, committer);
     }
@@ -129,16 +127,27 @@ impl Sources {
         if !config.is_durable() || config.origin_created().is_some() {
             return;
         }
-        let is_restored = contents.rolled_back_at().is_some();
         let position = contents.positions().get(index);
         let copied = position.sequence;
-        let doubted = position.agreement().first_in_doubt(copied, is_restored);
+        let is_own = position.go_consumer().is_none() || position.exact_time() > 0;
+        let doubted = position.agreement().first_in_doubt(copied, is_own);
         let next = doubted.map_or(floor + 1, |it| it.max(config.opt_start_seq));
-        if position.agreement().accept(floor.min(next - 1)) {
+        let reader = &mut self.readers[index];
+        if next <= floor && reader.rewind_own(next, &self.account, committer.gate()) {
+            return;
+        } else if position.agreement().accept(floor) {
             committer.demand_journal();
         }
         if next <= floor {
-            self.readers[index].inquire(Inquiry::Rewind(next), &self.account, committer.gate());
+            warn_of_floor(contents, reader.key(), next, floor);
         }
     }
+}
+
+fn warn_of_floor(contents: &Contents, key: &str, next: u64, floor: u64) {
+    log::warn!(
+        "{} cannot fetch the sequences {next} to {floor} of its source {key:?}, whose consumer \
+         refuses to go back. That matters only after a restore or rescue, or on an older volume",
+        contents.name()
+    );
 }

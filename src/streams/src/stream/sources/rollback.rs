@@ -118,7 +118,7 @@ impl Sources {
         let goes_on = !is_exact || place >= contents.positions().get(index).sequence;
         self.handle_place(index, place, named, contents, committer);
         if goes_on {
-            self.readers[index].end_search(&self.account, committer.gate());
+            self.readers[index].end_search(&self.account);
         }
     }
 
@@ -156,7 +156,7 @@ impl Sources {
             }
             Some(place) => self.handle_place(index, place, Some(origin), contents, committer),
         }
-        self.readers[index].end_search(&self.account, committer.gate());
+        self.readers[index].end_search(&self.account);
     }
 
     /// Goes on after `place`, which ends the copied messages of the origin, or those in doubt.

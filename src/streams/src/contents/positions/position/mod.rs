@@ -32,6 +32,8 @@ pub(crate) struct SourcePosition {
     time: Nanos,
     /// Whether `time` is that of the message with `sequence`.
     is_time_exact: bool,
+    /// Without `time`, that of the stream's last message at the first request. This is not stored.
+    stream_time: Option<Nanos>,
     /// The stream that `sequence` belongs to.
     pub(super) origin: Origin,
     /// When the origin was created or last restored, if it has told that. This is not stored.
@@ -155,6 +157,9 @@ impl SourcePosition {
 
     /// Prepares a request to the origin. The stream has last stored a message at `last_time`.
     pub(crate) fn prepare(&mut self, is_mirror: bool, last_time: Nanos) {
+        if self.time == 0 && self.sequence > 0 {
+            self.stream_time.get_or_insert(last_time);
+        }
         if !self.has_copies() {
             self.set_origin(Origin::Unknown);
         } else if is_mirror || self.origin == Origin::Unknown {
@@ -242,7 +247,10 @@ impl SourcePosition {
         // The times of a cluster can go back at a change of its leader.
         let end = self.time.max(self.seen_at());
         if self.exact_time() <= 0 {
-            return time > end.saturating_add(margin);
+            return time
+                > end
+                    .max(self.stream_time.unwrap_or(0))
+                    .saturating_add(margin);
         }
         let spans = self.spans.all(self.sequence, end);
         !spans.iter().any(|it| it.has(sequence, time))

@@ -157,7 +157,8 @@ impl SourceReader {
                 }
                 self.stop(account);
                 // The origin is the same, and an inquiry could outlast the old consumer.
-                self.inquiry = Some(Inquiry::Deletion);
+                self.inquiry = Some(Inquiry::State);
+                self.is_compared = true;
             }
             _ => {}
         }

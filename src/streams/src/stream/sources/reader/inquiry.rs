@@ -10,9 +10,6 @@ use crate::interface::Nanos;
 use crate::services::Account;
 use crate::stream::sources::search::Search;
 
-/// Longest random delay that a nats-server adds to the lifetime of a consumer.
-const EXPIRY_DELAY_MAX: Nanos = SECOND;
-
 /// The question of an inquiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::stream::sources) enum Inquiry {
@@ -42,9 +39,6 @@ pub(in crate::stream::sources) enum Inquiry {
     Consumer,
     /// The next [sample](super::samples) of a search.
     Sample(Search),
-    /// The end of the consumer of the last inquiry, until which a work queue would keep the copied
-    /// jobs. Permissions may leave it unanswered.
-    Deletion,
     /// A reset of the durable consumer to this sequence. Permissions may leave it unanswered.
     Rewind(u64),
 }
@@ -60,10 +54,7 @@ impl SourceReader {
     /// open has timed out.
     pub(super) fn next_inquiry(&mut self, position: &SourcePosition) -> Option<Inquiry> {
         let mut last = self.inquiry.take();
-        let may_be_denied = matches!(
-            last,
-            Some(Inquiry::State | Inquiry::Deletion | Inquiry::Rewind(_))
-        );
+        let may_be_denied = matches!(last, Some(Inquiry::State | Inquiry::Rewind(_)));
         if self.attempt.is_some() && !may_be_denied {
             self.error = Some(ApiError::ORIGIN_SILENT);
             self.note_outage();
@@ -94,20 +85,15 @@ impl SourceReader {
         gate: &mut Gate,
     ) {
         let runtime = account.runtime();
-        if inquiry != Inquiry::Deletion && self.inquiry.is_some_and(|it| self.holds_jobs(it)) {
-            self.delete(&self.inquirer, account, gate);
-        }
         let token = runtime.random_name(12);
         let (subject, body) = self.question(inquiry, &token);
         let deliver_subject = self.plain_request(&token, &token).1.deliver_subject;
-        self.inquirer = token;
         let attempt = self.begin_attempt(account);
         attempt.deliver_subject = deliver_subject;
         attempt.ask(&subject, None, &body, gate);
         let denied_at = runtime.now() + SECOND + 2 * self.round_trip;
         match inquiry {
             Inquiry::State | Inquiry::Rewind(_) => self.due = denied_at,
-            Inquiry::Deletion => self.due = denied_at + self.inquirer_lifetime() + EXPIRY_DELAY_MAX,
             _ => self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT),
         }
         self.inquiry = Some(inquiry);
@@ -126,10 +112,6 @@ impl SourceReader {
         let stream = &self.source.name;
         match inquiry {
             Inquiry::State => return (subjects::stream_info(api, stream), String::new()),
-            Inquiry::Deletion => {
-                let subject = subjects::consumer_delete(api, stream, &self.inquirer);
-                return (subject, String::new());
-            }
             Inquiry::Rewind(sequence) => {
                 let subject = subjects::consumer_reset(api, stream, &self.consumer);
                 return (subject, json!({ "seq": sequence }).to_string());
@@ -146,22 +128,26 @@ impl SourceReader {
             }
             Inquiry::Consumer => body["action"] = json!("update"),
         }
-        if self.holds_jobs(inquiry) {
-            config.inactive_threshold = self.inquirer_lifetime();
+        // An interest stream could release messages if this consumer ended before the next one.
+        if self.reads_work_queue && matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
+            config.inactive_threshold = SECOND + 2 * self.round_trip;
         }
         body["config"] = json!(config);
         (subject, body.to_string())
     }
 
-    /// Returns whether the consumer of an inquiry must end before the next one reads. An interest
-    /// stream could instead release messages in between.
-    fn holds_jobs(&self, inquiry: Inquiry) -> bool {
-        self.reads_work_queue && matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. })
-    }
-
-    /// Returns how long a work queue keeps such a consumer.
-    fn inquirer_lifetime(&self) -> Nanos {
-        SECOND + 2 * self.round_trip
+    /// Moves the durable consumer back to a sequence. Returns `false` if that has been tried.
+    pub(in crate::stream::sources) fn rewind_own(
+        &mut self,
+        sequence: u64,
+        account: &Account,
+        gate: &mut Gate,
+    ) -> bool {
+        let is_first = !std::mem::replace(&mut self.has_rewound, true);
+        if is_first {
+            self.inquire(Inquiry::Rewind(sequence), account, gate);
+        }
+        is_first
     }
 
     /// Lets the next request replace the consumer that [`Inquiry::Consumer`] has found.

@@ -66,6 +66,16 @@ enum Confirmation {
     Acknowledgements,
 }
 
+/// Whether an attempt gets the deliveries of its consumer.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Subscription {
+    #[default]
+    Missing,
+    /// It begins when the reader is due.
+    Postponed,
+    Active,
+}
+
 /// The stream that keeps the copies.
 pub(super) struct Owner {
     pub(super) name: String,
@@ -84,6 +94,7 @@ struct Attempt {
     /// Subject of the answers.
     reply: String,
     deliver_subject: String,
+    subscription: Subscription,
     /// Number of deliveries.
     consumer_sequence: u64,
     /// Sequence in the origin of the last delivery.
@@ -129,8 +140,10 @@ pub(super) struct SourceReader {
     has_found_consumer: bool,
     /// The question of the last attempt, if that was an inquiry.
     inquiry: Option<Inquiry>,
-    /// Name of the consumer that the last inquiry may have created.
-    inquirer: String,
+    /// Time before which no consumer is read.
+    listens_from: Nanos,
+    /// Whether [`Inquiry::Rewind`] has been sent since the last outage.
+    has_rewound: bool,
     /// Whether the next consumer needs no [search](super::search).
     is_compared: bool,
     /// Whether the last inquiry about the retention has found a work queue.
@@ -342,7 +355,7 @@ impl SourceReader {
         self.due = account.runtime().now() + self.retry_delay;
         self.is_hurried = false;
         // A full copy starts again at short intervals, which leave no time for a restore.
-        self.is_compared &= self.retry_delay == RETRY_DELAY_MIN;
+        self.is_compared &= self.retry_delay < SILENCE_MAX;
         self.inquiry = None;
         self.error = error;
     }
@@ -397,10 +410,45 @@ impl SourceReader {
         gate: &mut Gate,
     ) {
         if self.is_named() {
-            return self.reset(position, account, gate);
+            self.reset(position, account, gate);
+        } else if self
+            .attempt
+            .as_ref()
+            .is_some_and(|it| it.subscription == Subscription::Postponed)
+        {
+            self.listen(account);
         } else if let Some(inquiry) = self.next_inquiry(position) {
-            return self.inquire(inquiry, account, gate);
+            self.inquire(inquiry, account, gate);
+        } else {
+            self.request_consumer(position, owner, account, gate);
         }
+    }
+
+    /// Subscribes to the deliveries of the attempt, as soon as that is allowed.
+    fn listen(&mut self, account: &Account) {
+        let now = account.runtime().now();
+        let attempt = self.attempt.as_mut();
+        let Some(attempt) = attempt.filter(|it| it.subscription != Subscription::Active) else {
+            return;
+        };
+        if now < self.listens_from {
+            attempt.subscription = Subscription::Postponed;
+            self.due = self.listens_from;
+        } else {
+            attempt.subscription = Subscription::Active;
+            attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
+            attempt.active_at = now;
+            self.wait_from(now, EXTERNAL_SILENCE_MAX);
+        }
+    }
+
+    fn request_consumer(
+        &mut self,
+        position: &SourcePosition,
+        owner: &Owner,
+        account: &Account,
+        gate: &mut Gate,
+    ) {
         let runtime = account.runtime();
         if self.is_external() && runtime.mutant() == Some(Mutant::UnconfirmedCopies) {
             self.confirmation = Confirmation::Acknowledgements;
@@ -436,13 +484,9 @@ impl SourceReader {
             // Copies on other servers can have the same names, so this must create no consumer.
             body["action"] = json!("update");
         }
-        let awaits_answer = self.confirmation == Confirmation::Unknown;
         let attempt = self.begin_attempt(account);
         attempt.deliver_subject = config.deliver_subject;
         attempt.awaits_witness = awaits_witness;
-        if !awaits_answer {
-            attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
-        }
         // The request confirms the position, so it waits until that is committed.
         attempt.ask(
             &subject,
@@ -450,6 +494,9 @@ impl SourceReader {
             &body.to_string(),
             gate,
         );
+        if self.confirmation != Confirmation::Unknown && self.listens_from <= runtime.now() {
+            self.listen(account);
+        }
         if self.confirmation == Confirmation::Acknowledgements {
             self.follow_consumer(&previous, position, account, gate);
         }
@@ -479,6 +526,7 @@ impl SourceReader {
         if self.is_external() {
             self.confirmation = Confirmation::Unknown;
             self.is_sweep_due = false;
+            self.has_rewound = false;
             self.is_compared = false;
         }
     }
@@ -539,17 +587,14 @@ impl SourceReader {
         if let Some(replaced) = self.consumer.strip_suffix(DECIDED_SUFFIX) {
             self.delete(replaced, account, gate);
         }
-        match (self.confirmation, &self.attempt) {
-            (Confirmation::Acknowledgements, _) => self.answered.clone_from(&self.consumer),
-            _ if self.is_external() && info["config"]["sourcing"] != true => {
-                self.fall_back(account)
-            }
-            (Confirmation::Unknown, Some(attempt)) => {
-                attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
-                self.confirmation = Confirmation::FlowControl;
-            }
-            _ => {}
+        if self.has_old_origin() {
+            self.answered.clone_from(&self.consumer);
+        } else if self.is_external() && info["config"]["sourcing"] != true {
+            return self.fall_back(account);
+        } else {
+            self.confirmation = Confirmation::FlowControl;
         }
+        self.listen(account);
     }
 
     /// Handles the error in the answer of the origin, or with `None` that nobody answers.

@@ -20,6 +20,9 @@ use crate::stream::sources::start_of;
 /// How far the clocks of two servers may have drifted apart since the last copy.
 const DRIFT_MAX: Nanos = 2 * SECOND;
 
+/// Time within which a work queue deletes the consumers of a search, but no other unread one.
+const EXPIRY_WAIT: Nanos = 3 * SECOND;
+
 impl SourceReader {
     /// Returns the search that must precede the next consumer.
     pub(super) fn due_search(&self, position: &SourcePosition) -> Option<Search> {
@@ -142,12 +145,14 @@ impl SourceReader {
     }
 
     /// Goes on to the request for a consumer.
-    pub(in crate::stream::sources) fn end_search(&mut self, account: &Account, gate: &mut Gate) {
+    ///
+    /// A work queue would keep each job that is confirmed while the consumers of the search exist.
+    /// The next one therefore only holds the jobs until those have ended.
+    pub(in crate::stream::sources) fn end_search(&mut self, account: &Account) {
         self.is_compared = true;
-        self.inquiry = Some(Inquiry::Deletion);
-        match self.reads_work_queue {
-            true => self.inquire(Inquiry::Deletion, account, gate),
-            false => self.stop(account),
+        if self.reads_work_queue {
+            self.listens_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
         }
+        self.stop(account);
     }
 }
