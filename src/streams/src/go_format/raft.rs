@@ -144,8 +144,4 @@ impl<'a> GoGroup<'a> {
             committed,
         })
     }
-
-    pub(super) fn extent(&self) -> io::Result<Extent> {
-        self.replay(self.snapshot()?.0, |_, _| Ok(()))
-    }
 }

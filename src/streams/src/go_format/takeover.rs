@@ -22,7 +22,7 @@ use super::starts::Restarts;
 use super::tail::Tail;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
-use crate::format::{Record, Runs};
+use crate::format::Record;
 use crate::interface::{Disk, Member};
 
 /// Name of the file with the [`Takings`].
@@ -263,8 +263,7 @@ fn import(
         let Some(copy) = choice.copy else {
             return Ok(Content::default());
         };
-        let removed = Runs::from_unordered(choice.removed.clone());
-        let mut is_removed = removed.tester();
+        let is_removed = choice.removals();
         let mut consumers = choice.consumers.clone();
         let restarted = consumers
             .iter_mut()
@@ -272,7 +271,7 @@ fn import(
         let mut restarts = Restarts::new(restarted.map(|it| it.1));
         let mut keep = |record: Record| {
             progress.add(&record);
-            if is_removed(record.sequence) {
+            if is_removed(&record) {
                 Ok(())
             } else {
                 restarts.pass(&record);

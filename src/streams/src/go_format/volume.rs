@@ -3,17 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
-use super::content::{ConsumerGroups, SavedConsumer};
+use super::content::{ConsumerGroups, SavedConsumer, read_acknowledged};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::{Extent, GoGroup};
 use super::receipt::Receipt;
 use super::tail::Tail;
+use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
+use crate::format::Runs;
 use crate::interface::{Disk, Nanos};
 
 /// The description of a volume.
@@ -48,6 +51,8 @@ pub(super) struct GoCopy {
     pub(super) tail: Option<Tail>,
     /// The Raft logs of the consumers.
     pub(super) consumer_logs: BTreeMap<String, Extent>,
+    /// The jobs of a work queue that these logs acknowledge. Their removal can be missing.
+    pub(super) finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     pub(super) receipt: Receipt,
 }
@@ -150,9 +155,14 @@ impl Volume {
             .ok()
             .flatten();
         let groups = self.consumer_groups(disk, &stream.key());
-        let consumer_logs = groups
-            .iter()
-            .filter_map(|(name, it)| Some(((*name).to_owned(), it.extent().ok()?)));
+        let mut finished = Vec::new();
+        let consumer_logs = BTreeMap::from_iter(groups.iter().filter_map(|(name, it)| {
+            let extent = read_acknowledged(it, &mut finished).ok();
+            if config.retention != Retention::WorkQueue {
+                finished.clear();
+            }
+            Some(((*name).to_owned(), extent?))
+        }));
         let last = content
             .last_sequence
             .max(tail.as_ref().map_or(0, |it| it.last));
@@ -168,7 +178,8 @@ impl Volume {
             stored_bytes: estimate.total()?,
             consumers: reader.consumers(last, &groups)?,
             tail,
-            consumer_logs: consumer_logs.collect(),
+            consumer_logs,
+            finished: Runs::from_unordered(finished).iter().collect(),
             receipt,
         })
     }

@@ -19,7 +19,9 @@ use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{SECOND, StreamConfig};
 use crate::files::StreamDefinition;
+use crate::format::{Record, Runs};
 use crate::interface::{Member, Nanos};
+use crate::subjects::Filter;
 
 /// Time by which the creation times of two copies may differ, if nothing else identifies them.
 const CREATION_SPREAD: Nanos = 2 * SECOND;
@@ -36,13 +38,37 @@ pub(super) struct Choice<'a> {
     /// The tail of that copy, if it is imported.
     pub(super) tail: Option<&'a Tail>,
     /// The sequences whose removal may be only in the Raft logs.
-    pub(super) removed: Vec<Range<u64>>,
+    removed: Vec<Range<u64>>,
+    /// See [`GoCopy::finished`].
+    finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// Names of the consumers whose state is lost.
     pub(super) restarted: BTreeSet<String>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
+}
+
+impl Choice<'_> {
+    /// Returns a function that tells whether a restart of nats-server would remove a message.
+    pub(super) fn removals(&self) -> impl Fn(&Record) -> bool {
+        let [is_removed, is_finished] = [&self.removed, &self.finished].map(|it| {
+            let runs = Vec::from_iter(Runs::from_unordered(it.clone()).iter());
+            move |sequence| {
+                runs.get(runs.partition_point(|it| it.end <= sequence))
+                    .is_some_and(|it| it.start <= sequence)
+            }
+        });
+        let consumers = self.consumers.values();
+        let consumers =
+            Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
+        move |record| {
+            let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
+            is_removed(record.sequence)
+                || (is_finished(record.sequence)
+                    && matching.all(|it| it.0.has_passed(record.sequence)))
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -188,6 +214,10 @@ impl<'a> Volumes<'a> {
             copy: Some(copies[0].copy),
             tail,
             removed: logs.flat_map(|it| it.removed.clone()).collect(),
+            finished: copies
+                .iter()
+                .flat_map(|it| it.copy.finished.clone())
+                .collect(),
             warnings,
             doubt,
             ..Choice::default()

@@ -124,3 +124,27 @@ fn logged_removal_needs_a_majority() {
         assert_eq!(with_choice(all, |it| it.removed.len()), logs - 1);
     }
 }
+
+#[test]
+fn finished_job_stays_while_another_consumer_needs_it() {
+    let mut consumer = SavedConsumer {
+        definition: crate::files::ConsumerDefinition::new(0, Default::default()),
+        position: Default::default(),
+        unacknowledged: [(2, Default::default())].into(),
+        deaths: Default::default(),
+    };
+    consumer.position.stream_sequence = 4;
+    let choice = Choice {
+        finished: vec![1..3, 4..6],
+        consumers: [("C".to_owned(), consumer)].into(),
+        ..Choice::default()
+    };
+    let is_removed = |&sequence: &u64| {
+        choice.removals()(&Record {
+            sequence,
+            subject: b"a",
+            ..Record::default()
+        })
+    };
+    assert_eq!(Vec::from_iter((1..=5).filter(is_removed)), [1, 4]);
+}

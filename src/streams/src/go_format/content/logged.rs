@@ -5,11 +5,12 @@
 
 use std::cmp::Reverse;
 use std::io;
+use std::ops::Range;
 
 use super::{Pending, Sequences, State};
 use crate::api::{AckPolicy, ConsumerConfig};
 use crate::go_format::input::{Input, signed};
-use crate::go_format::raft::GoGroup;
+use crate::go_format::raft::{Extent, GoGroup};
 
 /// Kinds of the operations in the log of a consumer.
 mod kind {
@@ -17,6 +18,20 @@ mod kind {
     pub(super) const ACKNOWLEDGEMENT: u8 = 8;
     pub(super) const SKIP: u8 = 10;
     pub(super) const RESET: u8 = 18;
+}
+
+/// Returns the extent of a consumer's log, and adds the sequences that it acknowledges to `all`.
+pub(in crate::go_format) fn read_acknowledged(
+    group: &GoGroup,
+    all: &mut Vec<Range<u64>>,
+) -> io::Result<Extent> {
+    group.replay(group.snapshot()?.0, |kind, mut data| {
+        if kind == kind::ACKNOWLEDGEMENT {
+            let [_, sequence] = data.numbers()?;
+            all.push(sequence..sequence.saturating_add(1));
+        }
+        Ok(())
+    })
 }
 
 /// A state to which the operations of a log are applied.

@@ -7,6 +7,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::logged::read_acknowledged;
 use super::input::{Input, ensure, invalid, signed};
 use super::raft::GoGroup;
 use crate::api::{
@@ -57,6 +58,11 @@ pub(crate) struct SavedConsumer {
 }
 
 impl SavedConsumer {
+    /// Returns whether the consumer is done with the message of a sequence, if that matches.
+    pub(super) fn has_passed(&self, sequence: u64) -> bool {
+        sequence <= self.position.stream_sequence && !self.unacknowledged.contains_key(&sequence)
+    }
+
     /// Forgets the deliveries after the `last` message of the stream.
     pub(super) fn end_at(&mut self, last: u64) {
         if self.position.consumer_sequence > 0 {
