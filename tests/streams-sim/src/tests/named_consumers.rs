@@ -285,3 +285,35 @@ fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
         ["10", "20", "30", "25", "40", "50", "35"]
     );
 }
+
+#[test]
+fn older_volume_goes_back_in_a_successor_until_it_meets_a_copied_message() {
+    let mut server = Server::default();
+    let requests = server.subscribe("far.CONSUMER.RESET.S.T");
+    let mut source = origin("T");
+    source["external"] = json!({"api": "far"});
+    server.add_stream("T", json!({"sources": [source]}));
+    // The second stream has other messages from the sequence 99 on, and has confirmed them.
+    for (identity, mut next, later) in [("original", 98, 0), ("restored", 101, 1000)] {
+        let mut request = server.received(requests).pop();
+        while let Some(reset) = request {
+            next = reset.json()["seq"]
+                .as_u64()
+                .filter(|it| *it > 0)
+                .unwrap_or(next);
+            assert!(next > 50, "the consumer goes back too far");
+            let info = json!({"config": feed("T"), "reset_seq": next}).to_string();
+            server.send(&Message::new(&reset.reply, info).with("Nats-Stream-Identity", identity));
+            server.settle();
+            for (number, sequence) in (1..).zip(next.max(98)..=100) {
+                let time = sequence + if sequence < 99 { 0 } else { later };
+                let mut delivery = Message::new("to.T", time.to_string());
+                delivery.reply = format!("$JS.ACK.S.T.1.{sequence}.{number}.{time}.0@s.a");
+                server.send(&delivery);
+            }
+            request = server.received(requests).pop();
+        }
+        server.restart();
+    }
+    assert_eq!(server.payloads("T"), ["98", "99", "100", "1099", "1100"]);
+}

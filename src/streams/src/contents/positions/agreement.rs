@@ -12,8 +12,8 @@ pub(crate) struct Agreement {
     next: u64,
     /// Whether it has accepted a floor since it was loaded.
     is_current: bool,
-    /// See [`doubt_all`](Self::doubt_all).
-    is_all_in_doubt: bool,
+    /// See [`reach`](Self::reach).
+    reach: u64,
 }
 
 fn key_of(source: &str) -> String {
@@ -25,22 +25,27 @@ impl Agreement {
     ///
     /// An imported position can be too low, so one without a floor counts only if it `is_own`.
     pub(crate) fn first_in_doubt(self, position: u64, is_own: bool) -> Option<u64> {
-        if self.is_all_in_doubt {
-            return Some(1);
+        if self.reach > 0 {
+            return Some(position + 1);
         }
         let has_read = self.next > 0 || (is_own && position > 0);
         (has_read && !self.is_current).then(|| self.next.max(position + 1))
     }
 
-    /// Notes that the copy may lack any confirmed message, because the origin is another stream.
-    pub(crate) fn doubt_all(&mut self) {
-        self.is_all_in_doubt = true;
+    /// Returns how far below the floor the copy must look for a message that it has.
+    pub(crate) fn reach(self) -> u64 {
+        self.reach
+    }
+
+    /// Notes that the copy has found no such message with this `reach`.
+    pub(crate) fn reach_beyond(&mut self, reach: u64) {
+        self.reach = reach.max(1).saturating_mul(16);
     }
 
     /// Notes that the copy accepts a floor. Returns whether the journal lacks it.
     pub(crate) fn accept(&mut self, floor: u64) -> bool {
         self.is_current = true;
-        self.is_all_in_doubt = false;
+        self.reach = 0;
         std::mem::replace(&mut self.next, floor + 1) != floor + 1
     }
 

@@ -38,34 +38,33 @@ impl Sources {
         let copied = position.sequence;
         let doubted = position.agreement().first_in_doubt(copied, is_restored);
         let has_no_identity = identity.is_none() && matches!(known, Origin::SeenAt(_));
+        let reach = position.agreement().reach();
         let is_floor_in_doubt = (may_be_successor || (has_no_identity && floor != copied))
             && copied > 0
             && doubted == Some(copied + 1);
-        if reader.successor().is_none() && (may_be_successor || has_no_identity) {
-            reader.note_successor(Successor {
-                origin: if may_be_successor {
-                    named.unwrap_or_default()
-                } else {
-                    known
-                },
-                is_floor_in_doubt,
-                is_floor_ahead: floor > copied,
-            });
-        }
         let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0).max(1);
         let next = start.max(doubted.unwrap_or(floor + 1));
         // A copied message must show that the floor belongs to the same history.
         let first = match is_floor_in_doubt {
-            true => start.max(copied.min(floor)),
+            true => start.max(copied.min(floor).saturating_sub(reach)),
             false => next,
         };
+        let is_refused = reader.is_rewind_refused();
+        if (reader.successor().is_none() || is_refused) && (may_be_successor || has_no_identity) {
+            let origin = may_be_successor.then(|| named.unwrap_or_default());
+            reader.note_successor(Successor {
+                origin: origin.unwrap_or(known),
+                reach: (is_floor_in_doubt && first > start && !is_refused).then_some(reach),
+                is_floor_ahead: floor > copied || reach > 0,
+            });
+        }
         if first <= floor && reader.rewind(first, committer.gate()) {
             return;
         } else if position.agreement().accept(floor) {
             committer.demand_journal();
         }
-        if reader.is_rewind_refused() && next <= floor {
-            warn_of_floor(contents, reader.key(), next, floor);
+        if is_refused && (next <= floor || reach > 0) {
+            warn_of_floor(contents, reader.key(), first, floor);
         }
         if may_be_successor {
             return reader.note_created(info, &self.account, committer.gate());
@@ -94,10 +93,10 @@ impl Sources {
             }
         };
         if is_copied {
-            successor.is_floor_in_doubt = false;
+            successor.reach = None;
             reader.note_successor(successor);
-        } else if successor.is_floor_in_doubt && sequence > 1 {
-            position.agreement().doubt_all();
+        } else if let Some(reach) = successor.reach {
+            position.agreement().reach_beyond(reach);
             reader.stop(&self.account);
         } else {
             self.handle_place(

@@ -47,8 +47,9 @@ pub(super) struct Reset {
 #[derive(Clone, Copy)]
 pub(in crate::stream::sources) struct Successor {
     pub(in crate::stream::sources) origin: Origin,
-    /// Whether the copy may lack messages before the next delivery, as on an older volume.
-    pub(in crate::stream::sources) is_floor_in_doubt: bool,
+    /// How far below its floor the consumer has started, while the copy may lack messages before
+    /// that, as on an older volume.
+    pub(in crate::stream::sources) reach: Option<u64>,
     /// Whether the consumer was beyond the last copy before it was moved back.
     pub(in crate::stream::sources) is_floor_ahead: bool,
 }
@@ -56,7 +57,7 @@ pub(in crate::stream::sources) struct Successor {
 impl Successor {
     /// Returns whether a delivery can tell a copy with the last sequence `copied` anything.
     pub(in crate::stream::sources) fn must_compare(self, sequence: u64, copied: u64) -> bool {
-        self.is_certain() || (self.is_floor_in_doubt && self.is_floor_ahead) || sequence <= copied
+        self.is_certain() || (self.reach.is_some() && self.is_floor_ahead) || sequence <= copied
     }
 
     /// Returns `false` for an origin that tells no identity, which is usually the same.
