@@ -98,6 +98,12 @@ struct Named {
 }
 
 impl Group {
+    /// Returns whether the replicas of this group have gone on as another one.
+    pub(super) fn has_become(&self, last: &Self) -> bool {
+        let mut kept = self.peers().filter(|own| last.peers().any(|it| it == *own));
+        self != last && self.peers().count() > 1 && kept.next().is_some()
+    }
+
     /// Returns the ids of the servers.
     pub(super) fn peers(&self) -> impl Iterator<Item = &String> {
         self.peers.iter().flatten()
@@ -132,7 +138,9 @@ impl Assignments {
             streams.into_iter().for_each(|it| all.put(it));
         }
         all.place = group
-            .replay(place, |kind, data| all.apply(kind, data).map_err(invalid))?
+            .replay(place, |_, kind, data| {
+                all.apply(kind, data).map_err(invalid)
+            })?
             .last;
         Ok((all.place.1 > 0).then_some(all))
     }

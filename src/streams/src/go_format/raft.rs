@@ -26,13 +26,23 @@ pub(super) struct Extent {
     /// The last entry, which need not be committed.
     pub(super) last: Place,
     /// An index that is committed.
-    committed: u64,
+    pub(super) committed: u64,
 }
 
 impl Extent {
     /// Returns whether this log lacks entries that the `other` one has committed.
     pub(super) fn is_behind(&self, other: &Self) -> bool {
         self.group == other.group && (1..other.committed).contains(&self.last.1)
+    }
+
+    /// Returns whether this log ends before the `other` one, or in an earlier term.
+    pub(super) fn is_older(&self, other: &Self) -> bool {
+        self.group == other.group && self.last.1 > 0 && self.last < other.last
+    }
+
+    /// Returns whether this log surely has an entry. A later term may have replaced it.
+    pub(super) fn has(&self, (term, index): Place) -> bool {
+        self.last.0 == term && self.last.1 >= index
     }
 }
 
@@ -104,11 +114,11 @@ impl<'a> GoGroup<'a> {
         Ok(((term, index), rest.to_vec()))
     }
 
-    /// Visits the kind and the data of each operation after a `place`.
+    /// Visits the place, the kind and the data of each operation after a `place`.
     pub(super) fn replay(
         &self,
         mut place: Place,
-        mut visit: impl FnMut(u8, &[u8]) -> io::Result<()>,
+        mut visit: impl FnMut(Place, u8, &[u8]) -> io::Result<()>,
     ) -> io::Result<Extent> {
         let mut committed = place.1;
         walk_directory(self.disk, &self.path, &mut |path, file, length| {
@@ -131,7 +141,7 @@ impl<'a> GoGroup<'a> {
                     for _ in 0..u16::from_le_bytes(rest.array()?) {
                         // The other types concern only Raft.
                         if let [0, kind, data @ ..] = take_sized::<4>(&mut rest)? {
-                            visit(*kind, data)?;
+                            visit(place, *kind, data)?;
                         }
                     }
                     Ok(())

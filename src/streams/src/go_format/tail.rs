@@ -92,7 +92,7 @@ impl Tail {
             ..Self::default()
         };
         let mut tail = empty();
-        tail.extent = group.replay(group.snapshot()?.0, |mut kind, mut data| {
+        tail.extent = group.replay(group.snapshot()?.0, |_, mut kind, mut data| {
             let is_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
             if is_batch {
                 let _id = take_sized::<2>(&mut data)?;

@@ -8,10 +8,10 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
-use super::content::{ConsumerGroups, SavedConsumer, read_acknowledged};
+use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
-use super::raft::{Extent, GoGroup};
+use super::raft::GoGroup;
 use super::receipt::Receipt;
 use super::tail::Tail;
 use crate::api::Retention;
@@ -50,7 +50,7 @@ pub(super) struct GoCopy {
     /// `None` if the Raft log is unknown or damaged.
     pub(super) tail: Option<Tail>,
     /// The Raft logs of the consumers.
-    pub(super) consumer_logs: BTreeMap<String, Extent>,
+    pub(super) consumer_logs: BTreeMap<String, ConsumerLog>,
     /// The jobs of a work queue that these logs acknowledge. Their removal can be missing.
     pub(super) finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
@@ -157,11 +157,12 @@ impl Volume {
         let groups = self.consumer_groups(disk, &stream.key());
         let mut finished = Vec::new();
         let consumer_logs = BTreeMap::from_iter(groups.iter().filter_map(|(name, it)| {
-            let extent = read_acknowledged(it, &mut finished).ok();
-            if config.retention != Retention::WorkQueue {
-                finished.clear();
-            }
-            Some(((*name).to_owned(), extent?))
+            let log = ConsumerLog::read(it, |sequence| {
+                if config.retention == Retention::WorkQueue {
+                    finished.push(sequence..sequence.saturating_add(1));
+                }
+            });
+            Some(((*name).to_owned(), log.ok()?))
         }));
         let last = content
             .last_sequence

@@ -8,25 +8,32 @@ use serde::Deserialize;
 use super::{CREATION_SPREAD, Candidate, Choice};
 use crate::api::{ConsumerConfig, DeliverPolicy};
 use crate::files::ConsumerDefinition;
-use crate::go_format::assignments::{AssignedConsumer, Assignment};
+use crate::go_format::assignments::{AssignedConsumer, Assignment, Group};
 use crate::go_format::content::{Content, SavedConsumer, State};
 use crate::go_format::feeds::feeds_a_copy;
 
 /// Returns a consumer with the configuration that most of these copies have, and with its furthest
 /// progress. A copy that is behind does not count, because it may have missed a reset.
-fn merge(name: &str, all: &[(&Candidate, &SavedConsumer)]) -> Option<SavedConsumer> {
-    let logs = || {
+fn merge(
+    key: &str,
+    name: &str,
+    last: Option<&Group>,
+    all: &[(&Candidate, &SavedConsumer)],
+) -> Option<SavedConsumer> {
+    let logs = Vec::from_iter(
         all.iter()
-            .filter_map(|it| it.0.copy.consumer_logs.get(name))
-    };
+            .filter_map(|it| it.0.copy.consumer_logs.get(name)),
+    );
     let (_, furthest) = all.iter().max_by_key(|(holder, it)| {
-        let is_behind = holder
-            .copy
-            .consumer_logs
-            .get(name)
-            .is_some_and(|own| logs().any(|other| own.is_behind(other)));
+        let stream = holder.volume.assignment(key);
+        let group = stream.and_then(|it| it.consumers.get(name)?.group.as_ref());
+        let log = holder.copy.consumer_logs.get(name);
         (
-            !is_behind,
+            !group
+                .zip(last)
+                .is_some_and(|(own, last)| own.has_become(last)),
+            !log.is_some_and(|it| it.is_behind(&logs)),
+            !log.is_some_and(|it| it.has_lone_reset(&logs)),
             it.position.floor,
             it.position.consumer_sequence,
             Reverse(it.unacknowledged.len()),
@@ -63,6 +70,7 @@ impl Choice<'_> {
         {
             let assigned = assignment.and_then(|it| it.consumers.get(name));
             let created = assigned.map(|it| it.created.0);
+            let group = assigned.and_then(|it| it.group.as_ref());
             let mut all = Vec::from_iter(
                 copies
                     .iter()
@@ -80,7 +88,7 @@ impl Choice<'_> {
                 },
             );
             // Without a consumer, its stream could remove messages that it still needs.
-            let (consumer, warning) = match (merge(name, &all), assigned) {
+            let (consumer, warning) = match (merge(self.key, name, group, &all), assigned) {
                 (_, None) if assignment.is_some() => (None, "is left out, because it was deleted"),
                 (found, None) if 2 * all.len() <= copies.len() => (found, "may have been deleted"),
                 (None, Some(it)) => match self.restart(name, it) {

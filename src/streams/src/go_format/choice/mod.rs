@@ -433,7 +433,8 @@ fn majority_log<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<&'a Tai
     let current = copies.iter().filter(|it| it.knows_group);
     let mut logs = Vec::from_iter(current.filter_map(|it| it.copy.tail.as_ref()));
     logs.sort_by_key(|it| Reverse(it.extent.last));
-    logs.get(replicas / 2).copied()
+    let middle = logs.get(replicas / 2)?;
+    logs[0].extent.has(middle.extent.last).then_some(middle)
 }
 
 /// Returns why the first copy may lack acknowledged messages that the volumes have.

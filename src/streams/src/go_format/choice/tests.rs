@@ -38,7 +38,7 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
             ends: times.last().map(|it| [(1, times[0]), (last, *it)]),
             ..GoCopy::default()
         };
-        copy.definition.config.num_replicas = peers.len() as _;
+        copy.definition.config.num_replicas = peers.len().try_into().unwrap();
         (KEY.to_owned(), Ok(copy))
     });
     Volume {
@@ -110,13 +110,14 @@ fn new_identity_makes_another_stream_only_with_a_new_group() {
 
 #[test]
 fn logged_removal_needs_a_majority() {
-    for logs in [1, 2] {
+    for (logs, terms) in [(1, [1, 1, 1]), (1, [1, 1, 2]), (2, [1, 1, 1])] {
         let all = [0, 1, 2].map(|at| {
             let mut volume = volume(1, "abc", Some(&[1, 2]));
             let copy = volume.copies.get_mut(KEY).unwrap().as_mut().unwrap();
             let tail = copy.tail.insert(Tail::default());
+            tail.extent.last = (terms[at], 1);
             if at < logs {
-                tail.extent.last = (1, 1);
+                tail.extent.last.1 = 2;
                 tail.removed.push(2..3);
             }
             volume

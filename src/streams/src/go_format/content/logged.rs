@@ -5,12 +5,13 @@
 
 use std::cmp::Reverse;
 use std::io;
-use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
 
 use super::{Pending, Sequences, State};
-use crate::api::{AckPolicy, ConsumerConfig};
+use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy};
 use crate::go_format::input::{Input, signed};
-use crate::go_format::raft::{Extent, GoGroup};
+use crate::go_format::raft::{Extent, GoGroup, Place};
 
 /// Kinds of the operations in the log of a consumer.
 mod kind {
@@ -20,18 +21,58 @@ mod kind {
     pub(super) const RESET: u8 = 18;
 }
 
-/// Returns the extent of a consumer's log, and adds the sequences that it acknowledges to `all`.
-pub(in crate::go_format) fn read_acknowledged(
-    group: &GoGroup,
-    all: &mut Vec<Range<u64>>,
-) -> io::Result<Extent> {
-    group.replay(group.snapshot()?.0, |kind, mut data| {
-        if kind == kind::ACKNOWLEDGEMENT {
-            let [_, sequence] = data.numbers()?;
-            all.push(sequence..sequence.saturating_add(1));
-        }
-        Ok(())
-    })
+/// A summary of the log of a consumer on one server.
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::go_format) struct ConsumerLog {
+    extent: Extent,
+    /// The place of the last reset.
+    reset: Place,
+    /// The highest consumer sequence that is acknowledged after it.
+    acknowledged: u64,
+}
+
+impl ConsumerLog {
+    /// Reads the log, and passes each acknowledged sequence of the stream to `visit`.
+    pub(in crate::go_format) fn read(
+        group: &GoGroup,
+        mut visit: impl FnMut(u64),
+    ) -> io::Result<Self> {
+        let mut log = Self::default();
+        log.extent = group.replay(group.snapshot()?.0, |place, kind, mut data| {
+            if kind == kind::ACKNOWLEDGEMENT {
+                let [sequence, stream] = data.numbers()?;
+                log.acknowledged = log.acknowledged.max(sequence);
+                visit(stream);
+            } else if kind == kind::RESET {
+                log.reset = place;
+                log.acknowledged = 0;
+            }
+            Ok(())
+        })?;
+        Ok(log)
+    }
+
+    /// Returns whether this one of `all` logs lacks entries that may be committed.
+    pub(in crate::go_format) fn is_behind(&self, all: &[&Self]) -> bool {
+        let newer = all.iter().filter(|it| self.extent.is_older(&it.extent));
+        2 * newer.count() > all.len() || all.iter().any(|it| self.extent.is_behind(&it.extent))
+    }
+
+    /// Returns whether this one of `all` logs has a reset that may never have been committed.
+    pub(in crate::go_format) fn has_lone_reset(&self, all: &[&Self]) -> bool {
+        let agreeing = all.iter().filter(|it| it.extent.has(self.reset));
+        self.reset.1 > self.extent.committed && 2 * agreeing.count() <= all.len()
+    }
+}
+
+/// Returns the policy that nats-server has applied. The consumer of a mirror or source has the
+/// configuration of its request here, which asks for no acknowledgements.
+fn policy(config: &ConsumerConfig) -> AckPolicy {
+    if config.sourcing {
+        AckPolicy::All
+    } else {
+        config.ack_policy
+    }
 }
 
 /// A state to which the operations of a log are applied.
@@ -40,6 +81,8 @@ struct Replay<'a> {
     config: &'a ConsumerConfig,
     /// Whether deliveries are missing. Later ones would make them look acknowledged.
     has_gap: bool,
+    /// The consumer sequence up to which the deliveries were sent, whatever the log has committed.
+    sent: u64,
 }
 
 impl State {
@@ -50,6 +93,7 @@ impl State {
         config: &ConsumerConfig,
     ) -> io::Result<Self> {
         let (place, snapshot) = group.snapshot()?;
+        let log = ConsumerLog::read(group, drop)?;
         let progress = |it: &Self| {
             let open = Reverse(it.pending.len());
             (it.delivered.consumer_seq, it.ack_floor.stream_seq, open)
@@ -58,8 +102,14 @@ impl State {
             state: std::cmp::max_by_key(Self::decode(&snapshot)?, self.clone(), progress),
             config,
             has_gap: false,
+            sent: match policy(config) {
+                AckPolicy::None => u64::MAX,
+                _ => self.delivered.consumer_seq.max(log.acknowledged),
+            },
         };
-        group.replay(place, |kind, data| replay.apply(kind, data))?;
+        group.replay(place, |(_, index), kind, data| {
+            replay.apply(kind, data, index <= log.extent.committed)
+        })?;
         Ok(replay.state)
     }
 
@@ -76,10 +126,12 @@ impl State {
 }
 
 impl Replay<'_> {
-    fn apply(&mut self, kind: u8, mut data: &[u8]) -> io::Result<()> {
+    fn apply(&mut self, kind: u8, mut data: &[u8], is_committed: bool) -> io::Result<()> {
         match kind {
-            kind::DELIVERY => self.deliver(data.numbers()?),
+            kind::DELIVERY => self.deliver(data.numbers()?, is_committed),
             kind::ACKNOWLEDGEMENT => self.acknowledge(data.numbers::<2>()?[1]),
+            // Such a skip precedes the last delivery that it passes.
+            kind::SKIP if self.config.deliver_policy == DeliverPolicy::LastPerSubject => {}
             kind::SKIP if !self.has_gap => {
                 let passed = u64::from_le_bytes(data.array()?).saturating_sub(1);
                 let delivered = &mut self.state.delivered;
@@ -94,16 +146,20 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn deliver(&mut self, [sequence, stream, count, time]: [u64; 4]) {
+    fn deliver(&mut self, [sequence, stream, count, time]: [u64; 4], is_committed: bool) {
         let state = &mut self.state;
         self.has_gap |= sequence.saturating_sub(1) > state.delivered.consumer_seq;
+        // A leader without a majority logs deliveries that it never sends.
+        self.has_gap |= !is_committed && sequence > self.sent;
         if self.has_gap {
             return;
         }
         let timestamp = signed(time);
-        state.delivered.consumer_seq = state.delivered.consumer_seq.max(sequence);
-        if stream > state.delivered.stream_seq {
-            state.delivered.stream_seq = stream;
+        let end = &mut state.delivered;
+        let is_first = stream > end.stream_seq || (sequence > end.consumer_seq && count == 1);
+        end.consumer_seq = end.consumer_seq.max(sequence);
+        end.stream_seq = end.stream_seq.max(stream);
+        if is_first {
             state.pending.insert(
                 stream,
                 Pending {
@@ -120,7 +176,7 @@ impl Replay<'_> {
             let repeats = state.redelivered.entry(stream).or_default();
             *repeats = (count - 1).max(*repeats);
         }
-        if self.config.ack_policy == AckPolicy::None {
+        if policy(self.config) == AckPolicy::None {
             self.acknowledge(stream);
         } else if (1..count.cast_signed()).contains(&self.config.max_deliver) {
             state.pending.remove(&stream);
@@ -130,7 +186,7 @@ impl Replay<'_> {
     fn acknowledge(&mut self, stream: u64) {
         let state = &mut self.state;
         let oldest = state.pending.keys().next().copied();
-        let first = match self.config.ack_policy {
+        let first = match policy(self.config) {
             AckPolicy::Explicit => stream,
             _ => 0,
         };
@@ -152,17 +208,24 @@ mod tests {
     /// Returns the floor, the last delivery and the open ones after operations, which each have
     /// their kind in the first byte.
     fn after(ack_policy: AckPolicy, log: &[&[u8]]) -> (u64, u64, Vec<u64>) {
+        let sourcing = ack_policy == AckPolicy::FlowControl;
         let config = ConsumerConfig {
-            ack_policy,
+            ack_policy: if sourcing {
+                AckPolicy::None
+            } else {
+                ack_policy
+            },
+            sourcing,
             ..ConsumerConfig::default()
         };
         let mut replay = Replay {
             state: State::default(),
             config: &config,
+            sent: 3,
             has_gap: false,
         };
         for operation in log {
-            replay.apply(operation[0], &operation[1..]).unwrap();
+            replay.apply(operation[0], &operation[1..], false).unwrap();
         }
         let state = replay.state;
         (
@@ -185,6 +248,7 @@ mod tests {
             let log = [&LOG[..stored], &LOG].concat();
             assert_eq!(after(AckPolicy::Explicit, &log), (0, 30, vec![10, 30]));
             assert_eq!(after(AckPolicy::All, &log), (29, 30, vec![30]));
+            assert_eq!(after(AckPolicy::FlowControl, &log), (29, 30, vec![30]));
             assert_eq!(after(AckPolicy::None, &log), (30, 30, vec![]));
         }
     }
@@ -194,5 +258,38 @@ mod tests {
         assert_eq!(after(AckPolicy::All, &LOG[1..]), (0, 0, vec![]));
         let log = [LOG[1], &[18, 5, 0, 0, 0, 0, 0, 0, 0], LOG[0]];
         assert_eq!(after(AckPolicy::All, &log), (4, 10, vec![10]));
+    }
+
+    #[test]
+    fn only_sent_deliveries_are_open_even_behind_a_skip() {
+        let log = [
+            LOG[0],
+            LOG[1],
+            &[10, 31, 0, 0, 0, 0, 0, 0, 0],
+            LOG[2],
+            &[7, 4, 40, 1, 0],
+        ];
+        assert_eq!(after(AckPolicy::All, &log), (0, 30, vec![10, 20, 30]));
+    }
+
+    #[test]
+    fn reset_counts_if_a_majority_has_it() {
+        let log = |last, reset| {
+            let mut log = ConsumerLog {
+                reset,
+                ..ConsumerLog::default()
+            };
+            log.extent.last = last;
+            log
+        };
+        let [before, reset, later] = [
+            log((1, 4), (0, 0)),
+            log((1, 5), (1, 5)),
+            log((2, 5), (0, 0)),
+        ];
+        assert!(reset.has_lone_reset(&[&reset, &before, &before]));
+        assert!(reset.has_lone_reset(&[&reset, &later]));
+        let all = [&reset, &reset, &before];
+        assert!(before.is_behind(&all) && !reset.is_behind(&all) && !reset.has_lone_reset(&all));
     }
 }

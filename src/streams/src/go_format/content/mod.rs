@@ -7,7 +7,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::logged::read_acknowledged;
+pub(super) use self::logged::ConsumerLog;
 use super::input::{Input, ensure, invalid, signed};
 use super::raft::GoGroup;
 use crate::api::{
