@@ -65,6 +65,16 @@ impl Site {
         self.answer(&json!({"error": {"err_code": 10090}}));
     }
 
+    /// Gives the answer of an origin without `sourcing`, and tells a new copy its retention.
+    fn ignore_sourcing(&mut self, answer: &Value) {
+        self.answer(answer);
+        assert!(self.asks_within(2));
+        if self.config()["deliver_subject"].is_null() {
+            self.answer(&json!({"error": {"err_code": 10090}}));
+            assert!(self.asks_within(0));
+        }
+    }
+
     fn accept(&mut self) {
         self.answer(&json!({"config": {"sourcing": true, "ack_policy": "flow_control"}}));
     }
@@ -112,9 +122,9 @@ fn origin_without_sourcing_gets_acknowledgements() {
         let deletions = site.server.subscribe("far.CONSUMER.DELETE.S.*");
         site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "too early");
         assert_eq!(site.server.texts(acknowledgements), ["503"]);
-        site.answer(&answer);
-        assert!(site.asks_within(0));
+        site.ignore_sourcing(&answer);
         assert_eq!(site.config()["ack_policy"], "explicit");
+        assert!(site.config()["inactive_threshold"].as_i64() >= Some(10 * SECOND));
         assert_eq!(site.server.received(deletions).len(), 1);
         site.server.set_disk_hanging(true);
         site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "1");
@@ -128,8 +138,7 @@ fn origin_without_sourcing_gets_acknowledgements() {
 #[test]
 fn consumer_without_sourcing_is_deleted_after_an_outage() {
     let mut site = Site::new();
-    site.answer(&json!({"config": {}}));
-    assert!(site.asks_within(0));
+    site.ignore_sourcing(&json!({"config": {}}));
     site.answer(&json!({"name": "old", "config": {}}));
     assert!(site.asks_within(60));
     let deletions = site.server.subscribe("far.CONSUMER.DELETE.S.old");
@@ -208,8 +217,7 @@ fn older_origin_that_is_created_anew_is_copied_from_its_start() {
     ] {
         let mut site = Site::new();
         let inquiries = site.server.subscribe("far.STREAM.INFO.S");
-        site.answer(&json!({"config": {}}));
-        assert!(site.asks_within(0));
+        site.ignore_sourcing(&json!({"config": {}}));
         site.deliver("$JS.ACK.S.C.1.7.1.99.0@s.a", "7");
         site.crash();
         site.request = site.server.received(inquiries).remove(0);
@@ -356,8 +364,7 @@ impl Site {
 
     /// Plays an origin without `sourcing`, up to the creation of the consumer.
     fn accept_as_old_origin(&mut self) {
-        self.answer(&json!({"config": {}}));
-        assert!(self.asks_within(2));
+        self.ignore_sourcing(&json!({"config": {}}));
         self.answer(&json!({"name": "old", "config": {}, "delivered": {"stream_seq": 5}}));
     }
 
@@ -511,16 +518,26 @@ fn source_finds_its_place_in_each_history_of_an_origin_without_an_identity() {
 }
 
 #[test]
-fn killed_source_tells_a_clock_that_is_ahead_from_a_restore() {
-    for (later, count) in [(0, 2), (60 * SECOND, 3)] {
+fn killed_source_tells_another_clock_from_a_restore() {
+    // These are the leads of the origin's clock before and after the kill.
+    for (leads, is_restored) in [
+        ([99, 99], false),
+        ([99, 0], false),
+        ([-99, 0], false),
+        ([99, 99], true),
+        ([-99, -99], true),
+    ] {
         let mut site = Site::new();
-        let lead = 3600 * SECOND;
-        let time = site.server.time_of_day() + lead;
-        site.play_old_origin(&[10, time], lead);
+        let time = site.server.time_of_day() + leads[0] * SECOND;
+        site.play_old_origin(&[10, time], leads[0] * SECOND);
         site.server.crash();
         assert!(site.asks_within(0));
-        site.play_old_origin(&[10, time + later], lead);
-        assert_eq!(site.server.payloads("M").len(), count);
+        let later = i64::from(is_restored) * 20 * SECOND;
+        site.play_old_origin(&[10, time + later], leads[1] * SECOND);
+        assert_eq!(
+            site.server.payloads("M").len(),
+            2 + usize::from(is_restored)
+        );
     }
 }
 

@@ -103,6 +103,7 @@ impl Sources {
         let tells_retention = is_work_queue || has_error(ApiError::DIRECT_PULL);
         match (reader.inquiry(), answer.get("config")) {
             (Some(Inquiry::State), _) if is_created_anew(answer, position) => {
+                position.limit_time(Time::deserialize(&answer["created"]).unwrap_or_default().0);
                 self.handle_new_origin(index, contents, committer)
             }
             (Some(Inquiry::State), _) => reader.note_state(answer, position, account),
@@ -183,6 +184,9 @@ impl Sources {
             }
             None => named.is_some_and(|it| position.set_origin(it)),
         };
+        if !reader.is_mirror() && position.set_lead(reader.clock_lead()) {
+            committer.demand_journal();
+        }
         position.set_base(config.origin_base());
         if position.has_copies() {
             if is_news {

@@ -89,7 +89,7 @@ impl Sources {
             true => position.spans().iter().any(|it| it.has(sequence, time)),
             false => {
                 sequence <= position.sequence
-                    && !position.lacks(sequence, time, reader.clock_margin())
+                    && !position.lacks(sequence, time, reader.clock_margin(position))
             }
         };
         if is_copied {

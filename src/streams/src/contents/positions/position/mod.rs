@@ -12,13 +12,19 @@ use super::origin::Origin;
 use super::roots::Roots;
 use super::spans::{Span, Spans};
 use crate::api::source_keys::GoConsumer;
-use crate::api::{Epochs, SECOND};
+use crate::api::{Epochs, MILLISECOND, SECOND};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 
 /// Time after the start of an epoch within which a delivery of the previous one can still be
 /// copied.
 const LATE_DELIVERY_MAX: Nanos = 10 * SECOND;
+
+/// Least change of the difference between two clocks that is stored.
+const LEAD_STEP: Nanos = 100 * MILLISECOND;
+
+/// Largest such difference that is stored, which is about 70 years.
+const LEAD_MAX: Nanos = (1 << 61) - 1;
 
 /// The progress of one mirror or source. The stream that it copies is its *origin*.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -32,6 +38,8 @@ pub(crate) struct SourcePosition {
     time: Nanos,
     /// Whether `time` is that of the message with `sequence`.
     is_time_exact: bool,
+    /// See [`lead`](Self::lead).
+    lead: Option<Nanos>,
     /// Without `time`, that of the stream's last message at the first request. This is not stored.
     stream_time: Option<Nanos>,
     /// The stream that `sequence` belongs to.
@@ -133,7 +141,31 @@ impl SourcePosition {
     /// Sets the position to a message that the stream has stored at `time`.
     pub(super) fn advance(&mut self, sequence: u64, time: Nanos) {
         self.move_to(sequence);
-        self.time = self.time.max(time);
+        self.time = self.time.max(time.saturating_add(self.lead()));
+    }
+
+    /// Returns how far the clock of an origin on nats-server was ahead when it was last read.
+    pub(crate) fn lead(&self) -> Nanos {
+        self.lead.unwrap_or(0)
+    }
+
+    /// Notes a new [`lead`](Self::lead), and returns whether the journal needs it.
+    pub(crate) fn set_lead(&mut self, lead: Nanos) -> bool {
+        let lead = lead.clamp(-LEAD_MAX, LEAD_MAX);
+        let is_news = self.origin.epoch().is_none() && (lead - self.lead()).abs() >= LEAD_STEP;
+        if is_news {
+            if !self.is_time_exact && self.time > 0 {
+                // The clocks may have changed before the last copy.
+                self.time = self.time.saturating_add((lead - self.lead()).max(0));
+            }
+            self.lead = Some(lead);
+        }
+        is_news
+    }
+
+    /// Notes that no message of the origin from this time on is copied.
+    pub(crate) fn limit_time(&mut self, end: Nanos) {
+        self.time = self.time.min(end.saturating_sub(1));
     }
 
     /// Sets the position to a message whose time is unknown.
@@ -247,10 +279,10 @@ impl SourcePosition {
         // The times of a cluster can go back at a change of its leader.
         let end = self.time.max(self.seen_at());
         if self.exact_time() <= 0 {
-            return time
-                > end
-                    .max(self.stream_time.unwrap_or(0))
-                    .saturating_add(margin);
+            let stored = self
+                .stream_time
+                .map_or(0, |it| it.saturating_add(self.lead()));
+            return time > end.max(stored).saturating_add(margin);
         }
         let spans = self.spans.all(self.sequence, end);
         !spans.iter().any(|it| it.has(sequence, time))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::iter::{once, zip};
 
-use super::SourcePosition;
+use super::{LEAD_MAX, SourcePosition};
 use crate::api::short_hash;
 use crate::api::source_keys::{GoConsumer, doubt_keys, go_consumer_key, origin_keys, time_keys};
 use crate::contents::positions::INPUTS_MAX;
@@ -23,6 +23,10 @@ fn table_keys(key: &str) -> impl Fn(usize) -> String + use<> {
     // The key of a source can be very long.
     let name = short_hash(key);
     move |index| format!("{TABLE_START}{name} {index}")
+}
+
+fn lead_key(key: &str) -> String {
+    format!("{key} lead")
 }
 
 fn unswept_key(key: &str) -> String {
@@ -64,6 +68,10 @@ impl SourcePosition {
             .chain(self.stored_details())
             .chain(self.stored_origin())
             .chain(go_consumer)
+            .chain(
+                self.lead
+                    .map(|it| (lead_key(&self.key), (it + LEAD_MAX).cast_unsigned())),
+            )
             .chain(self.unswept.map(|it| (unswept_key(&self.key), it)))
             .for_each(|(key, number)| batch.source(&key, number));
     }
@@ -135,6 +143,8 @@ impl SourcePosition {
         self.agreement = Agreement::take(&self.key, stored);
         self.roots = Roots::take(&self.key, stored);
         self.spans = Spans::take(&self.key, stored);
+        let lead = stored.remove(&lead_key(&self.key));
+        self.lead = lead.map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
         self.unswept = stored.remove(&unswept_key(&self.key));
     }
 

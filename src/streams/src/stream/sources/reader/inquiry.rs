@@ -71,6 +71,10 @@ impl SourceReader {
                 Some(Inquiry::State)
             }
             (Origin::SeenAt(_), None) if self.source.external.is_some() => Some(Inquiry::Contact),
+            (_, None) if self.has_old_origin() && self.reads_work_queue.is_none() => {
+                Some(Inquiry::Contact)
+            }
+            (Origin::Unknown, _) => None,
             (_, Some(Inquiry::Contact)) => Some(Inquiry::State),
             (_, Some(Inquiry::State)) => search.map(Inquiry::Sample),
             _ => None,
@@ -129,8 +133,12 @@ impl SourceReader {
             Inquiry::Consumer => body["action"] = json!("update"),
         }
         // An interest stream could release messages if this consumer ended before the next one.
-        if self.reads_work_queue && matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
-            config.inactive_threshold = SECOND + 2 * self.round_trip;
+        if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
+            config.inactive_threshold = match self.reads_work_queue {
+                Some(true) => SECOND + 2 * self.round_trip,
+                _ if self.round_trip > SECOND => self.lifetime(),
+                _ => 0,
+            };
         }
         body["config"] = json!(config);
         (subject, body.to_string())

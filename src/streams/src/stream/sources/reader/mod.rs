@@ -147,7 +147,9 @@ pub(super) struct SourceReader {
     /// Whether the next consumer needs no [search](super::search).
     is_compared: bool,
     /// Whether the last inquiry about the retention has found a work queue.
-    reads_work_queue: bool,
+    reads_work_queue: Option<bool>,
+    /// Whether the origin has refused the [lifetime](Self::lifetime) of a consumer.
+    has_lifetime_limit: bool,
     /// Most time by which the clock of the origin is ahead.
     clock_lead: Nanos,
     /// Time that the origin has taken for its last answer.
@@ -568,7 +570,7 @@ impl SourceReader {
         // nats-server 2.9 tells its time only as that of a new consumer.
         if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
             let asked_at = account.runtime().time_of_day() - self.round_trip;
-            self.clock_lead = time.0.saturating_sub(asked_at).max(0);
+            self.clock_lead = time.0.saturating_sub(asked_at);
         }
     }
 
@@ -603,6 +605,8 @@ impl SourceReader {
         if error.is_none() {
             self.note_outage();
         }
+        let too_long = ApiError::inactive_threshold_exceeded("").err_code;
+        self.has_lifetime_limit |= error.as_ref().is_some_and(|it| it.err_code == too_long);
         match error {
             Some(error)
                 if self.confirmation == Confirmation::Unknown
@@ -639,6 +643,7 @@ impl SourceReader {
     /// Starts again without `sourcing`, which the origin refuses or ignores.
     fn fall_back(&mut self, account: &Account) {
         self.confirmation = Confirmation::Acknowledgements;
+        self.inquiry = self.is_compared.then_some(Inquiry::State);
         self.stop(account);
     }
 
@@ -703,6 +708,8 @@ impl SourceReader {
 
     /// Ends the attempt because a delivery is missing.
     fn note_gap(&mut self, account: &Account) {
+        // A restored durable consumer goes on with old numbers.
+        self.is_compared = false;
         let is_lasting = self.retry_delay >= SECOND;
         self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
     }

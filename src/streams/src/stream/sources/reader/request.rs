@@ -3,10 +3,10 @@
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
-use super::{ACK_WAIT, Confirmation, DECIDED_SUFFIX, Owner, SourceReader};
+use super::{ACK_WAIT, Confirmation, DECIDED_SUFFIX, EXTERNAL_SILENCE_MAX, Owner, SourceReader};
 use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::contents::{Origin, SourcePosition};
-use crate::interface::Mutant;
+use crate::interface::{Mutant, Nanos};
 use crate::runtime::Runtime;
 use crate::services::Account;
 
@@ -25,6 +25,17 @@ impl SourceReader {
             && let Some(own) = account.definitions().get(&owner.name)
         {
             config.set_copy_entry(own.number, &owner.name);
+        }
+    }
+
+    /// Returns how long a consumer must last unread, or 0 for the 5 s of the origin.
+    ///
+    /// An interest stream before 2.14 keeps messages only for a consumer that exists. This is as
+    /// long as for a copy in nats-server, with the inquiries before the next consumer.
+    pub(super) fn lifetime(&self) -> Nanos {
+        match self.has_lifetime_limit {
+            true => 0,
+            false => EXTERNAL_SILENCE_MAX + 8 * self.round_trip,
         }
     }
 
@@ -94,6 +105,13 @@ impl SourceReader {
             config.max_ack_pending = -1;
             config.ack_policy = AckPolicy::Explicit;
             config.ack_wait = ACK_WAIT;
+        }
+        // On a slow connection, a subscription after the answer could come too late.
+        let is_slow = self.source.external.is_some() && self.round_trip > 2 * SECOND;
+        if (config.sourcing && is_slow)
+            || (!config.sourcing && self.reads_work_queue == Some(false))
+        {
+            config.inactive_threshold = self.lifetime();
         }
         if position.sequence > 0 || source.opt_start_seq > 0 {
             config.start_at(source.opt_start_seq.max(position.sequence + 1));

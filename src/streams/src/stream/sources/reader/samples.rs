@@ -35,7 +35,7 @@ impl SourceReader {
 
     /// Handles an answer that tells whether the origin is a work queue.
     pub(in crate::stream::sources) fn note_retention(&mut self, is_queue: bool, account: &Account) {
-        self.reads_work_queue = is_queue;
+        self.reads_work_queue = Some(is_queue);
         self.stop(account);
     }
 
@@ -64,9 +64,14 @@ impl SourceReader {
         config.set_copied_time(0);
     }
 
-    /// Returns by how much the time of a message can exceed that of its copy.
-    pub(in crate::stream::sources) fn clock_margin(&self) -> Nanos {
-        self.clock_lead.saturating_add(DRIFT_MAX)
+    pub(in crate::stream::sources) fn clock_lead(&self) -> Nanos {
+        self.clock_lead
+    }
+
+    /// Returns by how much the time of a copied message can exceed the bound in a position.
+    pub(in crate::stream::sources) fn clock_margin(&self, position: &SourcePosition) -> Nanos {
+        let growth = self.clock_lead.saturating_sub(position.lead()).max(0);
+        growth.saturating_add(DRIFT_MAX)
     }
 
     /// Returns the search that the attempt belongs to.
@@ -130,10 +135,9 @@ impl SourceReader {
         gate: &mut Gate,
     ) -> Option<u64> {
         let mut search = self.search()?;
-        let margin = match search.place() < position.sequence {
-            true => self.clock_lead,
-            false => self.clock_margin(),
-        };
+        // Once the origin is known to differ, a message in doubt is rather copied twice.
+        let differs = search.place() < position.sequence;
+        let margin = self.clock_margin(position) - if differs { DRIFT_MAX } else { 0 };
         let first =
             first.map(|(sequence, time)| (sequence, position.lacks(sequence, time, margin)));
         search.note(self.attempt.as_ref()?.sample_start?, first);
@@ -150,7 +154,7 @@ impl SourceReader {
     /// The next one therefore only holds the jobs until those have ended.
     pub(in crate::stream::sources) fn end_search(&mut self, account: &Account) {
         self.is_compared = true;
-        if self.reads_work_queue {
+        if self.reads_work_queue == Some(true) {
             self.listens_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
         }
         self.stop(account);
