@@ -130,7 +130,12 @@ impl<'a> GoGroup<'a> {
                     if record.sequence <= place.1 || record.sequence > NUMBER_MAX {
                         return Ok(());
                     }
-                    ensure(record.sequence == place.1 + 1, "a log lacks entries")?;
+                    // A snapshot of nats-server 2.9 at the index 0 drops the entry with the peers.
+                    let is_second = matches!((place, record.sequence), ((1.., 0), 2));
+                    ensure(
+                        record.sequence == place.1 + 1 || is_second,
+                        "a log lacks entries",
+                    )?;
                     // The head has the leader, the term, the committed index, and the previous
                     // place.
                     let mut rest = record.payload;

@@ -373,7 +373,15 @@ impl SourceReader {
             // Connections to other servers must not end every attempt on a slow one.
             Some(_) if self.is_hurried => {}
             Some(attempt) => {
-                self.due = attempt.active_at + SILENCE_MAX;
+                // An old interest stream drops its messages until it has a consumer again.
+                let is_urgent = self.has_old_origin() && self.reads_work_queue == Some(false);
+                let missed_heartbeat = SECOND * 5 / 4 + 2 * self.round_trip;
+                let wait = if is_urgent {
+                    missed_heartbeat
+                } else {
+                    SILENCE_MAX
+                };
+                self.due = attempt.active_at + wait.min(SILENCE_MAX);
                 self.is_hurried = true;
             }
         }
