@@ -24,6 +24,7 @@ fn merge(
         all.iter()
             .filter_map(|it| it.0.copy.consumer_logs.get(name)),
     );
+    let lost = last.map_or(0, |it| it.peers().count().saturating_sub(logs.len()));
     let (_, furthest) = all.iter().max_by_key(|(holder, it)| {
         let stream = holder.volume.assignment(key);
         let group = stream.and_then(|it| it.consumers.get(name)?.group.as_ref());
@@ -32,8 +33,8 @@ fn merge(
             !group
                 .zip(last)
                 .is_some_and(|(own, last)| own.has_become(last)),
-            !log.is_some_and(|it| it.is_behind(&logs)),
-            !log.is_some_and(|it| it.has_lone_reset(&logs)),
+            !log.is_some_and(|it| it.is_behind(&logs, lost)),
+            !log.is_some_and(|it| it.has_lone_reset(&logs, lost)),
             it.position.floor,
             it.position.consumer_sequence,
             Reverse(it.unacknowledged.len()),

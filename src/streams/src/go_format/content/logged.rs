@@ -52,16 +52,21 @@ impl ConsumerLog {
         Ok(log)
     }
 
-    /// Returns whether this one of `all` logs lacks entries that may be committed.
-    pub(in crate::go_format) fn is_behind(&self, all: &[&Self]) -> bool {
-        let newer = all.iter().filter(|it| self.extent.is_older(&it.extent));
-        2 * newer.count() > all.len() || all.iter().any(|it| self.extent.is_behind(&it.extent))
+    /// Returns whether this one of `all` logs lacks entries that may be committed. The group had
+    /// so many `lost` logs besides, which may have had any entry.
+    pub(in crate::go_format) fn is_behind(&self, all: &[&Self], lost: usize) -> bool {
+        let newer = all
+            .iter()
+            .filter(|it| self.extent.is_older(&it.extent))
+            .count();
+        (newer > 0 && 2 * newer + lost > all.len())
+            || all.iter().any(|it| self.extent.is_behind(&it.extent))
     }
 
-    /// Returns whether this one of `all` logs has a reset that may never have been committed.
-    pub(in crate::go_format) fn has_lone_reset(&self, all: &[&Self]) -> bool {
+    /// Returns whether this one of `all` logs has a reset that only a minority can have had.
+    pub(in crate::go_format) fn has_lone_reset(&self, all: &[&Self], lost: usize) -> bool {
         let agreeing = all.iter().filter(|it| it.extent.has(self.reset));
-        self.reset.1 > self.extent.committed && 2 * agreeing.count() <= all.len()
+        self.reset.1 > self.extent.committed && 2 * agreeing.count() + lost <= all.len()
     }
 }
 
@@ -287,9 +292,12 @@ mod tests {
             log((1, 5), (1, 5)),
             log((2, 5), (0, 0)),
         ];
-        assert!(reset.has_lone_reset(&[&reset, &before, &before]));
-        assert!(reset.has_lone_reset(&[&reset, &later]));
-        let all = [&reset, &reset, &before];
-        assert!(before.is_behind(&all) && !reset.is_behind(&all) && !reset.has_lone_reset(&all));
+        assert!(reset.has_lone_reset(&[&reset, &before, &before], 0));
+        assert!(reset.is_behind(&[&reset, &later], 1));
+        for lost in [0, 1] {
+            let all = &[&reset, &reset, &before][lost..];
+            assert!(before.is_behind(all, lost) && !reset.is_behind(all, lost));
+            assert!(!reset.has_lone_reset(all, lost));
+        }
     }
 }
