@@ -124,7 +124,6 @@ fn origin_without_sourcing_gets_acknowledgements() {
         assert_eq!(site.server.texts(acknowledgements), ["503"]);
         site.ignore_sourcing(&answer);
         assert_eq!(site.config()["ack_policy"], "explicit");
-        assert!(site.config()["inactive_threshold"].as_i64() >= Some(10 * SECOND));
         assert_eq!(site.server.received(deletions).len(), 1);
         site.server.set_disk_hanging(true);
         site.deliver("$JS.ACK.S.C.1.1.1.99.0@s.a", "1");
@@ -591,4 +590,31 @@ fn work_queue_gets_its_consumer_at_once_but_is_read_after_the_samples_have_ended
     assert!(!site.asks_within(3));
     site.deliver("$JS.ACK.S.C.1.2.1.20.0@s.a", "20");
     assert_eq!(site.server.payloads("M"), ["10", "20"]);
+}
+
+#[test]
+fn consumer_on_an_old_origin_lasts_ten_seconds_unless_its_stream_says_otherwise() {
+    for seconds in [5, 8, 3600] {
+        let mut site = Site::new();
+        site.ignore_sourcing(&json!({"error": {"err_code": 10025}}));
+        site.answer(&json!({"config": {"inactive_threshold": seconds * SECOND}}));
+        assert_eq!(site.asks_within(0), seconds == 5);
+        assert_eq!(
+            site.config()["inactive_threshold"].as_i64() >= Some(10 * SECOND),
+            seconds == 5
+        );
+    }
+}
+
+#[test]
+fn slow_answer_is_no_difference_of_the_clocks() {
+    let mut site = Site::new();
+    site.ignore_sourcing(&json!({"config": {}}));
+    assert!(!site.asks_within(20));
+    let time = site.server.time_of_day();
+    site.play_old_origin(&[10, time], 0);
+    site.server.crash();
+    assert!(site.asks_within(0));
+    site.play_old_origin(&[10, time + 10 * SECOND], 0);
+    assert_eq!(site.server.payloads("M").len(), 3);
 }

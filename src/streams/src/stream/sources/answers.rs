@@ -184,7 +184,7 @@ impl Sources {
             }
             None => named.is_some_and(|it| position.set_origin(it)),
         };
-        if !reader.is_mirror() && position.set_lead(reader.clock_lead()) {
+        if !reader.is_mirror() && position.set_lead(reader.clock_lead(position.lead())) {
             committer.demand_journal();
         }
         position.set_base(config.origin_base());

@@ -155,10 +155,7 @@ impl SourceReader {
                         self.source.name
                     );
                 }
-                self.stop(account);
-                // The origin is the same, and an inquiry could outlast the old consumer.
-                self.inquiry = Some(Inquiry::State);
-                self.is_compared = true;
+                self.renew(account);
             }
             _ => {}
         }

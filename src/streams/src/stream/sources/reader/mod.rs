@@ -148,8 +148,8 @@ pub(super) struct SourceReader {
     is_compared: bool,
     /// Whether the last inquiry about the retention has found a work queue.
     reads_work_queue: Option<bool>,
-    /// Whether the origin has refused the [lifetime](Self::lifetime) of a consumer.
-    has_lifetime_limit: bool,
+    /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
+    has_lifetime_limit: Option<bool>,
     /// Most time by which the clock of the origin is ahead.
     clock_lead: Nanos,
     /// Time that the origin has taken for its last answer.
@@ -575,6 +575,7 @@ impl SourceReader {
     pub(super) fn note_answered(&mut self, answer: &Value, account: &Account) {
         let now = account.runtime().now();
         self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
+        self.note_lifetime(answer);
         // nats-server 2.9 tells its time only as that of a new consumer.
         if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
             let asked_at = account.runtime().time_of_day() - self.round_trip;
@@ -599,6 +600,9 @@ impl SourceReader {
         }
         if self.has_old_origin() {
             self.answered.clone_from(&self.consumer);
+            if self.ends_too_soon(info) {
+                return self.renew(account);
+            }
         } else if self.is_external() && info["config"]["sourcing"] != true {
             return self.fall_back(account);
         } else {
@@ -613,8 +617,6 @@ impl SourceReader {
         if error.is_none() {
             self.note_outage();
         }
-        let too_long = ApiError::inactive_threshold_exceeded("").err_code;
-        self.has_lifetime_limit |= error.as_ref().is_some_and(|it| it.err_code == too_long);
         match error {
             Some(error)
                 if self.confirmation == Confirmation::Unknown
@@ -646,6 +648,13 @@ impl SourceReader {
                 self.retry(error.or(Some(unanswered)), account);
             }
         }
+    }
+
+    /// Replaces a working consumer. The origin is the same, and an inquiry could outlast that one.
+    fn renew(&mut self, account: &Account) {
+        self.stop(account);
+        self.inquiry = Some(Inquiry::State);
+        self.is_compared = true;
     }
 
     /// Starts again without `sourcing`, which the origin refuses or ignores.

@@ -1,14 +1,24 @@
 //! The name and the configuration of the consumer that a reader asks for.
 
 use data_encoding::HEXLOWER;
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::{ACK_WAIT, Confirmation, DECIDED_SUFFIX, EXTERNAL_SILENCE_MAX, Owner, SourceReader};
-use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
+use crate::api::{AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::Runtime;
 use crate::services::Account;
+
+/// Returns whether a consumer has the lifetime that nats-server gives it without any limit.
+fn has_usual_lifetime(info: &Value) -> Option<bool> {
+    Some(info["config"]["inactive_threshold"].as_i64()? / SECOND == 5)
+}
+
+pub(super) fn refuses_lifetime(answer: &Value) -> bool {
+    answer["error"]["err_code"] == ApiError::inactive_threshold_exceeded("").err_code
+}
 
 impl SourceReader {
     /// Adds to a request what tells the origin which stream the consumer belongs to.
@@ -28,15 +38,31 @@ impl SourceReader {
         }
     }
 
-    /// Returns how long a consumer must last unread, or 0 for the 5 s of the origin.
+    /// Returns how long a consumer must last unread, or 0 for the default of the origin.
     ///
     /// An interest stream before 2.14 keeps messages only for a consumer that exists. This is as
     /// long as for a copy in nats-server, with the inquiries before the next consumer.
     pub(super) fn lifetime(&self) -> Nanos {
         match self.has_lifetime_limit {
-            true => 0,
-            false => EXTERNAL_SILENCE_MAX + 8 * self.round_trip,
+            Some(false) => EXTERNAL_SILENCE_MAX + 8 * self.round_trip,
+            _ => 0,
         }
+    }
+
+    /// Learns from an answer whether the origin has a limit, which is then also its default.
+    pub(super) fn note_lifetime(&mut self, answer: &Value) {
+        if refuses_lifetime(answer) {
+            self.has_lifetime_limit = Some(true);
+        } else if self.has_lifetime_limit.is_none() {
+            self.has_lifetime_limit = has_usual_lifetime(answer).map(|it| !it);
+        }
+    }
+
+    /// Returns whether the consumer with this `info` needs a longer lifetime.
+    pub(super) fn ends_too_soon(&self, info: &Value) -> bool {
+        self.reads_work_queue == Some(false)
+            && self.lifetime() > 0
+            && has_usual_lifetime(info) == Some(true)
     }
 
     /// Returns a hash of this source and its `owner`.

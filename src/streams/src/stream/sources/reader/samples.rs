@@ -5,6 +5,7 @@
 
 use serde_json::Value;
 
+use super::request::refuses_lifetime;
 use super::{ACK_WAIT, Inquiry, SourceReader};
 use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::commit::Gate;
@@ -64,8 +65,11 @@ impl SourceReader {
         config.set_copied_time(0);
     }
 
-    pub(in crate::stream::sources) fn clock_lead(&self) -> Nanos {
-        self.clock_lead
+    /// Returns the lead of the origin's clock that fits the last answer, and is nearest to `known`.
+    pub(in crate::stream::sources) fn clock_lead(&self, known: Nanos) -> Nanos {
+        known
+            .max(self.clock_lead.saturating_sub(self.round_trip))
+            .min(self.clock_lead)
     }
 
     /// Returns by how much the time of a copied message can exceed the bound in a position.
@@ -95,6 +99,9 @@ impl SourceReader {
         let attempt = self.attempt.as_mut()?;
         // In a cluster, several replicas can answer.
         if attempt.sample_start.is_some() {
+            return None;
+        } else if refuses_lifetime(info) && self.reads_work_queue == Some(false) {
+            self.retry(None, account);
             return None;
         } else if !info["delivered"].is_object() {
             // An origin that refuses samples may still accept the consumer.
