@@ -182,13 +182,19 @@ fn restored_copy_goes_back_to_a_start_time_and_later_lets_the_owner_skip() {
     assert_eq!(server.payloads("T"), ["1", "2"]);
 }
 
-#[test]
-fn copy_doubts_only_its_first_floor_after_a_start() {
+/// Returns a server whose stream `T` reads an origin that the test plays, and its resets.
+fn with_far_origin() -> (Server, Inbox) {
     let mut server = Server::default();
     let requests = server.subscribe("far.CONSUMER.RESET.S.T");
     let mut source = origin("T");
     source["external"] = json!({"api": "far"});
     server.add_stream("T", json!({"sources": [source]}));
+    (server, requests)
+}
+
+#[test]
+fn copy_doubts_only_its_first_floor_after_a_start() {
+    let (mut server, requests) = with_far_origin();
     // The owner skips to 3 and to 5. The last floor shows that the copy is on an older volume.
     for (restarts, next, rewound) in [
         (false, 3, None),
@@ -247,11 +253,7 @@ fn backlog_arrives_despite_a_second_subscriber_and_the_policy_last_per_subject()
 
 #[test]
 fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
-    let mut server = Server::default();
-    let requests = server.subscribe("far.CONSUMER.RESET.S.T");
-    let mut source = origin("T");
-    source["external"] = json!({"api": "far"});
-    server.add_stream("T", json!({"sources": [source]}));
+    let (mut server, requests) = with_far_origin();
     for (identity, times) in [
         ("original", [10, 20]),
         ("restored", [10, 30]),
@@ -288,11 +290,7 @@ fn times_tell_which_messages_the_successor_of_a_nats_server_stream_has_kept() {
 
 #[test]
 fn older_volume_goes_back_in_a_successor_until_it_meets_a_copied_message() {
-    let mut server = Server::default();
-    let requests = server.subscribe("far.CONSUMER.RESET.S.T");
-    let mut source = origin("T");
-    source["external"] = json!({"api": "far"});
-    server.add_stream("T", json!({"sources": [source]}));
+    let (mut server, requests) = with_far_origin();
     // The second stream has other messages from the sequence 99 on, and has confirmed them.
     for (identity, mut next, later) in [("original", 98, 0), ("restored", 101, 1000)] {
         let mut request = server.received(requests).pop();

@@ -65,7 +65,7 @@ impl Site {
         self.answer(&json!({"error": {"err_code": 10090}}));
     }
 
-    /// Gives the answer of an origin without `sourcing`, and tells a new copy its retention.
+    /// Sends `answer` as a nats-server before 2.14, and then tells that it is no work queue.
     fn ignore_sourcing(&mut self, answer: &Value) {
         self.answer(answer);
         assert!(self.asks_within(2));

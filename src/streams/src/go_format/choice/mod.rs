@@ -85,7 +85,7 @@ pub(super) struct Volumes<'a> {
     all: &'a [(Member, &'a Volume)],
     /// The last state of the cluster that any volume has.
     last_known: Option<&'a Assignments>,
-    /// The same state, if a majority of the volumes has one, so that no later one can exist.
+    /// The final state of the cluster. It is known only if a majority of the volumes has a state.
     newest: Option<&'a Assignments>,
 }
 

@@ -60,7 +60,7 @@ impl Sources {
         self.follow_answer(index, &answer, identity, contents, committer);
     }
 
-    /// Takes the step that follows an inquiry about the retention of the origin.
+    /// Notes whether the origin is a work queue, and sends the reader's next inquiry, if any.
     fn follow_retention(
         &mut self,
         index: usize,
@@ -83,7 +83,8 @@ impl Sources {
         }
     }
 
-    /// Takes the step that follows an answer, which may come with the `identity` of the origin.
+    /// Passes an answer to the handler of the reader's last request. `identity` is its header
+    /// `Nats-Stream-Identity`.
     fn follow_answer(
         &mut self,
         index: usize,

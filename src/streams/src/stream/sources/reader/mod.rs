@@ -71,7 +71,7 @@ enum Confirmation {
 enum Subscription {
     #[default]
     Missing,
-    /// It begins when the reader is due.
+    /// The consumer exists, and the reader subscribes when the consumers of its search have ended.
     Postponed,
     Active,
 }

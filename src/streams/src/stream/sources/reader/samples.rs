@@ -142,7 +142,7 @@ impl SourceReader {
         gate: &mut Gate,
     ) -> Option<u64> {
         let mut search = self.search()?;
-        // Once the origin is known to differ, a message in doubt is rather copied twice.
+        // In an origin that is known to differ, the margin for drift could hide new messages.
         let differs = search.place() < position.sequence;
         let margin = self.clock_margin(position) - if differs { DRIFT_MAX } else { 0 };
         let first =
