@@ -133,7 +133,7 @@ JOBS = [
     Job("restored-origins", WAITS, f"""
         source target/tools/peers
         export PATH="$PWD/target/tools:$PATH"
-        for origin in ${{NATS_DEBIAN:-}} ${{NATS_2_12:-}} nats-server; do
+        for origin in ${{NATS_DEBIAN:-}} ${{NATS_2_12:-}} nats-server {SERVER}; do
             python3 -B scripts/restored-origins {SERVER} "$origin"
         done""", ("release", "tools")),
     script("browsers", "check-page", "websocket-browser"),

@@ -4,7 +4,7 @@ use std::slice;
 
 use gnatsd_core::link::dead_letter::DEAD_LETTER_KEY;
 
-use super::epochs::Epochs;
+use super::epochs::{CopiedEnd, Epochs};
 use super::json::{choices, objects};
 use super::level::{self, Metadata};
 use super::stream::Retention;
@@ -22,6 +22,9 @@ const COPIED_KEY: &str = "_nats.origin.copied";
 
 /// Key in the metadata of a request for the last copied sequence of each epoch of the origin.
 const PROGRESS_KEY: &str = "_nats.copy.epochs";
+
+/// Key in the metadata of a request for the [`CopiedEnd`].
+const END_KEY: &str = "_nats.copy.end";
 
 /// Key in the metadata of a request whose start can be behind the copies.
 const STALE_KEY: &str = "_nats.copy.stale";
@@ -275,6 +278,17 @@ impl ConsumerConfig {
     /// Removes the argument of [`set_copied_epochs`](Self::set_copied_epochs), and returns it.
     pub(crate) fn take_copied_epochs(&mut self) -> Option<Epochs> {
         Epochs::parse(&self.metadata.remove(PROGRESS_KEY)?)
+    }
+
+    /// Adds the times of the last copies to the request of a mirror or source.
+    pub(crate) fn set_copied_end(&mut self, end: &CopiedEnd) {
+        self.metadata
+            .insert(END_KEY.into(), serde_json::json!(end).to_string());
+    }
+
+    /// Removes the argument of [`set_copied_end`](Self::set_copied_end), and returns it.
+    pub(crate) fn take_copied_end(&mut self) -> Option<CopiedEnd> {
+        serde_json::from_str(&self.metadata.remove(END_KEY)?).ok()
     }
 
     /// Says that a source can have copied messages from its start on, so that a durable consumer

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Display};
 
+use serde::{Deserialize, Serialize};
+
 use super::ApiError;
 use crate::format::NUMBER_MAX;
 use crate::interface::Nanos;
@@ -56,6 +58,34 @@ impl Display for Epochs {
         }
         Ok(())
     }
+}
+
+/// Copied messages with the times from `start` to `end`, and with sequences up to `last`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub(crate) start: Nanos,
+    pub(crate) end: Nanos,
+    pub(crate) last: u64,
+}
+
+impl Span {
+    pub(crate) fn has(self, sequence: u64, time: Nanos) -> bool {
+        sequence <= self.last && (self.start..=self.end).contains(&time)
+    }
+}
+
+/// What tells an origin whether it has lost copied messages within its present epoch.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CopiedEnd {
+    /// The position of the copy.
+    pub(crate) sequence: u64,
+    /// All copied messages, the newest first.
+    pub(crate) spans: Vec<Span>,
+}
+
+impl CopiedEnd {
+    /// Most spans that an origin looks at.
+    pub(crate) const SPANS_MAX: usize = 64;
 }
 
 impl ApiError {

@@ -42,7 +42,7 @@ pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
 pub use bodies::{Ack, GetRequest, PullRequest, Ttl};
 pub(crate) use consumer::FEEDING_CONSUMERS;
 pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy};
-pub(crate) use epochs::Epochs;
+pub(crate) use epochs::{CopiedEnd, Epochs, Span};
 pub use error::ApiError;
 pub use gnatsd_core::accounts::SubjectTransform;
 pub use json::{REQUEST_BYTES_MAX, parse};

@@ -100,7 +100,7 @@ impl ConsumerCalls<'_> {
                 config.is_rival_of(self.consumer(id).config()),
                 ApiError::CONSUMER_NAME_IN_USE,
             )?;
-            self.make_way(id, &mut config, accepted.is_start_binding)?;
+            self.make_way(id, &mut config, &accepted)?;
         } else if let Some(id) = existing {
             return Ok(Created {
                 info: self.create_again(id, config, action, may_repeat).await?,
@@ -166,8 +166,11 @@ impl ConsumerCalls<'_> {
         &mut self,
         id: ConsumerId,
         config: &mut ConsumerConfig,
-        is_start_binding: bool,
+        accepted: &continuity::Accepted,
     ) -> Result<(), ApiError> {
+        if let Some(position) = accepted.position {
+            self.confirm_copies(id, position);
+        }
         let old = self.consumer(id);
         self.check_changeable(old.config())?;
         self.check_changeable(config)?;
@@ -176,7 +179,7 @@ impl ConsumerCalls<'_> {
             // copies. The receiver skips the messages that it has, and confirms them.
             let goes_back =
                 (1..=old.floor()).contains(&config.opt_start_seq) && !config.is_start_stale();
-            if !is_start_binding && !goes_back {
+            if !accepted.is_start_binding && !goes_back && accepted.position != Some(0) {
                 config.start_at(old.floor() + 1);
             }
             config.set_pause(old.config().pause_until);

@@ -24,6 +24,7 @@ mod limits;
 mod losses;
 mod mutants;
 mod named_consumers;
+mod older_volumes;
 mod origins;
 mod positions;
 mod priorities;

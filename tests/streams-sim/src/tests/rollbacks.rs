@@ -155,7 +155,7 @@ fn copies_go_on_when_a_restored_mirror_has_fetched_their_messages_again() {
 }
 
 /// Adds the mirror `M` and the source `T` of a stream.
-fn add_copies(server: &mut Server, origin: &str) {
+pub(super) fn add_copies(server: &mut Server, origin: &str) {
     server.add_stream("M", json!({"mirror": {"name": origin}}));
     server.add_stream("T", json!({"sources": [{"name": origin}]}));
     server.advance(SECOND);
@@ -163,7 +163,7 @@ fn add_copies(server: &mut Server, origin: &str) {
 
 /// Lets the copies notice a change, and checks their messages before and after a restart.
 #[track_caller]
-fn expect_copies(server: &mut Server, source: &[&str], mirror: &[&str]) {
+pub(super) fn expect_copies(server: &mut Server, source: &[&str], mirror: &[&str]) {
     for _ in 0..2 {
         server.advance(15 * SECOND);
         assert_eq!(server.payloads("T"), source);
@@ -173,7 +173,7 @@ fn expect_copies(server: &mut Server, source: &[&str], mirror: &[&str]) {
     server.advance(SECOND);
 }
 
-fn mirror_error(server: &mut Server) -> Value {
+pub(super) fn mirror_error(server: &mut Server) -> Value {
     server.api("STREAM.INFO.M", Value::Null)["mirror"]["error"]["description"].take()
 }
 

@@ -87,6 +87,12 @@ impl Inputs {
         }
     }
 
+    /// Returns whether a place lies in the copied run of its input.
+    pub(super) fn has(&self, place: Place) -> bool {
+        let run = self.find(place.id).map(|it| self.0[it]);
+        run.is_ok_and(|it| (it.first..=it.last).contains(&place.sequence))
+    }
+
     /// Returns whether a message was copied before the origin's present epoch, which has this
     /// `start`.
     pub(super) fn is_repeat(&self, headers: &[u8], time: Nanos, start: Nanos, salt: u64) -> bool {

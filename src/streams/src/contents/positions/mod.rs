@@ -3,6 +3,7 @@
 mod agreement;
 mod branches;
 mod doubt;
+mod horizon;
 mod inputs;
 mod marks;
 mod origin;
@@ -140,10 +141,7 @@ impl Positions {
     /// Notes a copy that the journal does not know, and that was stored at `time`.
     pub(crate) fn advance(&mut self, key: &str, sequence: u64, time: Nanos, headers: &[u8]) {
         match self.current.iter_mut().find(|it| it.key() == key) {
-            Some(position) => {
-                position.advance(sequence, time);
-                position.recover_input(headers);
-            }
+            Some(position) => position.recover_copy(sequence, time, headers),
             None => drop(self.former.insert(key.to_owned(), sequence)),
         }
     }
@@ -157,6 +155,7 @@ impl Positions {
             all.extend(position.roots.stored(position.key()).filter(|it| it.1 > 0));
             all.extend(position.stored_table(None));
             all.extend(position.stored_spans(None));
+            all.extend(position.stored_horizon(None).filter(|it| it.1 > 0));
             // A nats-server would take its restored stream for a new one.
             if position.origin.epoch().is_some() {
                 all.extend(position.stored_origin());

@@ -1,6 +1,7 @@
-//! Which messages a copy has of an origin that a nats-server has restored or created anew.
+//! Which messages a copy has of an origin that has lost its end, or that a nats-server has restored
+//! or created anew.
 //!
-//! Such an origin tells only that it is another stream. Its messages keep their times, and only one
+//! Such an origin does not tell what it has kept. Its messages keep their times, and only one
 //! stream has the name at a time. A message is therefore copied if its time lies in a *span* that
 //! the copy has read without a break.
 //!
@@ -10,6 +11,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::api::Span;
 use crate::interface::Nanos;
 
 /// Most spans for the older messages of one stream.
@@ -17,20 +19,6 @@ const SPANS_MAX: usize = 8;
 
 /// Most spans for all predecessors. They cover at least four streams after the first one.
 const EARLIER_MAX: usize = 4 * (SPANS_MAX + 1) + 1;
-
-/// Copied messages with the times from `start` to `end`, and with sequences up to `last`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
-    pub(crate) start: Nanos,
-    pub(crate) end: Nanos,
-    pub(crate) last: u64,
-}
-
-impl Span {
-    pub(crate) fn has(self, sequence: u64, time: Nanos) -> bool {
-        sequence <= self.last && (self.start..=self.end).contains(&time)
-    }
-}
 
 /// The spans of one mirror or source. It has none until its origin is replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,12 +3,13 @@
 //!
 //! | the request has | sender |
 //! | --- | --- |
-//! | the copied sequence of each [epoch](Epochs) | gnatsd |
+//! | the copied sequence of each [epoch](Epochs), and the [times](super::lost_end) | gnatsd |
 //! | one epoch | an older gnatsd |
 //! | a time at which the origin existed | gnatsd, before the origin has told an epoch |
 //! | an identity | a source in nats-server 2.15, or one that has last read such a server |
 //! | nothing | a new copy, and any other one in nats-server |
 
+use super::lost_end::check_end;
 use crate::api::{self, ApiError, ConsumerConfig, Epochs, Retention, SECOND};
 use crate::contents::{Contents, Marks};
 use crate::interface::Nanos;
@@ -25,6 +26,8 @@ pub(crate) struct Accepted {
     pub(crate) identity: String,
     /// Whether the copy takes the start of its consumer as its position.
     pub(crate) is_start_binding: bool,
+    /// The checked position of a copy in gnatsd. It confirms the deliveries up to there.
+    pub(crate) position: Option<u64>,
 }
 
 /// Checks the request of a copy, and adds to it what the copy must name in its next one.
@@ -36,8 +39,9 @@ pub(crate) async fn check(
     let history = contents.rollbacks().history();
     let known = config.origin_created();
     let copied = config.take_copied_epochs();
+    let end = config.take_copied_end();
     match (config.origin_seen(), known) {
-        (Some(_), _) if known == history.present() => {}
+        (Some(_), _) if known == history.present() => check_end(contents, end.as_ref()).await?,
         (Some((_, is_mirror)), Some(known)) => {
             let refusal = refusal(contents, config, is_mirror, known, copied).await?;
             return Err(refusal.into());
@@ -49,10 +53,14 @@ pub(crate) async fn check(
     if config.sourcing {
         config.set_origin_history(&history, contents.created());
     }
-    match config.feeds_external_copy() || !identity.is_empty() {
-        true => check_identity(contents, config, identity).await,
-        false => Ok(Accepted::default()),
-    }
+    let accepted = match config.feeds_external_copy() || !identity.is_empty() {
+        true => check_identity(contents, config, identity).await?,
+        false => Accepted::default(),
+    };
+    Ok(Accepted {
+        position: end.map(|it| it.sequence),
+        ..accepted
+    })
 }
 
 /// Works like [`check`] for the reset of a named consumer, and returns the identity. A nats-server
@@ -274,7 +282,7 @@ async fn check_identity(
     if known.is_empty() || known == identity.as_bytes() {
         return Ok(Accepted {
             identity,
-            is_start_binding: false,
+            ..Accepted::default()
         });
     }
     let known = String::from_utf8_lossy(known);
@@ -312,5 +320,6 @@ async fn check_identity(
     Ok(Accepted {
         identity,
         is_start_binding: is_foreign && position > 0,
+        ..Accepted::default()
     })
 }

@@ -6,7 +6,9 @@
 
 mod answers;
 pub(super) mod continuity;
+mod lost_end;
 mod reader;
+mod refetched;
 mod resets;
 mod rollback;
 mod search;
@@ -165,6 +167,7 @@ impl Sources {
     pub(super) fn stop(&mut self) {
         self.trial = None;
         for reader in &mut self.readers {
+            reader.demand_search();
             reader.stop(&self.account);
         }
     }
@@ -196,7 +199,7 @@ impl Sources {
             let last_time = contents.store().last_time();
             let position = contents.positions().get(index);
             if reader.is_mirror() {
-                position.set_last(last, last_time);
+                position.follow_mirror(last, last_time);
             }
             if reader.has_old_origin() {
                 position.forget_go_consumer();
@@ -260,8 +263,7 @@ impl Sources {
             self.compare_successor(index, successor, (sequence, time), contents, committer);
             return None;
         } else if self.trial.is_some() {
-            self.go_on_with_trial(message, sequence, time, contents, committer);
-            return None;
+            return Some((sequence, time));
         }
         let position = contents.positions().get(index);
         if reader.awaits_witness()
@@ -309,6 +311,22 @@ impl Sources {
             record.sequence = sequence;
             record.time = time;
         }
+        let is_doubted = self.trial.is_some() || contents.positions().get(index).is_lost(sequence);
+        if is_doubted {
+            let check = self.passes_doubted(
+                index,
+                message,
+                (sequence, time),
+                &record,
+                contents,
+                committer,
+            );
+            if Box::pin(check).await? {
+                return Ok(());
+            }
+        }
+        let reader = &mut self.readers[index];
+        let lead = time.saturating_sub(record.time);
         let accepted = intake.accept_copy(contents, committer, record).await;
         if let Err((error, result)) = accepted.map_err(Failure::split) {
             reader.note_not_copied(error, &self.account);
@@ -317,7 +335,7 @@ impl Sources {
         let position = contents.positions().get(index);
         reader.note_copied(message, position, committer);
         // Only the journal has the input of an unmarked copy.
-        if position.needs_journal_for(time) || !unmarked.is_empty() {
+        if position.raise_lead(lead) || position.needs_journal_for(time) || !unmarked.is_empty() {
             committer.demand_journal();
         }
         position.note_copied(sequence, time, message.headers);

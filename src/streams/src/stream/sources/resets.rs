@@ -50,10 +50,12 @@ impl Sources {
             false => next,
         };
         let is_refused = reader.is_rewind_refused();
-        if (reader.successor().is_none() || is_refused) && (may_be_successor || has_no_identity) {
+        let is_unchecked = has_no_identity || (named == Some(known) && position.needs_comparison());
+        if (reader.successor().is_none() || is_refused) && (may_be_successor || is_unchecked) {
             let origin = may_be_successor.then(|| named.unwrap_or_default());
             reader.note_successor(Successor {
                 origin: origin.unwrap_or(known),
+                is_certain: may_be_successor,
                 reach: (is_floor_in_doubt && first > start && !is_refused).then_some(reach),
                 is_floor_ahead: floor > copied || reach > 0,
             });
@@ -85,7 +87,7 @@ impl Sources {
     ) {
         let reader = &mut self.readers[index];
         let position = contents.positions().get(index);
-        let is_copied = match successor.is_certain() {
+        let is_copied = match successor.is_certain {
             true => position.spans().iter().any(|it| it.has(sequence, time)),
             false => {
                 sequence <= position.sequence
@@ -98,6 +100,8 @@ impl Sources {
         } else if let Some(reach) = successor.reach {
             position.agreement().reach_beyond(reach);
             reader.stop(&self.account);
+        } else if !successor.is_certain && sequence <= position.sequence {
+            self.handle_loss(index, sequence - 1, contents, committer);
         } else {
             self.handle_place(
                 index,

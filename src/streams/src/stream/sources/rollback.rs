@@ -1,18 +1,20 @@
-//! How a copy follows an origin that is rescued, restored or created anew, or finds its
-//! position after an import.
+//! How a copy follows an origin that is rescued, restored or created anew or has lost its end, and
+//! how it finds its position after an import.
 //!
 //! A source moves to the position that the origin names. A mirror cannot go back, because it keeps
 //! the sequences. If the origin has sources, it may fetch the lost messages again, so the mirror
 //! makes a *trial*: it reads from that position without storing anything, and goes on if all
 //! deliveries up to its own end are repeats. Only the result of a trial is stored.
 
-use super::Sources;
 use super::reader::Inquiry;
+use super::{Sources, position, refetched};
 use crate::api::ApiError;
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
+use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
+use crate::store::Fault;
 
 impl Sources {
     /// Lets a reader follow a changed origin if it can. Otherwise it reports the error.
@@ -34,6 +36,11 @@ impl Sources {
             return reader.inquire(Inquiry::Successor, &self.account, committer.gate());
         }
         let is_following = match (changed, &error) {
+            (Some((kept, history)), _)
+                if kept < before && history.present() == position.origin().epoch() =>
+            {
+                return self.handle_loss(index, kept, contents, committer);
+            }
             (Some((next, history)), _) if next >= before || !reader.is_mirror() => {
                 position.enter(&history, next)
             }
@@ -59,6 +66,27 @@ impl Sources {
         if !is_following {
             return reader.note_refused(error, &self.account);
         }
+        self.go_on(index, before, contents, committer);
+    }
+
+    /// Handles an origin that is the same stream, but has lost the copied messages after `kept`.
+    pub(super) fn handle_loss(
+        &mut self,
+        index: usize,
+        kept: u64,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let mut position = contents.positions().get(index);
+        let before = position.sequence;
+        if reader.is_mirror() {
+            if !position.may_get_repeats() {
+                return reader.note_refused(Some(ApiError::ORIGIN_DIFFERS), &self.account);
+            }
+            position = self.trial.insert(position.clone());
+        }
+        position.follow_loss(kept, self.account.runtime().time_of_day());
         self.go_on(index, before, contents, committer);
     }
 
@@ -145,16 +173,13 @@ impl Sources {
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
-        let reader = &mut self.readers[index];
-        let position = contents.positions().get(index);
-        let origin = position.origin();
-        match place {
-            None => return,
-            Some(place) if place >= position.sequence => {}
-            Some(_) if reader.is_mirror() => {
-                return reader.note_refused(Some(ApiError::ORIGIN_DIFFERS), &self.account);
+        let Some(place) = place else { return };
+        let end = position(&mut self.trial, contents, index).sequence;
+        if place < end {
+            self.handle_loss(index, place, contents, committer);
+            if self.readers[index].is_mirror() && self.trial.is_none() {
+                return;
             }
-            Some(place) => self.handle_place(index, place, Some(origin), contents, committer),
         }
         self.readers[index].end_search(&self.account);
     }
@@ -220,13 +245,47 @@ impl Sources {
         committer.demand_sync();
     }
 
-    /// Handles a delivery during the trial of a mirror.
+    /// Handles a delivery with a lost sequence or during a trial. Returns `false` if its `record`
+    /// must be stored.
     #[cold]
-    pub(super) fn go_on_with_trial(
+    pub(super) async fn passes_doubted(
+        &mut self,
+        index: usize,
+        message: Message<'_>,
+        (sequence, time): (u64, Nanos),
+        record: &Record<'_>,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) -> Result<bool, Fault> {
+        let reader = &mut self.readers[index];
+        let is_stored = (reader.is_mirror() || refetched::has_external_input(message.headers))
+            && position(&mut self.trial, contents, index).may_be_refetched(
+                sequence,
+                time,
+                message.headers,
+            )
+            && refetched::is_stored(record, reader.matched(), contents)
+                .await
+                .inspect_err(|_| reader.stop(&self.account))?;
+        let position = position(&mut self.trial, contents, index);
+        if is_stored {
+            position.note_passed(sequence, time);
+        }
+        if reader.is_mirror() {
+            self.go_on_with_trial(message, (sequence, time), is_stored, contents, committer);
+            return Ok(true);
+        } else if is_stored {
+            reader.note_copied(message, position, committer);
+        }
+        Ok(is_stored)
+    }
+
+    /// Handles a delivery during the trial of a mirror. One that `is_stored` needs no other proof.
+    fn go_on_with_trial(
         &mut self,
         message: Message,
-        sequence: u64,
-        time: Nanos,
+        (sequence, time): (u64, Nanos),
+        is_stored: bool,
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
@@ -235,7 +294,10 @@ impl Sources {
         };
         let reader = &mut self.readers[0];
         let last = contents.store().last();
-        let is_repeat = sequence <= last && trial.passes_repeat(sequence, time, message.headers);
+        let is_repeat = is_stored
+            || (sequence <= last
+                && (trial.passes_repeat(sequence, time, message.headers)
+                    || trial.passes_earlier(sequence, time)));
         if is_repeat && sequence < last {
             reader.note_copied(message, &mut trial, committer);
             self.trial = Some(trial);
@@ -243,7 +305,7 @@ impl Sources {
         }
         let position = contents.positions().get(0);
         if is_repeat || sequence > last {
-            trial.sequence = last;
+            trial.set_last(last, time);
             *position = trial;
             log::info!(
                 "{} goes on, because it has all messages that its origin has fetched again",

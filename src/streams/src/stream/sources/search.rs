@@ -1,9 +1,9 @@
 //! The *search* for the first copied sequence that an origin has given to another message.
 //!
-//! A nats-server before 2.15 does not tell that a stream is restored or created anew. The copy
-//! therefore takes *samples*: it asks for the first message from a sequence on, and judges it by
-//! its time. Usually the last copied message is the only one. Otherwise the search goes back in
-//! growing steps until it meets a copied message, and then bisects.
+//! A nats-server does not tell that a stream has lost its end, and before 2.15 not even that it is
+//! restored or created anew. The copy therefore takes *samples*: it asks for the first message from
+//! a sequence on, and judges it by its time. Usually the last copied message is the only one.
+//! Otherwise the search goes back in growing steps until it meets a copied message, and bisects.
 
 /// Factor by which the steps grow.
 const GROWTH: u64 = 8;

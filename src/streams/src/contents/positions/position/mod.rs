@@ -1,30 +1,26 @@
 //! The progress of one mirror or source.
 
 mod stored;
+mod times;
 
 pub(super) use self::stored::TABLE_START;
+use self::times::LEAD_STEP;
 use super::agreement::Agreement;
 use super::branches::Branches;
 use super::doubt::Doubt;
+use super::horizon::Horizon;
 use super::inputs::{self, Inputs};
 use super::marks::{Marks, Place};
 use super::origin::Origin;
 use super::roots::Roots;
-use super::spans::{Span, Spans};
+use super::spans::Spans;
 use crate::api::source_keys::GoConsumer;
-use crate::api::{Epochs, MILLISECOND, SECOND};
-use crate::format::SEQUENCE_MAX;
+use crate::api::{Epochs, SECOND};
 use crate::interface::Nanos;
 
 /// Time after the start of an epoch within which a delivery of the previous one can still be
 /// copied.
 const LATE_DELIVERY_MAX: Nanos = 10 * SECOND;
-
-/// Least change of the difference between two clocks that is stored.
-const LEAD_STEP: Nanos = 100 * MILLISECOND;
-
-/// Largest such difference that is stored, which is about 70 years.
-const LEAD_MAX: Nanos = (1 << 61) - 1;
 
 /// The progress of one mirror or source. The stream that it copies is its *origin*.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -42,6 +38,7 @@ pub(crate) struct SourcePosition {
     lead: Option<Nanos>,
     /// Without `time`, that of the stream's last message at the first request. This is not stored.
     stream_time: Option<Nanos>,
+    horizon: Horizon,
     /// The stream that `sequence` belongs to.
     pub(super) origin: Origin,
     /// When the origin was created or last restored, if it has told that. This is not stored.
@@ -136,36 +133,23 @@ impl SourcePosition {
         self.sequence = sequence;
         self.time = time;
         self.is_time_exact = true;
+        self.horizon.extend(time);
+    }
+
+    /// Sets the position to the end of a mirror.
+    pub(crate) fn follow_mirror(&mut self, last: u64, time: Nanos) {
+        let is_delivered = last <= self.sequence && self.horizon.newest().is_some();
+        self.set_last(last, time);
+        self.horizon.end_loss();
+        if !is_delivered {
+            self.horizon = Horizon::default();
+        }
     }
 
     /// Sets the position to a message that the stream has stored at `time`.
-    pub(super) fn advance(&mut self, sequence: u64, time: Nanos) {
+    fn advance(&mut self, sequence: u64, time: Nanos) {
         self.move_to(sequence);
         self.time = self.time.max(time.saturating_add(self.lead()));
-    }
-
-    /// Returns how far the clock of an origin on nats-server was ahead when it was last read.
-    pub(crate) fn lead(&self) -> Nanos {
-        self.lead.unwrap_or(0)
-    }
-
-    /// Notes a new [`lead`](Self::lead), and returns whether the journal needs it.
-    pub(crate) fn set_lead(&mut self, lead: Nanos) -> bool {
-        let lead = lead.clamp(-LEAD_MAX, LEAD_MAX);
-        let is_news = self.origin.epoch().is_none() && (lead - self.lead()).abs() >= LEAD_STEP;
-        if is_news {
-            if !self.is_time_exact && self.time > 0 {
-                // The clocks may have changed before the last copy.
-                self.time = self.time.saturating_add((lead - self.lead()).max(0));
-            }
-            self.lead = Some(lead);
-        }
-        is_news
-    }
-
-    /// Notes that no message of the origin from this time on is copied.
-    pub(crate) fn limit_time(&mut self, end: Nanos) {
-        self.time = self.time.min(end.saturating_sub(1));
     }
 
     /// Sets the position to a message whose time is unknown.
@@ -228,6 +212,9 @@ impl SourcePosition {
         self.origin = origin;
         self.base = None;
         self.roots.follow(history);
+        if sequence < self.sequence {
+            self.horizon.note_loss(self.sequence);
+        }
         self.jump_to(sequence);
         is_news
     }
@@ -259,64 +246,6 @@ impl SourcePosition {
         is_news
     }
 
-    /// Returns the time after which the present origin has no copied message.
-    pub(crate) fn copied_until(&self) -> Nanos {
-        match self.exact_time() {
-            ..=0 => self.time.max(self.seen_at()).max(0),
-            time => time,
-        }
-    }
-
-    /// See [`Spans::all`].
-    pub(crate) fn spans(&self) -> Vec<Span> {
-        self.spans.all(self.sequence, self.copied_until())
-    }
-
-    /// Returns whether the copy surely lacks a message that has a copied sequence in the origin.
-    ///
-    /// After a kill, it knows only the time of its last copy, which can be `margin` too early.
-    pub(crate) fn lacks(&self, sequence: u64, time: Nanos, margin: Nanos) -> bool {
-        // The times of a cluster can go back at a change of its leader.
-        let end = self.time.max(self.seen_at());
-        if self.exact_time() <= 0 {
-            let stored = self
-                .stream_time
-                .map_or(0, |it| it.saturating_add(self.lead()));
-            return time > end.max(stored).saturating_add(margin);
-        }
-        let spans = self.spans.all(self.sequence, end);
-        !spans.iter().any(|it| it.has(sequence, time))
-    }
-
-    /// Goes on after `place` in the stream with which a nats-server has replaced the origin.
-    pub(crate) fn enter_successor(&mut self, place: u64, now: Nanos) {
-        let end = match self.copied_until() {
-            // An origin without an identity can return to an earlier history unnoticed.
-            end if self.spans.is_old(end) => end.max(self.seen_at()),
-            end => end,
-        };
-        self.spans.close(self.sequence, end, now);
-        let highest = self.spans().iter().map(|it| it.last).max();
-        self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
-    }
-
-    /// Returns whether a delivery lies in an earlier span, and then counts it as copied.
-    #[inline]
-    pub(crate) fn passes_earlier(&mut self, sequence: u64, time: Nanos) -> bool {
-        let is_copied = self.spans.has_earlier(sequence, time);
-        if is_copied {
-            self.set_last(sequence, time);
-        }
-        is_copied
-    }
-
-    /// Returns whether only the journal can keep what the copy of a message with this time changes:
-    /// the origin of a first copy, or a span.
-    #[inline]
-    pub(crate) fn needs_journal_for(&self, time: Nanos) -> bool {
-        !self.has_copies() || self.spans.is_old(time)
-    }
-
     /// Returns the sequence from which the acknowledgements may not have reached the origin.
     pub(crate) fn unswept(&self) -> Option<u64> {
         self.unswept.filter(|it| *it > 0)
@@ -326,21 +255,33 @@ impl SourcePosition {
         self.unswept = sequence.or(self.unswept.and(Some(0)));
     }
 
-    /// Notes that a delivery is copied.
+    /// Notes that the stream has the message of a delivery.
     #[inline]
-    pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
+    pub(crate) fn note_passed(&mut self, sequence: u64, time: Nanos) {
         self.set_last(sequence, time);
         self.origin.note_seen(time);
         if self.spans.is_old(time) {
             self.spans.note_old(sequence, time);
         }
+    }
+
+    /// Notes that a delivery is copied.
+    #[inline]
+    pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
+        self.note_passed(sequence, time);
+        self.horizon.end_loss();
         if let Some(place) = self.place(headers, time) {
             self.inputs.note(place, self.inputs_max);
         }
     }
 
-    /// Notes a stored copy with these `headers` that the journal does not know.
-    pub(super) fn recover_input(&mut self, headers: &[u8]) {
+    /// Notes a copy that the journal does not know, and that was stored at `time`.
+    pub(super) fn recover_copy(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
+        self.advance(sequence, time);
+        self.horizon.end_loss();
+        if self.horizon.newest().is_some() {
+            self.horizon.extend(self.time.saturating_add(LEAD_STEP));
+        }
         if let Some(place) = Place::marked_in(headers) {
             self.inputs.note(place, self.inputs_max);
         }
@@ -372,7 +313,7 @@ impl SourcePosition {
         let is_repeat =
             epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it, self.roots.salt()));
         if is_repeat {
-            self.set_last(sequence, time);
+            self.note_passed(sequence, time);
         }
         is_repeat
     }

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::iter::{once, zip};
 
-use super::{LEAD_MAX, SourcePosition};
+use super::SourcePosition;
+use super::times::LEAD_MAX;
 use crate::api::short_hash;
 use crate::api::source_keys::{GoConsumer, doubt_keys, go_consumer_key, origin_keys, time_keys};
 use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::agreement::Agreement;
 use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
+use crate::contents::positions::horizon::Horizon;
 use crate::contents::positions::inputs::Inputs;
 use crate::contents::positions::roots::Roots;
 use crate::contents::positions::spans::Spans;
@@ -65,6 +67,7 @@ impl SourcePosition {
         self.stored_table(old)
             .chain(roots.into_iter().flatten())
             .chain(self.stored_spans(old))
+            .chain(self.stored_horizon(old))
             .chain(self.stored_details())
             .chain(self.stored_origin())
             .chain(go_consumer)
@@ -86,6 +89,17 @@ impl SourcePosition {
             .then(|| self.spans.stored(&self.key))
             .into_iter()
             .flatten()
+    }
+
+    /// Returns the keys and numbers of the horizon, unless `old` has the same.
+    pub(in crate::contents::positions) fn stored_horizon(
+        &self,
+        old: Option<&Self>,
+    ) -> impl Iterator<Item = (String, u64)> {
+        let numbers = |it: &Self| it.horizon.numbers(it.time);
+        let are_new = old.is_none_or(|it| numbers(it) != numbers(self));
+        let all = are_new.then(|| self.horizon.stored(&self.key, self.time));
+        all.into_iter().flatten()
     }
 
     /// Returns a number with the counts of the epochs and inputs, and then their rows.
@@ -143,6 +157,7 @@ impl SourcePosition {
         self.agreement = Agreement::take(&self.key, stored);
         self.roots = Roots::take(&self.key, stored);
         self.spans = Spans::take(&self.key, stored);
+        self.horizon = Horizon::take(&self.key, self.time, stored);
         let lead = stored.remove(&lead_key(&self.key));
         self.lead = lead.map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
         self.unswept = stored.remove(&unswept_key(&self.key));
@@ -155,7 +170,6 @@ impl SourcePosition {
         let name = self.key.split(' ').next().unwrap_or_default();
         let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
         self.sequence = sequence.unwrap_or(0);
-        self.resume_notes(stored);
         let mut take = |key: String| stored.remove(&key).unwrap_or(0);
         let [exact, bound] = time_keys(&self.key).map(&mut take);
         self.time = exact.max(bound).cast_signed();
@@ -167,6 +181,7 @@ impl SourcePosition {
         let lengths = numbers.next().unwrap_or(0);
         self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
         self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
+        self.resume_notes(stored);
     }
 }
 

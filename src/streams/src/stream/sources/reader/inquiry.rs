@@ -65,6 +65,7 @@ impl SourceReader {
             return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         let search = self.due_search(position);
+        self.identity = position.origin().identity();
         match (position.origin(), last) {
             (_, None) if search.is_some() => Some(Inquiry::Contact),
             (Origin::SeenAt(_) | Origin::Named(_), None) if self.has_old_origin() => {
@@ -75,6 +76,12 @@ impl SourceReader {
                 Some(Inquiry::Contact)
             }
             (Origin::Unknown, _) => None,
+            // The state can spare a work queue the delay of a search.
+            (Origin::Named(_), Some(Inquiry::Contact))
+                if !self.has_old_origin() && self.reads_work_queue == Some(false) =>
+            {
+                search.map(Inquiry::Sample)
+            }
             (_, Some(Inquiry::Contact)) => Some(Inquiry::State),
             (_, Some(Inquiry::State)) => search.map(Inquiry::Sample),
             _ => None,
@@ -92,9 +99,13 @@ impl SourceReader {
         let token = runtime.random_name(12);
         let (subject, body) = self.question(inquiry, &token);
         let deliver_subject = self.plain_request(&token, &token).1.deliver_subject;
+        let identity = self
+            .identity
+            .clone()
+            .filter(|_| matches!(inquiry, Inquiry::Sample(_)));
         let attempt = self.begin_attempt(account);
         attempt.deliver_subject = deliver_subject;
-        attempt.ask(&subject, None, &body, gate);
+        attempt.ask(&subject, identity.as_deref(), &body, gate);
         let denied_at = runtime.now() + SECOND + 2 * self.round_trip;
         match inquiry {
             Inquiry::State | Inquiry::Rewind(_) => self.due = denied_at,

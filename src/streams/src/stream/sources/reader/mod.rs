@@ -118,7 +118,8 @@ pub(super) struct SourceReader {
     key: String,
     transforms: Vec<SubjectTransform>,
     confirmation: Confirmation,
-    /// The position that the current consumer has been told.
+    /// The position that the current consumer has been told. It is `u64::MAX` until the origin has
+    /// accepted the position, because a confirmation could release other messages before that.
     confirmed: u64,
     /// Name of the consumer, or an empty string before the first attempt.
     consumer: String,
@@ -146,6 +147,10 @@ pub(super) struct SourceReader {
     has_rewound: bool,
     /// Whether the next consumer needs no [search](super::search).
     is_compared: bool,
+    /// The identity that the samples of a search demand.
+    identity: Option<String>,
+    /// The sequence in the stream of the last copy that has [matched](super::refetched), or 0.
+    matched: u64,
     /// Whether the last inquiry about the retention has found a work queue.
     reads_work_queue: Option<bool>,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
@@ -266,6 +271,10 @@ impl SourceReader {
             || position.passes_earlier(sequence, time)
     }
 
+    pub(super) fn matched(&mut self) -> &mut u64 {
+        &mut self.matched
+    }
+
     pub(super) fn is_mirror(&self) -> bool {
         self.is_mirror
     }
@@ -347,6 +356,7 @@ impl SourceReader {
         self.stop(account);
         self.consumer.clear();
         self.inquiry = None;
+        self.matched = 0;
         // No delivery may overtake the answer that names the origin.
         self.note_outage();
     }
@@ -470,9 +480,7 @@ impl SourceReader {
         let name =
             inherited.unwrap_or_else(|| self.next_name(owner, position.is_decided(), runtime));
         let previous = std::mem::replace(&mut self.consumer, name);
-        // The last confirmation may be lost, and a durable consumer would repeat its messages.
-        self.confirmed = 0;
-        self.confirm(position, gate);
+        self.confirmed = u64::MAX;
         if self.confirmation == Confirmation::FlowControl && position.awaits_history() {
             self.confirmation = Confirmation::Unknown;
         }
@@ -591,6 +599,7 @@ impl SourceReader {
         if self.is_named() {
             return self.note_reset(super::start_of(info), account);
         }
+        self.confirmed = 0;
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
@@ -727,6 +736,7 @@ impl SourceReader {
     fn note_gap(&mut self, account: &Account) {
         // A restored durable consumer goes on with old numbers.
         self.is_compared = false;
+        self.confirmed = u64::MAX;
         let is_lasting = self.retry_delay >= SECOND;
         self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
     }

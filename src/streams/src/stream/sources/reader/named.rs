@@ -47,6 +47,8 @@ pub(super) struct Reset {
 #[derive(Clone, Copy)]
 pub(in crate::stream::sources) struct Successor {
     pub(in crate::stream::sources) origin: Origin,
+    /// Whether it has told another identity. Otherwise it is usually the same stream.
+    pub(in crate::stream::sources) is_certain: bool,
     /// How far below its floor the consumer has started, while the copy may lack messages before
     /// that, as on an older volume.
     pub(in crate::stream::sources) reach: Option<u64>,
@@ -57,12 +59,7 @@ pub(in crate::stream::sources) struct Successor {
 impl Successor {
     /// Returns whether a delivery can tell a copy with the last sequence `copied` anything.
     pub(in crate::stream::sources) fn must_compare(self, sequence: u64, copied: u64) -> bool {
-        self.is_certain() || (self.reach.is_some() && self.is_floor_ahead) || sequence <= copied
-    }
-
-    /// Returns `false` for an origin that tells no identity, which is usually the same.
-    pub(in crate::stream::sources) fn is_certain(self) -> bool {
-        !matches!(self.origin, Origin::SeenAt(_))
+        self.is_certain || (self.reach.is_some() && self.is_floor_ahead) || sequence <= copied
     }
 }
 

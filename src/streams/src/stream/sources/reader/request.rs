@@ -155,6 +155,9 @@ impl SourceReader {
         if let Some(time) = position.origin().epoch() {
             config.set_origin_created(time);
             config.set_copied_epochs(&position.copied_epochs());
+            if let Some(end) = position.copied_end() {
+                config.set_copied_end(&end);
+            }
         }
         (subject, config)
     }

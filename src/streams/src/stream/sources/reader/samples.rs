@@ -9,7 +9,7 @@ use super::request::refuses_lifetime;
 use super::{ACK_WAIT, Inquiry, SourceReader};
 use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::commit::Gate;
-use crate::contents::{Origin, SourcePosition};
+use crate::contents::SourcePosition;
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 use crate::links::Purpose;
@@ -29,9 +29,14 @@ impl SourceReader {
     pub(super) fn due_search(&self, position: &SourcePosition) -> Option<Search> {
         let is_due = !self.is_compared
             && self.source.external.is_some()
-            && matches!(position.origin(), Origin::SeenAt(_))
+            && position.needs_comparison()
             && position.doubt_end().is_none();
         Search::new(self.source.opt_start_seq, position.sequence).filter(|_| is_due)
+    }
+
+    /// Lets a search precede the next consumer, because the origin can change until then.
+    pub(in crate::stream::sources) fn demand_search(&mut self) {
+        self.is_compared = false;
     }
 
     /// Handles an answer that tells whether the origin is a work queue.
@@ -148,7 +153,8 @@ impl SourceReader {
         let first =
             first.map(|(sequence, time)| (sequence, position.lacks(sequence, time, margin)));
         search.note(self.attempt.as_ref()?.sample_start?, first);
-        if search.is_over() || (self.is_mirror && search.place() < position.sequence) {
+        let must_stop = self.is_mirror && !position.may_get_repeats();
+        if search.is_over() || (must_stop && search.place() < position.sequence) {
             return Some(search.place());
         }
         self.inquire(Inquiry::Sample(search), account, gate);

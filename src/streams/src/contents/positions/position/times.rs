@@ -1,0 +1,153 @@
+//! What the times of its deliveries tell a copy about an origin that uses sequences again.
+
+use super::SourcePosition;
+use crate::api::{CopiedEnd, MILLISECOND, Span};
+use crate::contents::positions::origin::Origin;
+use crate::format::SEQUENCE_MAX;
+use crate::interface::Nanos;
+
+/// Least change of the difference between two clocks that is stored.
+pub(super) const LEAD_STEP: Nanos = 100 * MILLISECOND;
+
+/// Largest such difference that is stored, which is about 70 years.
+pub(super) const LEAD_MAX: Nanos = (1 << 61) - 1;
+
+impl SourcePosition {
+    /// Returns how far the clock of the origin was ahead when it was last read.
+    pub(crate) fn lead(&self) -> Nanos {
+        self.lead.unwrap_or(0)
+    }
+
+    /// Notes a new [`lead`](Self::lead), and returns whether the journal needs it.
+    pub(crate) fn set_lead(&mut self, lead: Nanos) -> bool {
+        let lead = lead.clamp(-LEAD_MAX, LEAD_MAX);
+        let is_news = (lead - self.lead()).abs() >= LEAD_STEP;
+        if is_news {
+            if !self.is_time_exact && self.time > 0 {
+                // The clocks may have changed before the last copy.
+                self.time = self.time.saturating_add((lead - self.lead()).max(0));
+            }
+            self.lead = Some(lead);
+        }
+        is_news
+    }
+
+    /// Notes that a delivery is later than its copy by `lead`, and returns whether the journal
+    /// needs that. After a kill, the time of the copy must yield a bound for that of the delivery.
+    #[inline]
+    pub(crate) fn raise_lead(&mut self, lead: Nanos) -> bool {
+        lead >= self.lead() + LEAD_STEP && self.set_lead(lead)
+    }
+
+    /// Notes that no message of the origin from this time on is copied.
+    pub(crate) fn limit_time(&mut self, end: Nanos) {
+        self.time = self.time.min(end.saturating_sub(1));
+    }
+
+    /// Returns the time after which the present origin has no copied message.
+    pub(crate) fn copied_until(&self) -> Nanos {
+        match self.exact_time() {
+            ..=0 => self.time.max(self.seen_at()).max(0),
+            time => time,
+        }
+    }
+
+    /// Returns the highest time that a copied message of any history can have.
+    fn latest(&self) -> Nanos {
+        let newest = self.horizon.newest().unwrap_or(0);
+        self.time.max(self.seen_at()).max(newest)
+    }
+
+    /// Returns whether the copy must find out by itself if its origin uses sequences again.
+    pub(crate) fn needs_comparison(&self) -> bool {
+        match self.origin {
+            Origin::SeenAt(_) => true,
+            Origin::Named(_) => self.horizon.newest().is_some(),
+            Origin::Unknown | Origin::CreatedAt(_) => false,
+        }
+    }
+
+    /// Returns what lets an origin on gnatsd find that out.
+    pub(crate) fn copied_end(&self) -> Option<CopiedEnd> {
+        let newest = self.horizon.newest()?.max(self.time);
+        Some(CopiedEnd {
+            sequence: self.sequence,
+            spans: self.spans.all(self.sequence, newest),
+        })
+    }
+
+    /// Goes on after `kept` in an origin that has lost its end.
+    pub(crate) fn follow_loss(&mut self, kept: u64, now: Nanos) {
+        self.horizon.note_loss(self.sequence);
+        if !self.is_time_exact {
+            self.time = self.latest();
+        }
+        self.enter_successor(kept, now);
+    }
+
+    /// Returns whether the origin has lost this sequence, and may have got its message back.
+    #[inline]
+    pub(crate) fn is_lost(&self, sequence: u64) -> bool {
+        sequence <= self.horizon.lost()
+    }
+
+    /// Returns whether a delivery has a lost sequence, and a copied place in its input.
+    pub(crate) fn may_be_refetched(&self, sequence: u64, time: Nanos, headers: &[u8]) -> bool {
+        self.is_lost(sequence)
+            && self
+                .place(headers, time)
+                .is_some_and(|it| self.inputs.has(it))
+    }
+
+    /// Returns the spans of all copied messages, the newest first.
+    pub(crate) fn spans(&self) -> Vec<Span> {
+        self.spans.all(self.sequence, self.copied_until())
+    }
+
+    /// Returns whether the copy surely lacks a message that has a copied sequence in the origin.
+    ///
+    /// After a kill, it knows only the time of its last copy, which can be `margin` too early.
+    pub(crate) fn lacks(&self, sequence: u64, time: Nanos, margin: Nanos) -> bool {
+        // The times of a cluster can go back at a change of its leader.
+        let end = self.latest();
+        if self.exact_time() <= 0 {
+            let stored = self
+                .stream_time
+                .map_or(0, |it| it.saturating_add(self.lead()));
+            return time > end.max(stored).saturating_add(margin);
+        }
+        let spans = self.spans.all(self.sequence, end);
+        !spans.iter().any(|it| it.has(sequence, time))
+    }
+
+    /// Goes on after `place` in the stream with which a nats-server has replaced the origin.
+    pub(crate) fn enter_successor(&mut self, place: u64, now: Nanos) {
+        let end = match self.copied_until() {
+            // An origin without an identity can return to an earlier history unnoticed.
+            end if self.spans.is_old(end) => self.latest(),
+            end => end,
+        };
+        // A change of the epoch may have moved the position back already.
+        self.spans
+            .close(self.sequence.max(self.horizon.lost()), end, now);
+        let highest = self.spans().iter().map(|it| it.last).max();
+        self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
+    }
+
+    /// Returns whether a delivery lies in an earlier span, and then counts it as copied.
+    #[inline]
+    pub(crate) fn passes_earlier(&mut self, sequence: u64, time: Nanos) -> bool {
+        let is_copied = self.spans.has_earlier(sequence, time);
+        if is_copied {
+            self.set_last(sequence, time);
+        }
+        is_copied
+    }
+
+    /// Returns whether only the journal can keep what the copy of a message with this time changes:
+    /// the origin or the horizon of a first copy, or a span.
+    #[inline]
+    pub(crate) fn needs_journal_for(&self, time: Nanos) -> bool {
+        !self.has_copies() || self.horizon.newest().is_none() || self.spans.is_old(time)
+    }
+}

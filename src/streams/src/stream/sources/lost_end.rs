@@ -1,0 +1,52 @@
+//! An origin checks by the times of its messages whether it has lost copied ones without knowing
+//! it, as on an older volume.
+//!
+//! The result concerns only the copy that asks, so no request can make another copy go back.
+
+use crate::api::{ApiError, CopiedEnd, SECOND, Span};
+use crate::contents::Contents;
+use crate::store::{Fault, Store};
+use crate::stream::failure::{Failure, refuse_if};
+
+/// Refuses a copy whose position stands for other messages, and names a lower one. The next request
+/// checks that position again.
+pub(super) async fn check_end(
+    contents: &mut Contents,
+    end: Option<&CopiedEnd>,
+) -> Result<(), Failure> {
+    let Some(end) = end else { return Ok(()) };
+    let spans = &end.spans[..end.spans.len().min(CopiedEnd::SPANS_MAX)];
+    let newest = spans.iter().map(|it| it.end).max().unwrap_or(0);
+    let now = contents.runtime().time_of_day();
+    let store = contents.search();
+    let reached = end.sequence.min(store.last());
+    let kept = match store.entry(end.sequence).await? {
+        Some(entry) if spans.iter().any(|it| it.has(entry.sequence, entry.time)) => return Ok(()),
+        // A newer volume has followed an older one.
+        Some(entry) if entry.time <= newest => last_copied(spans, store).await?,
+        _ => {
+            let newer = store.sequence_at(newest.saturating_add(1)).await?;
+            // A message from the future only shows that the clock has been set back.
+            let newer = store.entry(newer).await?;
+            let newer = newer.filter(|it| it.time <= now.saturating_add(SECOND));
+            newer.map_or(reached, |it| reached.min(it.sequence - 1))
+        }
+    };
+    let error = match contents.config().mirror.is_some() && kept == reached {
+        true => ApiError::ORIGIN_CATCHES_UP,
+        false => ApiError::origin_changed(kept, contents.rollbacks().history()),
+    };
+    Ok(refuse_if(kept < end.sequence, error)?)
+}
+
+/// Returns the last sequence of the newest span in which the store has a message, or 0.
+async fn last_copied(spans: &[Span], store: &mut Store) -> Result<u64, Fault> {
+    for span in spans {
+        let after = store.sequence_at(span.end.saturating_add(1)).await?;
+        let last = span.last.min(after - 1);
+        if store.sequence_at(span.start).await? <= last {
+            return Ok(last);
+        }
+    }
+    Ok(0)
+}

@@ -1,0 +1,201 @@
+//! Mirrors and sources whose origin starts with older files, and so keeps its epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use gnatsd_streams::simulated::{Random, SimulatedDisk};
+use gnatsd_tiers::by_tier;
+
+use super::rollbacks::{add_copies, back_up, expect_copies, mirror_error};
+use super::*;
+
+type Files = BTreeMap<String, Vec<u8>>;
+
+fn files_of(server: &Server, stream: &str) -> Files {
+    let mut files = server.disk().files();
+    files.retain(|path, _| path.contains(&format!(".{stream}.")));
+    files
+}
+
+/// Kills the server, and starts it a second later with other files for some streams.
+fn start_with(server: &mut Server, streams: &[(&str, &Files)]) {
+    server.kill();
+    let mut all = server.disk().files();
+    for (stream, files) in streams {
+        all.retain(|path, _| !path.contains(&format!(".{stream}.")));
+        all.extend(Files::clone(files));
+    }
+    let disk = SimulatedDisk::new(0);
+    all.iter().for_each(|(path, it)| disk.put(path, it));
+    server.replace_disk(disk);
+    server.skip(SECOND);
+    server.start();
+}
+
+/// Runs `work` while the streams `T` and `M` are away, and with these files for `S`.
+fn without_copies(server: &mut Server, origin: &Files, work: impl FnOnce(&mut Server)) {
+    let [source, mirror] = ["T", "M"].map(|it| files_of(server, it));
+    let none = Files::new();
+    start_with(server, &[("S", origin), ("T", &none), ("M", &none)]);
+    work(server);
+    start_with(server, &[("T", &source), ("M", &mirror)]);
+}
+
+/// Adds a stream to the account `B`, with the source `S` of `A`.
+fn add_external_source(server: &mut Server, name: &str) {
+    server.use_account("B");
+    let source = json!({"name": "S", "external": {"api": "A.API", "deliver": "out"}});
+    server.add_stream(name, json!({"sources": [source]}));
+    server.use_account("A");
+    server.advance(SECOND);
+}
+
+#[test]
+fn source_goes_back_and_mirror_stops_until_the_newer_files_return() {
+    for retention in ["limits", "workqueue"] {
+        for count in [0, 1, 3] {
+            let mut server = with_stream(json!({"retention": retention}));
+            add_copies(&mut server, "S");
+            server.fill([1]);
+            let older = files_of(&server, "S");
+            server.fill(2..=3);
+            server.advance(SECOND);
+            let newer = files_of(&server, "S");
+            without_copies(&mut server, &older, |it| it.fill(4..4 + count));
+            let mut source = ["1", "2", "3", "4", "5", "6"][..3 + count as usize].to_vec();
+            expect_copies(&mut server, &source, &["1", "2", "3"]);
+            assert!(mirror_error(&mut server).is_string());
+            without_copies(&mut server, &newer, |it| it.fill([7]));
+            source.push("7");
+            expect_copies(&mut server, &source, &["1", "2", "3", "7"]);
+        }
+    }
+}
+
+#[test]
+fn source_gets_each_message_once_from_volumes_and_backups_in_any_order() {
+    for seed in 0..by_tier(24, 600) {
+        let mut random = Random::new(seed);
+        let mut server = with_stream(json!({}));
+        let mut source = json!({"name": "S"});
+        if seed % 2 == 0 {
+            let feed = json!({"ack_policy": "flow_control", "deliver_subject": "feed"});
+            server.add_consumer("S", "T", feed);
+            source["consumer"] = json!({"name": "T", "deliver_subject": "feed"});
+        }
+        server.add_stream("T", json!({"sources": [source]}));
+        server.fill([0]);
+        let mut numbers = 1..;
+        let mut volumes = Vec::new();
+        // The spans do not show the changes of epochs, which matters in longer histories.
+        let has_restores = seed % 4 > 1;
+        for round in 0..if has_restores { 4 } else { 7 } {
+            server.fill(numbers.by_ref().take(1 + random.index(2)));
+            server.advance(15 * SECOND);
+            let copied = server.payloads("T");
+            let different = BTreeSet::from_iter(&copied);
+            let has_all = server.payloads("S").iter().all(|it| different.contains(it));
+            assert!(
+                has_all && different.len() == copied.len(),
+                "seed {seed}: {copied:?}"
+            );
+            if random.index(2) == 0 {
+                server.restart();
+            }
+            let present = files_of(&server, "S");
+            without_copies(&mut server, &present, |server| {
+                // After further changes, a message that was never copied can lie within a span.
+                server.fill(
+                    numbers
+                        .by_ref()
+                        .take(random.index(3) * usize::from(round < 2)),
+                );
+                volumes.push(files_of(server, "S"));
+                start_with(server, &[("S", &volumes[random.index(volumes.len())])]);
+                if has_restores && random.index(3) == 0 {
+                    back_up(server, "S")(server);
+                }
+                server.fill(numbers.by_ref().take(random.index(5)));
+            });
+        }
+    }
+}
+
+#[test]
+fn copies_pass_what_their_origin_fetches_again_unless_its_input_is_older_too() {
+    for is_input_older in [false, true] {
+        let mut server = with_stream(json!({}));
+        add_external_source(&mut server, "O");
+        server.use_account("B");
+        add_copies(&mut server, "O");
+        server.use_account("A");
+        server.fill([1]);
+        server.advance(SECOND);
+        let [mut input, origin] = ["S", "O"].map(|it| files_of(&server, it));
+        server.fill(2..=6);
+        server.advance(SECOND);
+        if !is_input_older {
+            input = files_of(&server, "S");
+        }
+        start_with(&mut server, &[("S", &input), ("O", &origin)]);
+        let all = ["1", "2", "3", "4", "5", "6", "7"];
+        server.use_account("B");
+        expect_copies(&mut server, &all[..6], &all[..6]);
+        assert_eq!(mirror_error(&mut server).is_string(), is_input_older);
+        server.use_account("A");
+        server.fill([7]);
+        server.use_account("B");
+        expect_copies(&mut server, &all, &all[..7 - usize::from(is_input_older)]);
+    }
+}
+
+#[test]
+fn deliveries_that_the_source_has_not_accepted_stay_in_a_work_queue() {
+    let mut server = with_stream(json!({"retention": "workqueue"}));
+    add_external_source(&mut server, "T");
+    let older = files_of(&server, "S");
+    server.fill(1..=2);
+    server.advance(SECOND);
+    without_copies(&mut server, &older, |server| {
+        let list = server.api("CONSUMER.LIST.S", Value::Null);
+        let subject = list["consumers"][0]["config"]["deliver_subject"].as_str();
+        let deliveries = server.subscribe(subject.unwrap());
+        server.fill(3..=5);
+        server.advance(3 * SECOND);
+        assert!(server.texts(deliveries).contains(&"3".into()));
+    });
+    server.advance(15 * SECOND);
+    assert_eq!(server.payloads("S"), NOTHING);
+    server.use_account("B");
+    assert_eq!(server.payloads("T"), ["1", "2", "3", "4", "5"]);
+}
+
+#[test]
+fn steps_of_the_clock_are_no_loss() {
+    let mut server = with_stream(json!({}));
+    add_copies(&mut server, "S");
+    server.fill([1]);
+    server.step_clock(clock::DAY);
+    server.fill([2]);
+    server.step_clock(-clock::DAY);
+    server.fill([3]);
+    server.advance(SECOND);
+    server.api("STREAM.MSG.DELETE.S", json!({"seq": 3}));
+    server.step_clock(2 * clock::DAY);
+    server.crash();
+    server.fill([4]);
+    expect_copies(&mut server, &["1", "2", "3", "4"], &["1", "2", "3", "4"]);
+}
+
+#[test]
+fn mirror_that_is_purged_beyond_its_origin_sees_no_loss() {
+    let mut server = with_stream(json!({}));
+    add_copies(&mut server, "S");
+    server.fill([1]);
+    server.advance(SECOND);
+    server.api("STREAM.PURGE.M", json!({"seq": 4}));
+    let last = server.api("STREAM.INFO.M", Value::Null)["state"]["last_seq"].take();
+    assert_eq!(last, 3);
+    server.restart();
+    server.fill(2..=4);
+    expect_copies(&mut server, &["1", "2", "3", "4"], &["4"]);
+}
