@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use gnatsd_streams::simulated::{Random, SimulatedDisk};
 use gnatsd_tiers::by_tier;
 
-use super::rollbacks::{add_copies, back_up, expect_copies, mirror_error};
+use super::rollbacks::{add_copies, back_up, expect_copies, mirror_error, put_in_turn};
 use super::*;
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -198,4 +198,56 @@ fn mirror_that_is_purged_beyond_its_origin_sees_no_loss() {
     server.restart();
     server.fill(2..=4);
     expect_copies(&mut server, &["1", "2", "3", "4"], &["4"]);
+}
+
+#[test]
+fn emptied_origin_that_fills_in_another_order_repeats_nothing() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("B", json!({}));
+    server.add_stream("O", json!({"sources": [{"name": "S"}, {"name": "B"}]}));
+    let empty = files_of(&server, "O");
+    add_copies(&mut server, "O");
+    server.add_stream("Q", json!({"sources": [{"name": "O"}]}));
+    put_in_turn(
+        &mut server,
+        &[("s.a", "1"), ("b.a", "2"), ("s.a", "3"), ("b.a", "4")],
+    );
+    server.api("STREAM.PURGE.Q", Value::Null);
+    let all = ["1", "2", "3", "4", "5", "6"];
+    for count in [4, 5] {
+        start_with(&mut server, &[("O", &empty)]);
+        expect_copies(&mut server, &all[..count], &all[..count]);
+        put_in_turn(&mut server, &[("s.a", all[count])]);
+    }
+    assert_eq!(server.payloads("Q"), ["5", "6"]);
+}
+
+#[test]
+fn equal_messages_of_an_input_on_the_same_volume_are_no_repeats() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    add_copies(&mut server, "O");
+    put_in_turn(&mut server, &[("s.a", "tick")]);
+    let [input, origin] = ["S", "O"].map(|it| files_of(&server, it));
+    put_in_turn(&mut server, &[("s.a", "tick")]);
+    start_with(&mut server, &[("S", &input), ("O", &origin)]);
+    put_in_turn(&mut server, &[("s.a", "tick")]);
+    expect_copies(&mut server, &["tick"; 3], &["tick"; 2]);
+}
+
+#[test]
+fn source_without_a_delivery_since_it_was_added_again_notices_a_loss() {
+    let mut server = with_stream(json!({}));
+    add_copies(&mut server, "S");
+    let older = files_of(&server, "S");
+    put_in_turn(&mut server, &[("s.a", "1")]);
+    for sources in [json!([]), json!([{"name": "S"}])] {
+        server.api(
+            "STREAM.UPDATE.T",
+            stream_config("T", json!({"sources": sources})),
+        );
+        server.advance(SECOND);
+    }
+    without_copies(&mut server, &older, |it| it.fill([2]));
+    expect_copies(&mut server, &["1", "2"], &["1"]);
 }

@@ -55,6 +55,7 @@ impl Site {
     fn refuse_sample(&mut self) {
         assert!(self.asks_within(2));
         assert_eq!(self.config()["headers_only"], true);
+        assert_eq!(self.config()["inactive_threshold"], 5 * SECOND);
         self.answer(&json!({"error": {"err_code": 10026}}));
     }
 
@@ -577,19 +578,20 @@ fn killed_source_that_is_removed_and_added_repeats_nothing() {
 }
 
 #[test]
-fn work_queue_gets_its_consumer_at_once_but_is_read_after_the_samples_have_ended() {
+fn work_queue_is_read_at_once_but_acknowledged_after_the_samples_have_ended() {
     let mut site = Site::new();
     site.play_old_origin(&[10], 0);
     site.server.restart();
     assert!(site.asks_within(0));
     site.answer(&json!({"error": {"err_code": 10084}}));
     assert!(site.asks_within(0));
+    let acknowledgements = site.server.subscribe("$JS.ACK.S.C.1.2.>");
     site.play_old_origin(&[10, 20], 0);
-    assert_eq!(site.config()["max_ack_pending"], -1);
-    assert_eq!(site.server.payloads("M"), ["10"]);
-    assert!(!site.asks_within(3));
-    site.deliver("$JS.ACK.S.C.1.2.1.20.0@s.a", "20");
     assert_eq!(site.server.payloads("M"), ["10", "20"]);
+    assert_eq!(site.server.texts(acknowledgements), NOTHING);
+    assert!(!site.asks_within(3));
+    site.deliver("", "");
+    assert_eq!(site.server.texts(acknowledgements), [""]);
 }
 
 #[test]
@@ -617,4 +619,22 @@ fn slow_answer_is_no_difference_of_the_clocks() {
     assert!(site.asks_within(0));
     site.play_old_origin(&[10, time + 10 * SECOND], 0);
     assert_eq!(site.server.payloads("M").len(), 3);
+}
+
+#[test]
+fn full_source_confirms_its_copies_before_it_starts_again() {
+    let mut site = Site::new();
+    let mut config = site.server.api("STREAM.INFO.M", Value::Null)["config"].take();
+    config["max_msgs"] = json!(1);
+    config["discard"] = json!("new");
+    site.server.api("STREAM.UPDATE.M", config);
+    site.accept();
+    let answers = site.server.subscribe("$JS.FC.S.C.x");
+    site.deliver("$JS.ACK.S.C.1.7.1.99.1@s.a", "7");
+    site.deliver("$JS.ACK.S.C.1.8.2.99.0@s.a", "8");
+    site.deliver("$JS.FC.S.C.x", "");
+    let answer = site.server.received(answers).remove(0);
+    assert_eq!(answer.number("Nats-Last-Stream"), Some(7));
+    assert_eq!(answer.number("Nats-Last-Consumer"), Some(1));
+    assert!(site.asks_within(1));
 }

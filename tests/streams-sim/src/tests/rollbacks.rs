@@ -238,7 +238,7 @@ fn with_aggregate(retention: &str) -> Server {
     server
 }
 
-fn put_in_turn(server: &mut Server, messages: &[(&str, &str)]) {
+pub(super) fn put_in_turn(server: &mut Server, messages: &[(&str, &str)]) {
     for (subject, payload) in messages {
         server.put(subject, payload);
         server.advance(SECOND);

@@ -5,21 +5,24 @@
 //! deliveries so far.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::interface::Nanos;
 
 /// The latest delivery to a copy, and the last loss of its origin.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Horizon {
-    /// The highest time of all deliveries. It is 0 if no delivery has reached the position, as
-    /// after an import or a purge of a mirror, so that the origin may never have had that sequence.
+    /// The highest time of all deliveries. It is 0 if that is unknown, or if the origin may never
+    /// have reached the position, as after a purge of a mirror.
     newest: Nanos,
-    /// The position before the last loss, until a further message is stored.
+    /// The position before the copy went back, until it gets there again.
+    left: u64,
+    /// How many sequences up to that one the origin has lost without knowing it.
     lost: u64,
 }
 
-fn keys(key: &str) -> [String; 2] {
-    ["newest", "lost"].map(|name| format!("{key} {name}"))
+fn keys(key: &str) -> [String; 3] {
+    ["newest", "left", "lost"].map(|name| format!("{key} {name}"))
 }
 
 impl Horizon {
@@ -34,27 +37,46 @@ impl Horizon {
         self.newest = self.newest.max(time);
     }
 
-    /// Notes that the origin has lost messages up to this sequence.
-    pub(super) fn note_loss(&mut self, last: u64) {
-        self.lost = self.lost.max(last);
-    }
-
-    /// Notes that the origin has gone on with other messages than the lost ones.
-    #[inline]
-    pub(super) fn end_loss(&mut self) {
+    /// Notes that the copy leaves a `position` for another history. Returns the highest such one.
+    pub(super) fn leave(&mut self, position: u64) -> u64 {
+        self.left = self.left.max(position);
         self.lost = 0;
+        self.left
     }
 
-    /// Returns the last sequence that may get its lost message back.
+    /// Notes that the reason for that is a loss of the messages after `kept`.
+    pub(super) fn note_loss(&mut self, kept: u64) {
+        self.lost = self.left.saturating_sub(kept);
+    }
+
+    /// Notes that a new message has taken a lost sequence, so that a lost one can come later.
+    pub(super) fn extend_loss(&mut self) {
+        self.left += 1;
+        self.lost += 1;
+    }
+
     #[inline]
-    pub(super) fn lost(self) -> u64 {
-        self.lost
+    pub(super) fn reach(&mut self, position: u64) {
+        if position >= self.left {
+            self.left = 0;
+            self.lost = 0;
+        }
+    }
+
+    /// Returns the sequences that may get lost messages back.
+    #[inline]
+    pub(super) fn lost(self) -> Range<u64> {
+        self.left + 1 - self.lost..self.left + 1
     }
 
     /// Returns the stored form. It is relative to the `time` of the position, so it rarely changes.
-    pub(super) fn numbers(self, time: Nanos) -> [u64; 2] {
+    pub(super) fn numbers(self, time: Nanos) -> [u64; 3] {
         let excess = |newest: Nanos| newest.saturating_sub(time).max(0).cast_unsigned();
-        [self.newest().map_or(0, |it| excess(it) + 1), self.lost]
+        [
+            self.newest().map_or(0, |it| excess(it) + 1),
+            self.left,
+            self.lost,
+        ]
     }
 
     /// Returns the stored keys and numbers for the source `key`.
@@ -64,11 +86,12 @@ impl Horizon {
 
     /// Removes the entries of the source `key` from `stored`, and decodes them.
     pub(super) fn take(key: &str, time: Nanos, stored: &mut BTreeMap<String, u64>) -> Self {
-        let [excess, lost] = keys(key).map(|it| stored.remove(&it).unwrap_or(0));
+        let [excess, left, lost] = keys(key).map(|it| stored.remove(&it).unwrap_or(0));
         let excess = excess.checked_sub(1).filter(|_| time > 0);
         Self {
             newest: excess.map_or(0, |it| time.saturating_add_unsigned(it)),
-            lost,
+            left,
+            lost: lost.min(left),
         }
     }
 }

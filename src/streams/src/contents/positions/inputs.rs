@@ -87,10 +87,9 @@ impl Inputs {
         }
     }
 
-    /// Returns whether a place lies in the copied run of its input.
-    pub(super) fn has(&self, place: Place) -> bool {
-        let run = self.find(place.id).map(|it| self.0[it]);
-        run.is_ok_and(|it| (it.first..=it.last).contains(&place.sequence))
+    /// Returns whether the copies of an input have reached a place, if the input is known.
+    pub(super) fn has_reached(&self, place: Place) -> Option<bool> {
+        Some(place.sequence <= self.0[self.find(place.id).ok()?].last)
     }
 
     /// Returns whether a message was copied before the origin's present epoch, which has this

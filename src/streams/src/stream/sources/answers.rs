@@ -158,6 +158,8 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let reader = &mut self.readers[index];
+        // An empty mirror can be purged beyond its origin.
+        let is_reached = !reader.is_mirror() || contents.store().messages() > 0;
         let own_history = contents.rollbacks().history();
         let is_changeable = !contents.config().sealed && committer.health().is_writing();
         let position = position(&mut self.trial, contents, index);
@@ -186,6 +188,17 @@ impl Sources {
             None => named.is_some_and(|it| position.set_origin(it)),
         };
         if !reader.is_mirror() && position.set_lead(reader.clock_lead(position.lead())) {
+            committer.demand_journal();
+        }
+        // An import or an older server has left no horizon.
+        if is_told
+            && is_reached
+            && reader.has_begun(position)
+            && !position.has_horizon()
+            && !position.relies_on_go_consumer()
+            && let Ok(time) = Time::deserialize(&info["ts"])
+        {
+            position.set_horizon(time.0);
             committer.demand_journal();
         }
         position.set_base(config.origin_base());

@@ -41,7 +41,9 @@ pub(crate) async fn check(
     let copied = config.take_copied_epochs();
     let end = config.take_copied_end();
     match (config.origin_seen(), known) {
-        (Some(_), _) if known == history.present() => check_end(contents, end.as_ref()).await?,
+        (Some(_), _) if known == history.present() => {
+            check_end(contents, config, end.as_ref()).await?
+        }
         (Some((_, is_mirror)), Some(known)) => {
             let refusal = refusal(contents, config, is_mirror, known, copied).await?;
             return Err(refusal.into());

@@ -3,15 +3,17 @@
 //!
 //! The result concerns only the copy that asks, so no request can make another copy go back.
 
-use crate::api::{ApiError, CopiedEnd, SECOND, Span};
+use crate::api::{ApiError, ConsumerConfig, CopiedEnd, SECOND, Span};
 use crate::contents::Contents;
 use crate::store::{Fault, Store};
 use crate::stream::failure::{Failure, refuse_if};
+use crate::subjects::Filter;
 
 /// Refuses a copy whose position stands for other messages, and names a lower one. The next request
 /// checks that position again.
 pub(super) async fn check_end(
     contents: &mut Contents,
+    config: &ConsumerConfig,
     end: Option<&CopiedEnd>,
 ) -> Result<(), Failure> {
     let Some(end) = end else { return Ok(()) };
@@ -26,10 +28,12 @@ pub(super) async fn check_end(
         Some(entry) if entry.time <= newest => last_copied(spans, store).await?,
         _ => {
             let newer = store.sequence_at(newest.saturating_add(1)).await?;
+            let filter = Filter::new(config.filters());
+            let newer = store.next_within(newer..=reached, &filter).await?;
             // A message from the future only shows that the clock has been set back.
-            let newer = store.entry(newer).await?;
-            let newer = newer.filter(|it| it.time <= now.saturating_add(SECOND));
-            newer.map_or(reached, |it| reached.min(it.sequence - 1))
+            let newer =
+                newer.filter(|it| newest < it.time && it.time <= now.saturating_add(SECOND));
+            newer.map_or(reached, |it| it.sequence - 1)
         }
     };
     let error = match contents.config().mirror.is_some() && kept == reached {

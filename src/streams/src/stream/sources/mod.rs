@@ -12,6 +12,7 @@ mod refetched;
 mod resets;
 mod rollback;
 mod search;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,6 +20,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use self::reader::SourceReader;
+use self::refetched::Recent;
 use super::checks::check_size;
 use super::failure::Failure;
 use super::publish::{Buffers, Intake};
@@ -117,8 +119,10 @@ pub(super) struct Sources {
     readers: Vec<SourceReader>,
     /// Number of connections to other servers that the readers have been told of.
     connections: u64,
-    /// The position of a mirror during its [trial](rollback).
+    /// The position of a mirror during its [trial].
     trial: Option<SourcePosition>,
+    /// The hashes of the last messages while an origin fetches lost ones.
+    recent: Option<Box<Recent>>,
 }
 
 impl Sources {
@@ -128,6 +132,7 @@ impl Sources {
             account,
             readers: Vec::new(),
             trial: None,
+            recent: None,
         }
     }
 
@@ -166,6 +171,7 @@ impl Sources {
     /// Ends all attempts. The next run of the timers starts new ones.
     pub(super) fn stop(&mut self) {
         self.trial = None;
+        self.recent = None;
         for reader in &mut self.readers {
             reader.demand_search();
             reader.stop(&self.account);
@@ -183,6 +189,8 @@ impl Sources {
         if std::mem::replace(&mut self.connections, connections) != connections {
             self.readers.iter_mut().for_each(SourceReader::hurry);
         }
+        self.recent
+            .take_if(|it| it.has_expired(self.account.runtime().now()));
         let mut starts = 0;
         for (index, reader) in self.readers.iter_mut().enumerate() {
             if reader.due() > self.account.runtime().now() || starts == STARTS_MAX {
@@ -214,8 +222,11 @@ impl Sources {
     pub(super) fn infos(&self) -> Vec<SourceInfo> {
         let now = self.account.runtime().now();
         let mut infos = Vec::from_iter(self.readers.iter().map(|reader| reader.info(now)));
-        if self.trial.is_some() {
-            infos[0].error.get_or_insert(ApiError::ORIGIN_CATCHES_UP);
+        if let Some(trial) = &self.trial {
+            infos[0].error.get_or_insert(match trial.may_get_repeats() {
+                true => ApiError::ORIGIN_CATCHES_UP,
+                false => ApiError::ORIGIN_DIFFERS,
+            });
         }
         infos
     }
@@ -311,7 +322,8 @@ impl Sources {
             record.sequence = sequence;
             record.time = time;
         }
-        let is_doubted = self.trial.is_some() || contents.positions().get(index).is_lost(sequence);
+        let is_doubted =
+            self.trial.is_some() || contents.positions().get(index).lost().contains(&sequence);
         if is_doubted {
             let check = self.passes_doubted(
                 index,

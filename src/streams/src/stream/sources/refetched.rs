@@ -1,104 +1,130 @@
 //! Recognizing the messages that an origin fetches again after it has lost its end.
 //!
-//! Such an origin knows of no loss, and so adds no marks. Its inputs can have lost their ends, too.
-//! A delivery therefore counts as a repeat only if it equals the stored copy of its sequence.
+//! Such an origin knows of no loss, and so adds no marks. A copied place in one of its inputs
+//! proves no repeat, because that input can have lost its end, too. The copy therefore looks for
+//! the same content among its last messages.
 
-use crate::api::PublishHeaders;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use crate::api::{PublishHeaders, SECOND};
 use crate::contents::Contents;
-use crate::format::{Entry, Flags, Record};
-use crate::store::{Fault, Store};
+use crate::format::Record;
+use crate::interface::Nanos;
+use crate::store::Fault;
 
-/// Most messages that a source reads to find one of its copies.
-const READS_MAX: u64 = 1 << 18;
+/// Most messages that are read at once.
+const MESSAGES_MAX: u64 = 1 << 16;
 
-/// Returns whether a delivery with these headers comes from an `external` input. Any other one has
-/// probably lost its end with the origin, and can have got equal messages since.
-pub(super) fn has_external_input(headers: &[u8]) -> bool {
+/// Approximate limit for their size.
+const BYTES_MAX: u64 = 256 << 20;
+
+/// Time without a repeat after which the hashes are dropped.
+const PAUSE_MAX: Nanos = 10 * SECOND;
+
+/// Returns whether the input of a delivery has probably outlasted the loss of the sequences from
+/// `first` on. An origin without any old message is usually in memory. Otherwise, only an
+/// `external` input can be expected on another volume.
+pub(super) fn has_lasting_input(headers: &[u8], first: u64) -> bool {
     let parts = PublishHeaders::parse(headers).origin_parts();
     let api = parts.and_then(|([name, _], _)| name.split(|it| *it == b':').nth(1));
-    api.is_some_and(|it| !it.starts_with(b"C="))
+    first == 1 || api.is_some_and(|it| !it.starts_with(b"C="))
 }
 
-/// Returns whether the stream has the `record` that it would store for a delivery.
-///
-/// `cursor` has the sequence of the last match in a source, or 0.
-pub(super) async fn is_stored(
-    record: &Record<'_>,
-    cursor: &mut u64,
-    contents: &mut Contents,
-) -> Result<bool, Fault> {
-    let is_mirror = contents.config().mirror.is_some();
-    let store = contents.search();
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Returns the hashes of a copy's source and content, and its sequence in the origin.
+fn describe(record: &Record, is_mirror: bool) -> [u64; 3] {
     let fields = PublishHeaders::parse(record.headers);
-    let entry = match fields.origin() {
-        Some((key, sequence)) if !is_mirror => find(&key, sequence, *cursor, store).await?,
-        _ => store.entry(record.sequence).await?,
-    };
-    *cursor = entry.map_or(0, |it| it.sequence);
-    let Some(entry) = entry else {
-        // A later value has replaced it, and that is compared.
-        return Ok(is_mirror && store.subjects().find(record.subject).is_some());
-    };
-    let stored = store.read(&entry).await?;
-    let own = PublishHeaders::parse(stored.headers);
-    Ok(
-        (stored.subject, stored.payload) == (record.subject, record.payload)
-            && (own.id, own.source) == (fields.id, fields.source),
-    )
+    let content = (record.subject, fields.id, record.payload);
+    if is_mirror {
+        return [0, hash((fields.source, content)), record.sequence];
+    }
+    let (key, sequence) = fields.origin_parts().unwrap_or_default();
+    [hash(key), hash((key, content)), sequence]
 }
 
-/// Returns the copy of the `wanted` sequence of the source `key`. It lies after `cursor`, or
-/// without that near the end of the stream.
-async fn find(
-    key: &str,
-    wanted: u64,
-    cursor: u64,
-    store: &mut Store,
-) -> Result<Option<Entry>, Fault> {
-    let mut reads = READS_MAX;
-    let mut low = cursor + 1;
-    let mut high = store.last();
-    // The steps back grow until they meet an earlier copy, and then the search bisects.
-    let mut step = 1_u64;
-    while low <= high && reads > 0 {
-        let from = match step {
-            _ if cursor > 0 => low,
-            0 => low.midpoint(high),
-            _ => (high + 1).saturating_sub(step).max(low),
-        };
-        match first_copy(key, from, high, &mut reads, store).await? {
-            Some((entry, sequence)) if sequence == wanted => return Ok(Some(entry)),
-            Some((entry, sequence)) if sequence < wanted => {
-                low = entry.sequence + 1;
-                step = 0;
-            }
-            _ => {
-                high = from - 1;
-                step = step.saturating_mul(2);
-            }
-        }
-    }
-    Ok(None)
+/// The hashes of the last messages of a stream.
+#[derive(Default)]
+pub(super) struct Recent {
+    /// When the origin counts as done with its repeats.
+    expires_at: Nanos,
+    /// The last sequence that has been read.
+    last: u64,
+    /// For each content, its highest sequence in the origin, and whether it occurs only once.
+    contents: BTreeMap<u64, (u64, bool)>,
+    /// For each source, its lowest sequence after the last message that is removed or unread. It is
+    /// `None` if there is no such message.
+    complete_from: Option<BTreeMap<u64, u64>>,
 }
 
-/// Returns the first copy of the source `key` from `from` to `to`, and its sequence in the origin.
-async fn first_copy(
-    key: &str,
-    mut from: u64,
-    to: u64,
-    reads: &mut u64,
-    store: &mut Store,
-) -> Result<Option<(Entry, u64)>, Fault> {
-    let is_copy = |entry: &Entry| entry.flags.has(Flags::COPIED);
-    while *reads > 0
-        && let Some(entry) = store.scan(from..=to, 16, |it, _| is_copy(it)).await?
-    {
-        *reads -= 1;
-        let origin = PublishHeaders::parse(store.read(&entry).await?.headers).origin();
-        if let Some((_, sequence)) = origin.filter(|it| it.0 == key) {
-            return Ok(Some((entry, sequence)));
-        }
-        from = entry.sequence + 1;
+impl Recent {
+    /// Notes that further repeats can follow.
+    pub(super) fn keep(&mut self, now: Nanos) {
+        self.expires_at = now + PAUSE_MAX;
     }
-    Ok(None)
+
+    pub(super) fn has_expired(&self, now: Nanos) -> bool {
+        self.expires_at < now
+    }
+
+    /// Returns whether the stream has copied the content of `record` under a sequence from `first`
+    /// on. The result is `None` if it no longer has all those copies, or if the content is common.
+    pub(super) async fn has(
+        &mut self,
+        record: &Record<'_>,
+        first: u64,
+        contents: &mut Contents,
+    ) -> Result<Option<bool>, Fault> {
+        let is_mirror = contents.config().mirror.is_some();
+        self.catch_up(contents, is_mirror).await?;
+        self.keep(contents.runtime().now());
+        let [source, content, _] = describe(record, is_mirror);
+        if let Some((_, is_unique)) = self.contents.get(&content).filter(|it| it.0 >= first) {
+            return Ok(is_unique.then_some(true));
+        }
+        let lowest = self.complete_from.as_ref().map(|it| it.get(&source));
+        let is_complete = lowest.is_none_or(|it| it.is_some_and(|it| *it <= first));
+        Ok(is_complete.then_some(false))
+    }
+
+    async fn catch_up(&mut self, contents: &mut Contents, is_mirror: bool) -> Result<(), Fault> {
+        if self.contents.len() as u64 > 2 * MESSAGES_MAX {
+            *self = Self::default();
+        }
+        let runtime = contents.services().runtime().clone();
+        let store = contents.search();
+        let size = store.bytes() / store.messages().max(1);
+        let end = store.last();
+        let unread = end.saturating_sub(MESSAGES_MAX.min(BYTES_MAX / size.max(1)));
+        while self.last < end {
+            let rest = self.last.max(unread) + 1..=end;
+            let entry = store.scan(rest, 1, |_, _| true).await?;
+            if entry.is_none_or(|it| it.sequence > self.last + 1) {
+                self.complete_from = Some(BTreeMap::new());
+            }
+            if let Some(entry) = &entry {
+                let record = store.read(entry).await?;
+                self.add(describe(&record, is_mirror));
+                let work = 16 + record.payload.len() / 64;
+                runtime.pace(work).await;
+            }
+            self.last = entry.map_or(end, |it| it.sequence);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, [source, content, sequence]: [u64; 3]) {
+        self.contents
+            .entry(content)
+            .and_modify(|it| *it = (it.0.max(sequence), false))
+            .or_insert((sequence, true));
+        if let Some(lowest) = &mut self.complete_from {
+            lowest.entry(source).or_insert(sequence);
+        }
+    }
 }

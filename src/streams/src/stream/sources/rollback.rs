@@ -1,20 +1,14 @@
 //! How a copy follows an origin that is rescued, restored or created anew or has lost its end, and
 //! how it finds its position after an import.
 //!
-//! A source moves to the position that the origin names. A mirror cannot go back, because it keeps
-//! the sequences. If the origin has sources, it may fetch the lost messages again, so the mirror
-//! makes a *trial*: it reads from that position without storing anything, and goes on if all
-//! deliveries up to its own end are repeats. Only the result of a trial is stored.
+//! A source moves to the position that the origin names. A mirror makes a [trial](super::trial).
 
 use super::reader::Inquiry;
-use super::{Sources, position, refetched};
+use super::{Sources, position};
 use crate::api::ApiError;
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
-use crate::format::Record;
-use crate::interface::Nanos;
 use crate::links::protocol::Message;
-use crate::store::Fault;
 
 impl Sources {
     /// Lets a reader follow a changed origin if it can. Otherwise it reports the error.
@@ -29,9 +23,16 @@ impl Sources {
         let position = contents.positions().get(index);
         let before = position.sequence;
         let changed = error.as_ref().and_then(ApiError::changed_origin);
-        self.trial = None;
-        let mismatch = ApiError::identity_mismatch("").err_code;
-        if error.as_ref().is_some_and(|it| it.err_code == mismatch) {
+        let has_code = |other: ApiError| {
+            error
+                .as_ref()
+                .is_some_and(|it| it.err_code == other.err_code)
+        };
+        // An old origin refuses the first request after each search in this way.
+        if !has_code(ApiError::invalid_json("")) && self.trial.take().is_some() {
+            reader.demand_search();
+        }
+        if has_code(ApiError::identity_mismatch("")) {
             // A nats-server does not tell a restored origin from a new one, but the times do.
             return reader.inquire(Inquiry::Successor, &self.account, committer.gate());
         }
@@ -81,11 +82,14 @@ impl Sources {
         let mut position = contents.positions().get(index);
         let before = position.sequence;
         if reader.is_mirror() {
-            if !position.may_get_repeats() {
+            if reader.has_failed_trial() {
                 return reader.note_refused(Some(ApiError::ORIGIN_DIFFERS), &self.account);
             }
             position = self.trial.insert(position.clone());
         }
+        self.recent
+            .get_or_insert_default()
+            .keep(self.account.runtime().now());
         position.follow_loss(kept, self.account.runtime().time_of_day());
         self.go_on(index, before, contents, committer);
     }
@@ -242,80 +246,6 @@ impl Sources {
         }
         reader.forget_consumer(&self.account);
         // The next request waits until the journal has the new position.
-        committer.demand_sync();
-    }
-
-    /// Handles a delivery with a lost sequence or during a trial. Returns `false` if its `record`
-    /// must be stored.
-    #[cold]
-    pub(super) async fn passes_doubted(
-        &mut self,
-        index: usize,
-        message: Message<'_>,
-        (sequence, time): (u64, Nanos),
-        record: &Record<'_>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) -> Result<bool, Fault> {
-        let reader = &mut self.readers[index];
-        let is_stored = (reader.is_mirror() || refetched::has_external_input(message.headers))
-            && position(&mut self.trial, contents, index).may_be_refetched(
-                sequence,
-                time,
-                message.headers,
-            )
-            && refetched::is_stored(record, reader.matched(), contents)
-                .await
-                .inspect_err(|_| reader.stop(&self.account))?;
-        let position = position(&mut self.trial, contents, index);
-        if is_stored {
-            position.note_passed(sequence, time);
-        }
-        if reader.is_mirror() {
-            self.go_on_with_trial(message, (sequence, time), is_stored, contents, committer);
-            return Ok(true);
-        } else if is_stored {
-            reader.note_copied(message, position, committer);
-        }
-        Ok(is_stored)
-    }
-
-    /// Handles a delivery during the trial of a mirror. One that `is_stored` needs no other proof.
-    fn go_on_with_trial(
-        &mut self,
-        message: Message,
-        (sequence, time): (u64, Nanos),
-        is_stored: bool,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let Some(mut trial) = self.trial.take() else {
-            return;
-        };
-        let reader = &mut self.readers[0];
-        let last = contents.store().last();
-        let is_repeat = is_stored
-            || (sequence <= last
-                && (trial.passes_repeat(sequence, time, message.headers)
-                    || trial.passes_earlier(sequence, time)));
-        if is_repeat && sequence < last {
-            reader.note_copied(message, &mut trial, committer);
-            self.trial = Some(trial);
-            return;
-        }
-        let position = contents.positions().get(0);
-        if is_repeat || sequence > last {
-            trial.set_last(last, time);
-            *position = trial;
-            log::info!(
-                "{} goes on, because it has all messages that its origin has fetched again",
-                contents.name()
-            );
-        } else {
-            // A later trial could miss this message, and would then hide the difference.
-            position.forget_inputs();
-        }
-        reader.forget_consumer(&self.account);
         committer.demand_sync();
     }
 }

@@ -111,7 +111,9 @@ impl SourcePosition {
 
     /// Returns whether it matters which stream the origin is. The journal must then know that.
     pub(crate) fn has_copies(&self) -> bool {
-        self.sequence > 0 || (self.origin.epoch().is_some() && self.branches.has_copies())
+        self.sequence > 0
+            || !self.lost().is_empty()
+            || (self.origin.epoch().is_some() && self.branches.has_copies())
     }
 
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
@@ -134,13 +136,13 @@ impl SourcePosition {
         self.time = time;
         self.is_time_exact = true;
         self.horizon.extend(time);
+        self.horizon.reach(sequence);
     }
 
     /// Sets the position to the end of a mirror.
     pub(crate) fn follow_mirror(&mut self, last: u64, time: Nanos) {
-        let is_delivered = last <= self.sequence && self.horizon.newest().is_some();
+        let is_delivered = last <= self.sequence && self.has_horizon();
         self.set_last(last, time);
-        self.horizon.end_loss();
         if !is_delivered {
             self.horizon = Horizon::default();
         }
@@ -212,8 +214,8 @@ impl SourcePosition {
         self.origin = origin;
         self.base = None;
         self.roots.follow(history);
-        if sequence < self.sequence {
-            self.horizon.note_loss(self.sequence);
+        if is_news {
+            self.horizon.leave(self.sequence);
         }
         self.jump_to(sequence);
         is_news
@@ -269,7 +271,6 @@ impl SourcePosition {
     #[inline]
     pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
         self.note_passed(sequence, time);
-        self.horizon.end_loss();
         if let Some(place) = self.place(headers, time) {
             self.inputs.note(place, self.inputs_max);
         }
@@ -278,8 +279,8 @@ impl SourcePosition {
     /// Notes a copy that the journal does not know, and that was stored at `time`.
     pub(super) fn recover_copy(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
         self.advance(sequence, time);
-        self.horizon.end_loss();
-        if self.horizon.newest().is_some() {
+        self.horizon.reach(sequence);
+        if self.has_horizon() {
             self.horizon.extend(self.time.saturating_add(LEAD_STEP));
         }
         if let Some(place) = Place::marked_in(headers) {

@@ -1,5 +1,7 @@
 //! What the times of its deliveries tell a copy about an origin that uses sequences again.
 
+use std::ops::Range;
+
 use super::SourcePosition;
 use crate::api::{CopiedEnd, MILLISECOND, Span};
 use crate::contents::positions::origin::Origin;
@@ -62,7 +64,7 @@ impl SourcePosition {
     pub(crate) fn needs_comparison(&self) -> bool {
         match self.origin {
             Origin::SeenAt(_) => true,
-            Origin::Named(_) => self.horizon.newest().is_some(),
+            Origin::Named(_) => self.has_horizon(),
             Origin::Unknown | Origin::CreatedAt(_) => false,
         }
     }
@@ -78,25 +80,45 @@ impl SourcePosition {
 
     /// Goes on after `kept` in an origin that has lost its end.
     pub(crate) fn follow_loss(&mut self, kept: u64, now: Nanos) {
-        self.horizon.note_loss(self.sequence);
         if !self.is_time_exact {
             self.time = self.latest();
         }
         self.enter_successor(kept, now);
+        self.horizon.note_loss(kept);
     }
 
-    /// Returns whether the origin has lost this sequence, and may have got its message back.
+    /// Returns the sequences that may get lost messages back.
     #[inline]
-    pub(crate) fn is_lost(&self, sequence: u64) -> bool {
-        sequence <= self.horizon.lost()
+    pub(crate) fn lost(&self) -> Range<u64> {
+        self.horizon.lost()
     }
 
-    /// Returns whether a delivery has a lost sequence, and a copied place in its input.
-    pub(crate) fn may_be_refetched(&self, sequence: u64, time: Nanos, headers: &[u8]) -> bool {
-        self.is_lost(sequence)
-            && self
-                .place(headers, time)
-                .is_some_and(|it| self.inputs.has(it))
+    /// Notes that a new message has overtaken those that the origin fetches again.
+    pub(crate) fn note_overtaken(&mut self) {
+        if self.may_get_repeats() {
+            self.horizon.extend_loss();
+        }
+    }
+
+    /// Returns whether the copy has reached the place of a delivery in its input, or `None` for an
+    /// unknown input.
+    pub(crate) fn has_place(&self, headers: &[u8]) -> Option<bool> {
+        self.place(headers, 0)
+            .map_or(Some(false), |it| self.inputs.has_reached(it))
+    }
+
+    /// Returns whether the copy knows a time of the origin's clock that no copied message exceeds.
+    pub(crate) fn has_horizon(&self) -> bool {
+        self.horizon.newest().is_some()
+    }
+
+    /// Notes that the origin has accepted the position at this time of its clock.
+    pub(crate) fn set_horizon(&mut self, time: Nanos) {
+        self.horizon.extend(time);
+        if self.time == 0 {
+            self.time = time;
+            self.is_time_exact = false;
+        }
     }
 
     /// Returns the spans of all copied messages, the newest first.
@@ -129,7 +151,7 @@ impl SourcePosition {
         };
         // A change of the epoch may have moved the position back already.
         self.spans
-            .close(self.sequence.max(self.horizon.lost()), end, now);
+            .close(self.horizon.leave(self.sequence), end, now);
         let highest = self.spans().iter().map(|it| it.last).max();
         self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
     }
@@ -148,6 +170,6 @@ impl SourcePosition {
     /// the origin or the horizon of a first copy, or a span.
     #[inline]
     pub(crate) fn needs_journal_for(&self, time: Nanos) -> bool {
-        !self.has_copies() || self.horizon.newest().is_none() || self.spans.is_old(time)
+        !self.has_copies() || !self.has_horizon() || self.spans.is_old(time)
     }
 }

@@ -9,6 +9,8 @@
 //! other jobs with the old sequences. Each other new consumer therefore starts with a *witness*,
 //! the last copied message, whose time is known. Its acknowledgement is also the next probe.
 
+use serde_json::Value;
+
 use super::{EXTERNAL_SILENCE_MAX, Inquiry, SourceReader};
 use crate::api::{self, ApiError};
 use crate::commit::{Committer, Gate};
@@ -19,6 +21,9 @@ use crate::services::Account;
 
 /// Least time between two probes, and the longest wait for an answer.
 const PROBE_INTERVAL: Nanos = EXTERNAL_SILENCE_MAX;
+
+/// Most acknowledgements that an attempt holds back.
+const HELD_MAX: usize = 16_384;
 
 /// The last probe of an attempt.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -39,7 +44,7 @@ impl SourceReader {
         self.has_old_origin()
             && !self.is_sweep_due
             && position.unswept().is_some()
-            && position.sequence >= self.source.opt_start_seq.max(1)
+            && self.has_begun(position)
     }
 
     /// Returns whether the consumer starts with a witness that has not arrived yet.
@@ -73,7 +78,7 @@ impl SourceReader {
         is_repeat
     }
 
-    /// Acknowledges a delivery after its commit. A probe waits until no delivery is on its way.
+    /// Acknowledges a delivery after its commit.
     pub(super) fn acknowledge(
         &mut self,
         subject: &[u8],
@@ -91,6 +96,37 @@ impl SourceReader {
             position.set_unswept(Some(attempt.stream_sequence));
             committer.demand_journal();
         }
+        if attempt.active_at < self.confirms_from && attempt.held.len() < HELD_MAX {
+            return attempt.held.push(subject.to_vec());
+        }
+        self.send_ack(subject, committer.gate());
+    }
+
+    /// Returns whether the consumer with this `info` can be read before it may be acknowledged. In
+    /// a cluster, it does not keep a worker from removing the jobs meanwhile.
+    pub(super) fn can_hold_acks(&self, info: &Value) -> bool {
+        self.has_old_origin() && info["num_pending"].as_u64() < Some(HELD_MAX as u64 / 2)
+    }
+
+    /// Sends the held acknowledgements once they are due.
+    pub(super) fn release_acks(&mut self, gate: &mut Gate) {
+        let attempt = self
+            .attempt
+            .as_mut()
+            .filter(|it| it.active_at >= self.confirms_from);
+        for subject in attempt
+            .map(|it| std::mem::take(&mut it.held))
+            .unwrap_or_default()
+        {
+            self.send_ack(&subject, gate);
+        }
+    }
+
+    /// Sends an acknowledgement. A probe waits until no delivery is on its way.
+    fn send_ack(&mut self, subject: &[u8], gate: &mut Gate) {
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
         let now = attempt.active_at;
         let is_due = match attempt.probe {
             Probe::Unsent => true,
@@ -105,7 +141,7 @@ impl SourceReader {
             attempt.probe = Probe::Open(now);
             message.reply = attempt.reply.as_bytes();
         }
-        message.publish(committer.gate().events());
+        message.publish(gate.events());
     }
 
     /// Asks for the retention of the origin if it still sends, but has not answered the probe.

@@ -143,13 +143,8 @@ impl SourceReader {
             }
             Inquiry::Consumer => body["action"] = json!("update"),
         }
-        // An interest stream could release messages if this consumer ended before the next one.
         if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
-            config.inactive_threshold = match self.reads_work_queue {
-                Some(true) => SECOND + 2 * self.round_trip,
-                _ if self.round_trip > SECOND => self.lifetime(),
-                _ => 0,
-            };
+            config.inactive_threshold = self.short_lifetime(inquiry).unwrap_or(self.lifetime());
         }
         body["config"] = json!(config);
         (subject, body.to_string())

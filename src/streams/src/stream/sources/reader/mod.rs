@@ -6,11 +6,13 @@
 //! no further import.
 
 mod acks;
+mod deliveries;
 mod inquiry;
 mod named;
 mod request;
 mod rewrite;
 mod samples;
+mod stall;
 mod sweep;
 
 use serde::Deserialize;
@@ -25,11 +27,10 @@ use crate::api::{
     self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform, Time,
     subjects,
 };
-use crate::commit::{Committer, Gate};
+use crate::commit::Gate;
 use crate::contents::SourcePosition;
-use crate::format::SEQUENCE_MAX;
 use crate::interface::{Mutant, Nanos};
-use crate::links::protocol::{self, Headers, Message};
+use crate::links::protocol::{Headers, Message};
 use crate::links::{Address, Purpose};
 use crate::services::Account;
 
@@ -105,6 +106,10 @@ struct Attempt {
     awaits_witness: bool,
     /// The sequence after which a [sample](samples) starts, once the origin has told it.
     sample_start: Option<u64>,
+    /// Number of all deliveries, while the attempt is [stalled](stall).
+    stalled: Option<u64>,
+    /// Subjects of the acknowledgements that wait until the consumers of a search have ended.
+    held: Vec<Vec<u8>>,
     reset: Option<Box<named::Reset>>,
 }
 
@@ -141,16 +146,22 @@ pub(super) struct SourceReader {
     has_found_consumer: bool,
     /// The question of the last attempt, if that was an inquiry.
     inquiry: Option<Inquiry>,
-    /// Time before which no consumer is read.
-    listens_from: Nanos,
+    /// Time before which no delivery is confirmed.
+    confirms_from: Nanos,
     /// Whether [`Inquiry::Rewind`] has been sent since the last outage.
     has_rewound: bool,
     /// Whether the next consumer needs no [search](super::search).
     is_compared: bool,
     /// The identity that the samples of a search demand.
     identity: Option<String>,
-    /// The sequence in the stream of the last copy that has [matched](super::refetched), or 0.
-    matched: u64,
+    /// Whether a [trial](super::trial) has failed since the last copy.
+    has_failed_trial: bool,
+    /// Whether a delivery has passed without proof since the last change of the origin.
+    has_guessed: bool,
+    /// When an attempt may [stall] again, if the consumer needs that.
+    stalls_from: Option<Nanos>,
+    /// Whether the origin has refused the lifetime of a consumer as too long.
+    has_refused_lifetime: bool,
     /// Whether the last inquiry about the retention has found a work queue.
     reads_work_queue: Option<bool>,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
@@ -271,8 +282,22 @@ impl SourceReader {
             || position.passes_earlier(sequence, time)
     }
 
-    pub(super) fn matched(&mut self) -> &mut u64 {
-        &mut self.matched
+    /// Returns whether a position has reached the configured start.
+    pub(super) fn has_begun(&self, position: &SourcePosition) -> bool {
+        position.sequence >= self.source.opt_start_seq.max(1)
+    }
+
+    pub(super) fn has_failed_trial(&self) -> bool {
+        self.has_failed_trial
+    }
+
+    pub(super) fn note_failed_trial(&mut self) {
+        self.has_failed_trial = true;
+    }
+
+    /// Notes that a delivery passes without proof, and returns whether it is the first.
+    pub(super) fn note_guess(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_guessed, true)
     }
 
     pub(super) fn is_mirror(&self) -> bool {
@@ -356,7 +381,7 @@ impl SourceReader {
         self.stop(account);
         self.consumer.clear();
         self.inquiry = None;
-        self.matched = 0;
+        self.has_guessed = false;
         // No delivery may overtake the answer that names the origin.
         self.note_outage();
     }
@@ -429,6 +454,9 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) {
+        if self.is_stalled() {
+            self.stop(account);
+        }
         if self.is_named() {
             self.reset(position, account, gate);
         } else if self
@@ -436,7 +464,7 @@ impl SourceReader {
             .as_ref()
             .is_some_and(|it| it.subscription == Subscription::Postponed)
         {
-            self.listen(account);
+            self.listen(true, account);
         } else if let Some(inquiry) = self.next_inquiry(position) {
             self.inquire(inquiry, account, gate);
         } else {
@@ -444,16 +472,16 @@ impl SourceReader {
         }
     }
 
-    /// Subscribes to the deliveries of the attempt, as soon as that is allowed.
-    fn listen(&mut self, account: &Account) {
+    /// Subscribes to the deliveries of the attempt, unless it `must_wait` for the end of a search.
+    fn listen(&mut self, must_wait: bool, account: &Account) {
         let now = account.runtime().now();
         let attempt = self.attempt.as_mut();
         let Some(attempt) = attempt.filter(|it| it.subscription != Subscription::Active) else {
             return;
         };
-        if now < self.listens_from {
+        if must_wait && now < self.confirms_from {
             attempt.subscription = Subscription::Postponed;
-            self.due = self.listens_from;
+            self.due = self.confirms_from;
         } else {
             attempt.subscription = Subscription::Active;
             attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
@@ -512,8 +540,8 @@ impl SourceReader {
             &body.to_string(),
             gate,
         );
-        if self.confirmation != Confirmation::Unknown && self.listens_from <= runtime.now() {
-            self.listen(account);
+        if self.confirmation != Confirmation::Unknown && self.confirms_from <= runtime.now() {
+            self.listen(true, account);
         }
         if self.confirmation == Confirmation::Acknowledgements {
             self.follow_consumer(&previous, position, account, gate);
@@ -582,8 +610,8 @@ impl SourceReader {
     /// Notes that the origin has answered the request of the attempt.
     pub(super) fn note_answered(&mut self, answer: &Value, account: &Account) {
         let now = account.runtime().now();
-        self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
         self.note_lifetime(answer);
+        self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
         // nats-server 2.9 tells its time only as that of a new consumer.
         if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
             let asked_at = account.runtime().time_of_day() - self.round_trip;
@@ -600,6 +628,8 @@ impl SourceReader {
             return self.note_reset(super::start_of(info), account);
         }
         self.confirmed = 0;
+        let has_flow_acks = info["config"]["ack_policy"] == "flow_control";
+        self.stalls_from = has_flow_acks.then(|| self.stalls_from.unwrap_or(0));
         // The origin may have added a suffix.
         if let Some(name) = info["name"].as_str().filter(|it| api::is_valid_name(it)) {
             self.consumer = name.to_owned();
@@ -617,7 +647,7 @@ impl SourceReader {
         } else {
             self.confirmation = Confirmation::FlowControl;
         }
-        self.listen(account);
+        self.listen(!self.can_hold_acks(info), account);
     }
 
     /// Handles the error in the answer of the origin, or with `None` that nobody answers.
@@ -671,96 +701,5 @@ impl SourceReader {
         self.confirmation = Confirmation::Acknowledgements;
         self.inquiry = self.is_compared.then_some(Inquiry::State);
         self.stop(account);
-    }
-
-    /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.
-    /// [`note_copied`](Self::note_copied) or [`note_not_copied`](Self::note_not_copied) follows.
-    ///
-    /// `copied` is the sequence of the last copy.
-    pub(super) fn receive(
-        &mut self,
-        message: Message,
-        copied: u64,
-        account: &Account,
-        gate: &mut Gate,
-    ) -> Option<(u64, Nanos)> {
-        if self.takes_while_stalled(message, account, gate) {
-            return None;
-        }
-        self.note_heard(account.runtime().now());
-        self.is_hurried = false;
-        self.error
-            .take_if(|error| *error == ApiError::ORIGIN_SILENT);
-        // The answer to a probe would end the attempt with its sweep.
-        if self.has_old_origin() && !self.watch_sweep(account, gate) {
-            self.watch_probe(account, gate);
-        }
-        // A durable consumer repeats the messages whose confirmation it lacks.
-        let may_repeat = self.is_external() || self.is_named();
-        let attempt = self.attempt.as_mut()?;
-        if let Some([_, sequence, consumer_sequence, time, pending]) =
-            subjects::delivery_numbers(message.reply)
-        {
-            self.lag = pending;
-            let passed = if may_repeat {
-                attempt.stream_sequence
-            } else {
-                copied
-            };
-            if consumer_sequence == attempt.consumer_sequence + 1
-                && (passed + 1..SEQUENCE_MAX).contains(&sequence)
-            {
-                attempt.consumer_sequence = consumer_sequence;
-                attempt.stream_sequence = sequence;
-                let is_wanted = sequence > copied || (sequence == copied && attempt.awaits_witness);
-                return is_wanted.then_some((sequence, time.cast_signed()));
-            }
-        } else if protocol::nats_field(message.headers, "Last-Consumer")
-            .is_none_or(|last| protocol::number(last) == Some(attempt.consumer_sequence))
-        {
-            let stalled = protocol::nats_field(message.headers, "Consumer-Stalled");
-            attempt.answer_flow(stalled.unwrap_or(message.reply), gate);
-            // A busy origin may have refused the last confirmation.
-            if attempt.consumer_sequence > 0 {
-                self.confirmed = 0;
-            }
-            return None;
-        }
-        if !self.outlasts_gap(gate) {
-            self.note_gap(account);
-        }
-        None
-    }
-
-    /// Ends the attempt because a delivery is missing.
-    fn note_gap(&mut self, account: &Account) {
-        // A restored durable consumer goes on with old numbers.
-        self.is_compared = false;
-        self.confirmed = u64::MAX;
-        let is_lasting = self.retry_delay >= SECOND;
-        self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
-    }
-
-    /// Notes that the stream has accepted the copy of a delivery.
-    pub(super) fn note_copied(
-        &mut self,
-        delivery: Message,
-        position: &mut SourcePosition,
-        committer: &mut Committer,
-    ) {
-        self.retry_delay = 0;
-        if self.has_old_origin() {
-            self.acknowledge(delivery.reply, position, committer);
-        }
-    }
-
-    /// Ends the attempt because the stream has refused a copy.
-    pub(super) fn note_not_copied(&mut self, error: ApiError, account: &Account) {
-        self.lag += 1;
-        if self.stall(account) {
-            self.error = Some(error);
-        } else {
-            self.retry(Some(error), account);
-        }
     }
 }

@@ -5,13 +5,12 @@
 
 use serde_json::{Value, json};
 
-use super::{Attempt, SILENCE_MAX, SourceReader};
+use super::{Attempt, SourceReader};
 use crate::api::{ApiError, SECOND, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
 use crate::links::Purpose;
-use crate::links::protocol::{Message, nats_field};
 use crate::services::Account;
 
 /// Longest wait for the answer to a reset. A nats-server gives none if the consumer is missing.
@@ -30,9 +29,6 @@ enum Stage {
     Repeated(Nanos),
     /// The origin has answered that.
     Reading,
-    /// The stream has refused a copy. The attempt only waits to confirm the earlier ones, and
-    /// counts the deliveries here.
-    Stalled(u64),
 }
 
 /// The state of an attempt with a named consumer.
@@ -91,10 +87,7 @@ impl SourceReader {
     /// Ends the last attempt, and asks the origin to deliver the unconfirmed messages again.
     pub(super) fn reset(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) {
         let mut timeout = RESET_TIMEOUT;
-        let stage = self.attempt.as_ref().and_then(Attempt::stage);
-        if stage.is_some_and(|it| !matches!(it, Stage::Stalled(_)))
-            && self.error.replace(ApiError::ORIGIN_SILENT).is_some()
-        {
+        if self.attempt.is_some() && self.error.replace(ApiError::ORIGIN_SILENT).is_some() {
             // On a slow connection, the answer waits behind deliveries.
             timeout = super::EXTERNAL_ANSWER_TIMEOUT;
         }
@@ -123,9 +116,9 @@ impl SourceReader {
         };
         let is_invalid = answer["error"]["err_code"] == ApiError::invalid_reset("").err_code;
         match attempt.stage() {
-            Some(Stage::Rewinding) if is_invalid => attempt.send_reset(0, Stage::NotRewound, gate),
             // A new answer could otherwise end the wait, and hide the error.
-            Some(Stage::Stalled(_)) => {}
+            _ if attempt.stalled.is_some() => {}
+            Some(Stage::Rewinding) if is_invalid => attempt.send_reset(0, Stage::NotRewound, gate),
             _ => return false,
         }
         true
@@ -195,49 +188,5 @@ impl SourceReader {
             Some(Stage::Repeated(time)) => attempt.active_at < time + RESET_TIMEOUT,
             _ => false,
         }
-    }
-
-    /// Keeps the attempt open after a refused copy, so that it can confirm the earlier deliveries.
-    /// Returns `false` if there are none, or if the consumer is not named.
-    pub(super) fn stall(&mut self, account: &Account) -> bool {
-        let attempt = self.attempt.as_mut();
-        let Some(attempt) = attempt.filter(|it| it.reset.is_some() && it.consumer_sequence > 1)
-        else {
-            return false;
-        };
-        attempt.consumer_sequence -= 1;
-        attempt.stream_sequence -= 1;
-        attempt.enter(Stage::Stalled(attempt.consumer_sequence + 1));
-        self.due = account.runtime().now() + SILENCE_MAX;
-        true
-    }
-
-    /// Handles a message of the consumer if the attempt is stalled, and returns whether it is.
-    #[inline]
-    pub(super) fn takes_while_stalled(
-        &mut self,
-        message: Message,
-        account: &Account,
-        gate: &mut Gate,
-    ) -> bool {
-        let Some((Some(Stage::Stalled(count)), attempt)) =
-            self.attempt.as_mut().map(|it| (it.stage(), it))
-        else {
-            return false;
-        };
-        let is_over = if let Some([_, _, number, ..]) = subjects::delivery_numbers(message.reply) {
-            attempt.enter(Stage::Stalled(count + 1));
-            // After a gap, the request could come from a restored origin.
-            number != count + 1
-        } else {
-            let subject = nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
-            attempt.answer_flow(subject, gate);
-            !subject.is_empty()
-        };
-        if is_over {
-            let error = self.error.take();
-            self.retry(error, account);
-        }
-        true
     }
 }

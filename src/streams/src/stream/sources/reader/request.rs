@@ -4,7 +4,9 @@ use data_encoding::HEXLOWER;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::{ACK_WAIT, Confirmation, DECIDED_SUFFIX, EXTERNAL_SILENCE_MAX, Owner, SourceReader};
+use super::{
+    ACK_WAIT, Confirmation, DECIDED_SUFFIX, EXTERNAL_SILENCE_MAX, Inquiry, Owner, SourceReader,
+};
 use crate::api::{AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::{Mutant, Nanos};
@@ -49,11 +51,33 @@ impl SourceReader {
         }
     }
 
+    /// Returns how long the consumer of an inquiry may hold the messages of the origin, whose
+    /// default can be hours.
+    pub(super) fn short_lifetime(&self, inquiry: Inquiry) -> Option<Nanos> {
+        let least = SECOND + 2 * self.round_trip;
+        match inquiry {
+            Inquiry::Sample(_) | Inquiry::Span { .. } if self.reads_work_queue == Some(true) => {
+                Some(least)
+            }
+            _ if self.has_refused_lifetime || self.round_trip > SECOND => None,
+            Inquiry::Sample(_) if self.identity.is_some() => Some(least),
+            // Without a durable consumer, an interest stream needs this one until the next exists.
+            Inquiry::Sample(_) | Inquiry::Span { .. } => Some(5 * SECOND),
+            _ => None,
+        }
+    }
+
     /// Learns from an answer whether the origin has a limit, which is then also its default.
     pub(super) fn note_lifetime(&mut self, answer: &Value) {
         if refuses_lifetime(answer) {
             self.has_lifetime_limit = Some(true);
-        } else if self.has_lifetime_limit.is_none() {
+            self.has_refused_lifetime = true;
+        } else if self.has_lifetime_limit.is_none()
+            && self
+                .inquiry
+                .and_then(|it| self.short_lifetime(it))
+                .is_none()
+        {
             self.has_lifetime_limit = has_usual_lifetime(answer).map(|it| !it);
         }
     }

@@ -24,6 +24,11 @@ const DRIFT_MAX: Nanos = 2 * SECOND;
 /// Time within which a work queue deletes the consumers of a search, but no other unread one.
 const EXPIRY_WAIT: Nanos = 3 * SECOND;
 
+/// Returns the margin for drift. With a horizon, the position has followed the clocks at each copy.
+fn drift(position: &SourcePosition) -> Nanos {
+    if position.has_horizon() { 0 } else { DRIFT_MAX }
+}
+
 impl SourceReader {
     /// Returns the search that must precede the next consumer.
     pub(super) fn due_search(&self, position: &SourcePosition) -> Option<Search> {
@@ -80,7 +85,7 @@ impl SourceReader {
     /// Returns by how much the time of a copied message can exceed the bound in a position.
     pub(in crate::stream::sources) fn clock_margin(&self, position: &SourcePosition) -> Nanos {
         let growth = self.clock_lead.saturating_sub(position.lead()).max(0);
-        growth.saturating_add(DRIFT_MAX)
+        growth.saturating_add(drift(position))
     }
 
     /// Returns the search that the attempt belongs to.
@@ -149,12 +154,11 @@ impl SourceReader {
         let mut search = self.search()?;
         // In an origin that is known to differ, the margin for drift could hide new messages.
         let differs = search.place() < position.sequence;
-        let margin = self.clock_margin(position) - if differs { DRIFT_MAX } else { 0 };
+        let margin = self.clock_margin(position) - if differs { drift(position) } else { 0 };
         let first =
             first.map(|(sequence, time)| (sequence, position.lacks(sequence, time, margin)));
         search.note(self.attempt.as_ref()?.sample_start?, first);
-        let must_stop = self.is_mirror && !position.may_get_repeats();
-        if search.is_over() || (must_stop && search.place() < position.sequence) {
+        if search.is_over() || (self.has_failed_trial && search.place() < position.sequence) {
             return Some(search.place());
         }
         self.inquire(Inquiry::Sample(search), account, gate);
@@ -164,11 +168,11 @@ impl SourceReader {
     /// Goes on to the request for a consumer.
     ///
     /// A work queue would keep each job that is confirmed while the consumers of the search exist.
-    /// The next one therefore only holds the jobs until those have ended.
+    /// The next one therefore gets no confirmation until those have ended.
     pub(in crate::stream::sources) fn end_search(&mut self, account: &Account) {
         self.is_compared = true;
         if self.reads_work_queue == Some(true) {
-            self.listens_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
+            self.confirms_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
         }
         self.stop(account);
     }
