@@ -251,3 +251,30 @@ fn source_without_a_delivery_since_it_was_added_again_notices_a_loss() {
     without_copies(&mut server, &older, |it| it.fill([2]));
     expect_copies(&mut server, &["1", "2"], &["1"]);
 }
+
+#[test]
+fn refill_brings_a_late_source_no_messages_from_before_its_start() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    let empty = files_of(&server, "O");
+    put_in_turn(&mut server, &[("s.a", "1")]);
+    server.api("STREAM.PURGE.O", Value::Null);
+    add_copies(&mut server, "O");
+    put_in_turn(&mut server, &[("s.a", "2")]);
+    start_with(&mut server, &[("O", &empty)]);
+    put_in_turn(&mut server, &[("s.a", "3")]);
+    expect_copies(&mut server, &["2", "3"], &["2", "3"]);
+}
+
+#[test]
+fn lost_content_under_another_sequence_is_no_repeat() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    add_copies(&mut server, "O");
+    put_in_turn(&mut server, &[("s.a", "1")]);
+    let [input, origin] = ["S", "O"].map(|it| files_of(&server, it));
+    put_in_turn(&mut server, &[("s.a", "2"), ("s.a", "3")]);
+    start_with(&mut server, &[("S", &input), ("O", &origin)]);
+    put_in_turn(&mut server, &[("s.a", "3")]);
+    expect_copies(&mut server, &["1", "2", "3", "3"], &["1", "2", "3"]);
+}

@@ -578,20 +578,29 @@ fn killed_source_that_is_removed_and_added_repeats_nothing() {
 }
 
 #[test]
-fn work_queue_is_read_at_once_but_acknowledged_after_the_samples_have_ended() {
-    let mut site = Site::new();
-    site.play_old_origin(&[10], 0);
-    site.server.restart();
-    assert!(site.asks_within(0));
-    site.answer(&json!({"error": {"err_code": 10084}}));
-    assert!(site.asks_within(0));
-    let acknowledgements = site.server.subscribe("$JS.ACK.S.C.1.2.>");
-    site.play_old_origin(&[10, 20], 0);
-    assert_eq!(site.server.payloads("M"), ["10", "20"]);
-    assert_eq!(site.server.texts(acknowledgements), NOTHING);
-    assert!(!site.asks_within(3));
-    site.deliver("", "");
-    assert_eq!(site.server.texts(acknowledgements), [""]);
+fn work_queue_is_acknowledged_after_the_samples_have_ended() {
+    for replicas in [1, 3] {
+        let mut site = Site::new();
+        site.play_old_origin(&[10], 0);
+        site.server.restart();
+        assert!(site.asks_within(0));
+        let questions = site.server.subscribe("far.STREAM.INFO.S");
+        site.answer(&json!({"error": {"err_code": 10084}}));
+        site.request = site.server.received(questions).remove(0);
+        site.answer(&json!({"config": {"num_replicas": replicas}, "state": {"consumer_count": 1}}));
+        assert!(site.asks_within(0));
+        site.play_old_origin(&[10, 20], 0);
+        let acknowledgements = site.server.subscribe("$JS.ACK.S.C.1.2.>");
+        // A worker on another replica would remove the job meanwhile.
+        assert_eq!(site.server.payloads("M").len() == 2, replicas > 1);
+        assert!(!site.asks_within(3));
+        match replicas {
+            1 => site.deliver("$JS.ACK.S.C.1.2.1.20.0@s.a", "20"),
+            _ => site.deliver("", ""),
+        }
+        assert_eq!(site.server.texts(acknowledgements), [""]);
+        assert_eq!(site.server.payloads("M"), ["10", "20"]);
+    }
 }
 
 #[test]

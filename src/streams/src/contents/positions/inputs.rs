@@ -4,6 +4,8 @@
 //! perhaps other sequences. A copy that has such a *repeat* already knows it by its place in the
 //! input.
 
+use std::cmp::Ordering;
+
 use super::marks::{Marks, Place};
 use crate::api::{PublishHeaders, SECOND};
 use crate::interface::Nanos;
@@ -87,9 +89,14 @@ impl Inputs {
         }
     }
 
-    /// Returns whether the copies of an input have reached a place, if the input is known.
-    pub(super) fn has_reached(&self, place: Place) -> Option<bool> {
-        Some(place.sequence <= self.0[self.find(place.id).ok()?].last)
+    /// Compares a place with the copied run of its input, if the input is known.
+    pub(super) fn compare(&self, place: Place) -> Option<Ordering> {
+        let run = self.0[self.find(place.id).ok()?];
+        Some(
+            place
+                .sequence
+                .cmp(&place.sequence.max(run.first).min(run.last)),
+        )
     }
 
     /// Returns whether a message was copied before the origin's present epoch, which has this

@@ -3,7 +3,7 @@
 //!
 //! The result concerns only the copy that asks, so no request can make another copy go back.
 
-use crate::api::{ApiError, ConsumerConfig, CopiedEnd, SECOND, Span};
+use crate::api::{ApiError, ConsumerConfig, CopiedEnd, SECOND, Span, Storage};
 use crate::contents::Contents;
 use crate::store::{Fault, Store};
 use crate::stream::failure::{Failure, refuse_if};
@@ -36,9 +36,11 @@ pub(super) async fn check_end(
             newer.map_or(reached, |it| it.sequence - 1)
         }
     };
-    let error = match contents.config().mirror.is_some() && kept == reached {
-        true => ApiError::ORIGIN_CATCHES_UP,
-        false => ApiError::origin_changed(kept, contents.rollbacks().history()),
+    let history = contents.rollbacks().history();
+    let error = match contents.config().storage {
+        _ if contents.config().mirror.is_some() && kept == reached => ApiError::ORIGIN_CATCHES_UP,
+        Storage::Memory => ApiError::origin_changed(0, history),
+        Storage::File => ApiError::origin_changed(kept, history),
     };
     Ok(refuse_if(kept < end.sequence, error)?)
 }

@@ -48,6 +48,15 @@ fn describe(record: &Record, is_mirror: bool) -> [u64; 3] {
     [hash(key), hash((key, content)), sequence]
 }
 
+/// What the copies of the lost sequences tell about the content of a delivery.
+pub(super) enum Match {
+    /// Only the copy of this sequence has it.
+    Unique(u64),
+    Missing,
+    /// Several copies have it, or some are removed.
+    Unknown,
+}
+
 /// The hashes of the last messages of a stream.
 #[derive(Default)]
 pub(super) struct Recent {
@@ -72,24 +81,32 @@ impl Recent {
         self.expires_at < now
     }
 
-    /// Returns whether the stream has copied the content of `record` under a sequence from `first`
-    /// on. The result is `None` if it no longer has all those copies, or if the content is common.
-    pub(super) async fn has(
+    /// Looks for the content of `record` among the copies of the sequences from `first` on.
+    pub(super) async fn find(
         &mut self,
         record: &Record<'_>,
         first: u64,
         contents: &mut Contents,
-    ) -> Result<Option<bool>, Fault> {
+    ) -> Result<Match, Fault> {
         let is_mirror = contents.config().mirror.is_some();
         self.catch_up(contents, is_mirror).await?;
         self.keep(contents.runtime().now());
         let [source, content, _] = describe(record, is_mirror);
-        if let Some((_, is_unique)) = self.contents.get(&content).filter(|it| it.0 >= first) {
-            return Ok(is_unique.then_some(true));
+        if let Some(&(sequence, is_unique)) = self.contents.get(&content).filter(|it| it.0 >= first)
+        {
+            return Ok(if is_unique {
+                Match::Unique(sequence)
+            } else {
+                Match::Unknown
+            });
         }
         let lowest = self.complete_from.as_ref().map(|it| it.get(&source));
         let is_complete = lowest.is_none_or(|it| it.is_some_and(|it| *it <= first));
-        Ok(is_complete.then_some(false))
+        Ok(if is_complete {
+            Match::Missing
+        } else {
+            Match::Unknown
+        })
     }
 
     async fn catch_up(&mut self, contents: &mut Contents, is_mirror: bool) -> Result<(), Fault> {

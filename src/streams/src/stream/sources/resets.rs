@@ -56,6 +56,7 @@ impl Sources {
             reader.note_successor(Successor {
                 origin: origin.unwrap_or(known),
                 is_certain: may_be_successor,
+                kept: floor,
                 reach: (is_floor_in_doubt && first > start && !is_refused).then_some(reach),
                 is_floor_ahead: floor > copied || reach > 0,
             });
@@ -96,12 +97,13 @@ impl Sources {
         };
         if is_copied {
             successor.reach = None;
+            successor.kept = sequence;
             reader.note_successor(successor);
         } else if let Some(reach) = successor.reach {
             position.agreement().reach_beyond(reach);
             reader.stop(&self.account);
         } else if !successor.is_certain && sequence <= position.sequence {
-            self.handle_loss(index, sequence - 1, contents, committer);
+            self.handle_loss(index, successor.kept.min(sequence - 1), contents, committer);
         } else {
             self.handle_place(
                 index,

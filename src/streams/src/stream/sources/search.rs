@@ -38,6 +38,11 @@ impl Search {
         self.place
     }
 
+    /// Returns whether a sample has had a copied message.
+    pub(super) fn has_met_copy(self) -> bool {
+        self.step == 0
+    }
+
     pub(super) fn is_over(self) -> bool {
         self.is_reached && self.low + 1 >= self.high
     }

@@ -4,7 +4,10 @@
 //! again, so it reads them without storing anything, and goes on if all deliveries up to its own
 //! end are repeats. Only the result of a trial is stored.
 
-use super::{Sources, position, refetched};
+use std::cmp::Ordering;
+
+use super::refetched::{Match, has_lasting_input};
+use super::{Sources, position};
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
 use crate::format::Record;
@@ -46,6 +49,8 @@ impl Sources {
     }
 
     /// Returns whether an origin that has lost its end has fetched a copied message again.
+    ///
+    /// Once a message of an input is stored again, so are the later ones, which keeps their order.
     async fn is_refetched(
         &mut self,
         index: usize,
@@ -56,29 +61,36 @@ impl Sources {
     ) -> Result<bool, Fault> {
         let position = position(&mut self.trial, contents, index);
         let lost = position.lost();
-        let has_place = position.has_place(message.headers);
-        if !lost.contains(&sequence) || has_place == Some(false) {
+        let place = position.compare_place(message.headers);
+        if !lost.contains(&sequence) || place == Some(Ordering::Greater) {
             return Ok(false);
         }
-        let may_be_new = matches!(position.origin(), Origin::SeenAt(_));
-        // After an import, the places of the earlier copies are unknown.
-        let is_probable = (has_place.is_some() || !position.may_get_repeats())
-            && !may_be_new
-            && refetched::has_lasting_input(message.headers, lost.start);
-        let recent = self.recent.get_or_insert_default();
-        let is_stored = recent.has(record, lost.start, contents).await?;
         let reader = &mut self.readers[index];
-        if is_stored.is_none() && is_probable && reader.note_guess() {
+        let may_be_restored = matches!(position.origin(), Origin::SeenAt(_));
+        let is_lasting = !may_be_restored && has_lasting_input(message.headers, lost.start);
+        // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
+        let may_guess = place.is_some() || !(position.may_get_repeats() || reader.is_mirror());
+        let recent = self.recent.get_or_insert_default();
+        match recent.find(record, lost.start, contents).await? {
+            // The hashes of a mirror include the place.
+            Match::Unique(_) if reader.is_mirror() => return Ok(true),
+            Match::Unique(copied) if is_lasting || copied == sequence => {}
+            // The copy has left out the messages before its start.
+            Match::Missing if place != Some(Ordering::Less) => return Ok(false),
+            _ if !(is_lasting && may_guess) => return Ok(false),
+            _ => {}
+        }
+        if reader.note_guess() {
             log::warn!(
                 "{} passes the sequences from {sequence} to about {} of its source {:?}, which \
-                 seems to fetch lost messages again. They are new ones if the streams that it \
+                 seems to fetch lost messages again. They can be new ones if the streams that it \
                  copies have lost messages, too",
                 contents.name(),
                 lost.end - 1,
                 reader.key()
             );
         }
-        Ok(is_stored.unwrap_or(is_probable))
+        Ok(true)
     }
 
     /// Handles a delivery during the trial of a mirror.

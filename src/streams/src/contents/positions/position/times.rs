@@ -1,5 +1,6 @@
 //! What the times of its deliveries tell a copy about an origin that uses sequences again.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::SourcePosition;
@@ -100,11 +101,11 @@ impl SourcePosition {
         }
     }
 
-    /// Returns whether the copy has reached the place of a delivery in its input, or `None` for an
-    /// unknown input.
-    pub(crate) fn has_place(&self, headers: &[u8]) -> Option<bool> {
+    /// Compares the place of a delivery with the copied ones of its input, if that is known. A
+    /// message without an input follows all.
+    pub(crate) fn compare_place(&self, headers: &[u8]) -> Option<Ordering> {
         self.place(headers, 0)
-            .map_or(Some(false), |it| self.inputs.has_reached(it))
+            .map_or(Some(Ordering::Greater), |it| self.inputs.compare(it))
     }
 
     /// Returns whether the copy knows a time of the origin's clock that no copied message exceeds.

@@ -102,10 +102,13 @@ impl SourceReader {
         self.send_ack(subject, committer.gate());
     }
 
-    /// Returns whether the consumer with this `info` can be read before it may be acknowledged. In
-    /// a cluster, it does not keep a worker from removing the jobs meanwhile.
+    /// Returns whether the consumer with this `info` is read before it may be acknowledged. In
+    /// a cluster, it does not keep a worker from removing the jobs meanwhile. Elsewhere it waits,
+    /// because the jobs stay in the origin if an attempt ends with held acknowledgements.
     pub(super) fn can_hold_acks(&self, info: &Value) -> bool {
-        self.has_old_origin() && info["num_pending"].as_u64() < Some(HELD_MAX as u64 / 2)
+        self.has_old_origin()
+            && self.has_remote_workers
+            && info["num_pending"].as_u64() < Some(HELD_MAX as u64 / 2)
     }
 
     /// Sends the held acknowledgements once they are due.

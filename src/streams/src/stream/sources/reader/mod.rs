@@ -164,6 +164,8 @@ pub(super) struct SourceReader {
     has_refused_lifetime: bool,
     /// Whether the last inquiry about the retention has found a work queue.
     reads_work_queue: Option<bool>,
+    /// Whether the last state of the origin has shown replicas and consumers.
+    has_remote_workers: bool,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
     has_lifetime_limit: Option<bool>,
     /// Most time by which the clock of the origin is ahead.

@@ -45,6 +45,8 @@ pub(in crate::stream::sources) struct Successor {
     pub(in crate::stream::sources) origin: Origin,
     /// Whether it has told another identity. Otherwise it is usually the same stream.
     pub(in crate::stream::sources) is_certain: bool,
+    /// The last sequence that it is known to share with the copy.
+    pub(in crate::stream::sources) kept: u64,
     /// How far below its floor the consumer has started, while the copy may lack messages before
     /// that, as on an older volume.
     pub(in crate::stream::sources) reach: Option<u64>,

@@ -57,6 +57,8 @@ impl SourceReader {
         position: &SourcePosition,
         account: &Account,
     ) {
+        self.has_remote_workers = info["config"]["num_replicas"].as_u64() > Some(1)
+            && info["state"]["consumer_count"].as_u64() > Some(0);
         self.is_compared |= info["state"]["first_seq"].as_u64() > Some(position.sequence);
         self.stop(account);
     }
@@ -159,7 +161,13 @@ impl SourceReader {
             first.map(|(sequence, time)| (sequence, position.lacks(sequence, time, margin)));
         search.note(self.attempt.as_ref()?.sample_start?, first);
         if search.is_over() || (self.has_failed_trial && search.place() < position.sequence) {
-            return Some(search.place());
+            // A stream in memory refills from its start, which limits and filters can hide.
+            let is_emptied = search.place() < position.sequence
+                && !search.has_met_copy()
+                && self.identity.is_some()
+                && self.reads_work_queue == Some(false)
+                && position.may_get_repeats();
+            return Some(if is_emptied { 0 } else { search.place() });
         }
         self.inquire(Inquiry::Sample(search), account, gate);
         None
