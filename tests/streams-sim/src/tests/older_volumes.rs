@@ -278,3 +278,22 @@ fn lost_content_under_another_sequence_is_no_repeat() {
     put_in_turn(&mut server, &[("s.a", "3")]);
     expect_copies(&mut server, &["1", "2", "3", "3"], &["1", "2", "3"]);
 }
+
+#[test]
+fn refill_repeats_nothing_after_a_deleted_message_or_an_input_before_the_start() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("B", json!({}));
+    server.add_stream("O", json!({"sources": [{"name": "S"}, {"name": "B"}]}));
+    let empty = files_of(&server, "O");
+    put_in_turn(&mut server, &[("b.a", "1")]);
+    let origin = json!({"name": "O", "opt_start_time": time_text(server.time_of_day())});
+    put_in_turn(&mut server, &[("s.a", "2"), ("s.a", "3"), ("s.a", "4")]);
+    server.api("STREAM.MSG.DELETE.O", json!({"seq": 3}));
+    server.add_stream("M", json!({"mirror": origin}));
+    server.add_stream("T", json!({"sources": [origin]}));
+    server.advance(SECOND);
+    start_with(&mut server, &[("O", &empty)]);
+    server.advance(SECOND);
+    put_in_turn(&mut server, &[("s.a", "5")]);
+    expect_copies(&mut server, &["2", "4", "5"], &["2", "4", "5"]);
+}

@@ -3,7 +3,7 @@
 //!
 //! The result concerns only the copy that asks, so no request can make another copy go back.
 
-use crate::api::{ApiError, ConsumerConfig, CopiedEnd, SECOND, Span, Storage};
+use crate::api::{ApiError, ConsumerConfig, CopiedEnd, SECOND, Span};
 use crate::contents::Contents;
 use crate::store::{Fault, Store};
 use crate::stream::failure::{Failure, refuse_if};
@@ -37,10 +37,11 @@ pub(super) async fn check_end(
         }
     };
     let history = contents.rollbacks().history();
-    let error = match contents.config().storage {
+    let error = match contents.directory() {
         _ if contents.config().mirror.is_some() && kept == reached => ApiError::ORIGIN_CATCHES_UP,
-        Storage::Memory => ApiError::origin_changed(0, history),
-        Storage::File => ApiError::origin_changed(kept, history),
+        // A stream without files has lost all messages.
+        None => ApiError::origin_changed(0, history),
+        Some(_) => ApiError::origin_changed(kept, history),
     };
     Ok(refuse_if(kept < end.sequence, error)?)
 }

@@ -53,6 +53,8 @@ pub(super) enum Match {
     /// Only the copy of this sequence has it.
     Unique(u64),
     Missing,
+    /// No copy has it, but some of the sequences were never copied.
+    Gap,
     /// Several copies have it, or some are removed.
     Unknown,
 }
@@ -66,6 +68,8 @@ pub(super) struct Recent {
     last: u64,
     /// For each content, its highest sequence in the origin, and whether it occurs only once.
     contents: BTreeMap<u64, (u64, bool)>,
+    /// For each source, its last sequence and the last one that it has left out.
+    ends: BTreeMap<u64, (u64, u64)>,
     /// For each source, its lowest sequence after the last message that is removed or unread. It is
     /// `None` if there is no such message.
     complete_from: Option<BTreeMap<u64, u64>>,
@@ -102,10 +106,10 @@ impl Recent {
         }
         let lowest = self.complete_from.as_ref().map(|it| it.get(&source));
         let is_complete = lowest.is_none_or(|it| it.is_some_and(|it| *it <= first));
-        Ok(if is_complete {
-            Match::Missing
-        } else {
-            Match::Unknown
+        Ok(match is_complete {
+            true if self.ends.get(&source).is_none_or(|it| it.1 < first) => Match::Missing,
+            true => Match::Gap,
+            false => Match::Unknown,
         })
     }
 
@@ -140,6 +144,10 @@ impl Recent {
             .entry(content)
             .and_modify(|it| *it = (it.0.max(sequence), false))
             .or_insert((sequence, true));
+        let (last, gap) = self.ends.entry(source).or_insert((sequence, 0));
+        if std::mem::replace(last, sequence) + 1 < sequence {
+            *gap = sequence - 1;
+        }
         if let Some(lowest) = &mut self.complete_from {
             lowest.entry(source).or_insert(sequence);
         }

@@ -66,18 +66,25 @@ impl Sources {
             return Ok(false);
         }
         let reader = &mut self.readers[index];
+        let source = reader.source();
+        let has_start = source.opt_start_seq > 0 || source.opt_start_time.is_some();
+        let is_before_start =
+            place.map_or(has_start && position.may_get_repeats(), Ordering::is_lt);
         let may_be_restored = matches!(position.origin(), Origin::SeenAt(_));
         let is_lasting = !may_be_restored && has_lasting_input(message.headers, lost.start);
         // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
-        let may_guess = place.is_some() || !(position.may_get_repeats() || reader.is_mirror());
+        let may_guess = place.is_some()
+            || is_before_start
+            || !(position.may_get_repeats() || reader.is_mirror());
         let recent = self.recent.get_or_insert_default();
         match recent.find(record, lost.start, contents).await? {
             // The hashes of a mirror include the place.
             Match::Unique(_) if reader.is_mirror() => return Ok(true),
             Match::Unique(copied) if is_lasting || copied == sequence => {}
-            // The copy has left out the messages before its start.
-            Match::Missing if place != Some(Ordering::Less) => return Ok(false),
             _ if !(is_lasting && may_guess) => return Ok(false),
+            // The origin may have removed it before the copy came there.
+            Match::Gap if source.filters().is_empty() => {}
+            Match::Missing | Match::Gap if !is_before_start => return Ok(false),
             _ => {}
         }
         if reader.note_guess() {

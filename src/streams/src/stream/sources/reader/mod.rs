@@ -261,6 +261,10 @@ impl SourceReader {
         }
     }
 
+    pub(super) fn source(&self) -> &Source {
+        &self.source
+    }
+
     pub(super) fn key(&self) -> &str {
         &self.key
     }
