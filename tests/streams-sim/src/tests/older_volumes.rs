@@ -40,6 +40,13 @@ fn without_copies(server: &mut Server, origin: &Files, work: impl FnOnce(&mut Se
     start_with(server, &[("T", &source), ("M", &mirror)]);
 }
 
+/// Returns a server whose stream `O` has the source `S`.
+fn with_relay() -> Server {
+    let mut server = with_stream(json!({}));
+    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    server
+}
+
 /// Adds a stream to the account `B`, with the source `S` of `A`.
 fn add_external_source(server: &mut Server, name: &str) {
     server.use_account("B");
@@ -224,8 +231,7 @@ fn emptied_origin_that_fills_in_another_order_repeats_nothing() {
 
 #[test]
 fn equal_messages_of_an_input_on_the_same_volume_are_no_repeats() {
-    let mut server = with_stream(json!({}));
-    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    let mut server = with_relay();
     add_copies(&mut server, "O");
     put_in_turn(&mut server, &[("s.a", "tick")]);
     let [input, origin] = ["S", "O"].map(|it| files_of(&server, it));
@@ -254,8 +260,7 @@ fn source_without_a_delivery_since_it_was_added_again_notices_a_loss() {
 
 #[test]
 fn refill_brings_a_late_source_no_messages_from_before_its_start() {
-    let mut server = with_stream(json!({}));
-    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    let mut server = with_relay();
     let empty = files_of(&server, "O");
     put_in_turn(&mut server, &[("s.a", "1")]);
     server.api("STREAM.PURGE.O", Value::Null);
@@ -268,8 +273,7 @@ fn refill_brings_a_late_source_no_messages_from_before_its_start() {
 
 #[test]
 fn lost_content_under_another_sequence_is_no_repeat() {
-    let mut server = with_stream(json!({}));
-    server.add_stream("O", json!({"sources": [{"name": "S"}]}));
+    let mut server = with_relay();
     add_copies(&mut server, "O");
     put_in_turn(&mut server, &[("s.a", "1")]);
     let [input, origin] = ["S", "O"].map(|it| files_of(&server, it));

@@ -50,7 +50,8 @@ impl Sources {
 
     /// Returns whether an origin that has lost its end has fetched a copied message again.
     ///
-    /// Once a message of an input is stored again, so are the later ones, which keeps their order.
+    /// After one delivery counts as new, all later ones from the same source of the origin do, too.
+    /// Otherwise an old value of a key could be stored after the latest one.
     async fn is_refetched(
         &mut self,
         index: usize,
