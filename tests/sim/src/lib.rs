@@ -61,6 +61,7 @@ mod users;
 mod world;
 
 pub use cluster::{Damage, Hosts};
+pub use corosensei::stack::DefaultStack as Stack;
 pub use coverage::Coverage;
 pub use run::{Event, Failure, Summary, run, run_each_step, run_many};
 pub use search::Search;

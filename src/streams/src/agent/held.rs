@@ -269,7 +269,7 @@ impl Held {
     fn delete_files(&mut self) {
         let all = [
             self.files.clone(),
-            self.entry.plain_directory(),
+            Some(self.entry.plain_directory()),
             self.entry.has_group.then(|| self.entry.replica_directory()),
         ];
         let mut all = Vec::from_iter(all.into_iter().flatten());
@@ -354,11 +354,10 @@ impl Held {
         let account = self.account.clone();
         let definition = entry.definition();
         let last = entry.config.first_seq.saturating_sub(1);
-        let task = match self.files.clone().or(entry.plain_directory()) {
+        let is_in_files = entry.config.storage == Storage::File;
+        let task = match self.files.clone().unwrap_or(entry.plain_directory()) {
             _ if replica.is_some() || (entry.has_group && !entry.is_converting) => {
-                // A stream in memory starts empty if a crash has interrupted its conversion.
                 let is_founder = is_planned
-                    || (entry.is_converting && entry.config.storage == Storage::Memory)
                     || (is_first && account.runtime().has_mutant(Mutant::SecondFirstVoter));
                 let directory = self
                     .files
@@ -368,7 +367,7 @@ impl Held {
                     Driver::Replica(it.into())
                 })
             }
-            Some(directory) if is_planned && self.files.is_none() => {
+            directory if is_planned && is_in_files && self.files.is_none() => {
                 return self.work(move |disk| {
                     let mut builder = Builder::new(disk, directory.clone(), definition)?;
                     builder.require(Version::Three);
@@ -376,12 +375,8 @@ impl Held {
                 });
             }
             _ if is_planned => return,
-            // Without its files, the stream is offline until they return.
-            Some(directory) => local.load(directory, Some(definition), loading.clone()),
-            None => local.spawn(account, definition, None, |stream, _| {
-                stream.contents().skip_to(last, 0);
-                None
-            }),
+            // Without its files, a stream that is not in memory is offline until they return.
+            directory => local.load(directory, Some(definition), loading.clone()),
         };
         if !entry.is_importing {
             local.tasks.send(task, Command::Attach);
@@ -418,7 +413,7 @@ impl Held {
         self.state = State::Running(local.spawn(
             self.account.clone(),
             self.entry.definition(),
-            None,
+            (self.entry.config.storage == Storage::Memory).then(|| self.entry.plain_directory()),
             |stream, _| {
                 Restore::start(stream, caller, call.bytes, Some(order))
                     .map(|it| Driver::Restore(it.into()))

@@ -140,6 +140,14 @@ impl ConsumerConfig {
         !self.durable_name.is_empty()
     }
 
+    /// Returns whether a member of a cluster keeps the consumer over a restart, whatever its
+    /// storage is. The owner of an ordered or `direct` one creates that again.
+    pub(crate) fn lasts_in_cluster(&self) -> bool {
+        let is_ordered =
+            self.mem_storage && self.ack_policy == AckPolicy::None && !self.is_durable();
+        !self.direct && !is_ordered
+    }
+
     /// Returns whether the consumer delivers to a mirror or source.
     pub fn feeds_copy(&self) -> bool {
         self.direct || self.sourcing

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Storage, StreamConfig};
+use crate::api::StreamConfig;
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{Member, Nanos};
 
@@ -234,10 +234,9 @@ impl Entry {
         }
     }
 
-    /// Returns the directory of the stream without a group, unless it is only in memory then.
-    pub(crate) fn plain_directory(&self) -> Option<Directory> {
-        (self.config.storage == Storage::File)
-            .then(|| Directory::new(&self.account, &self.config.name, self.id))
+    /// Returns the directory of the stream without a group.
+    pub(crate) fn plain_directory(&self) -> Directory {
+        Directory::new(&self.account, &self.config.name, self.id)
     }
 
     pub(crate) fn replica_directory(&self) -> Directory {

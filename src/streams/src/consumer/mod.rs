@@ -104,12 +104,12 @@ impl Consumer {
     pub(crate) async fn new(
         definition: ConsumerDefinition,
         stored: Option<Progress>,
+        is_stored: bool,
         stream: &StreamConfig,
         store: &mut Store,
         now: Nanos,
     ) -> Result<Self, Fault> {
         let config = &definition.config;
-        let is_stored = Self::would_be_stored(config, store);
         let acks = match stored {
             Some(progress) => AckState::resumed(progress, is_stored),
             None => {
@@ -174,12 +174,6 @@ impl Consumer {
             + self.definition_bytes
             + self.acks.state_bytes()
             + 16 * self.cursor.initial().len() as u64
-    }
-
-    /// Returns whether a consumer with this configuration survives a restart. A group ignores
-    /// `mem_storage`, because clients take up to 20 s to notice that a watcher is gone.
-    pub(crate) fn would_be_stored(config: &ConsumerConfig, store: &Store) -> bool {
-        store.directory().is_some() && !config.direct && (!config.mem_storage || store.is_replica())
     }
 
     /// Brings the state into agreement with the messages that the store has.
@@ -699,7 +693,10 @@ impl Consumer {
     /// Returns whether a position on a subject for flow control is meant for this consumer.
     /// A stream and a consumer in another domain can have the same names.
     pub(crate) fn takes_position_on(&self, subject: &[u8]) -> bool {
-        subject.rsplit(|byte| *byte == b'.').next() == Some(subjects::COPIED.as_bytes())
+        let is_unasked =
+            subject.rsplit(|byte| *byte == b'.').next() == Some(subjects::COPIED.as_bytes());
+        // A late position from before a rollback stands for other messages.
+        (is_unasked && !self.acks.position().is_interrupted())
             || matches!(&self.mode, Mode::Push(push) if push.awaits(subject))
     }
 

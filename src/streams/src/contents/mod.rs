@@ -11,8 +11,10 @@
 //! | `ids.rs`, `positions/` | ids of recent messages, and how far each source has been copied |
 //! | `footprint.rs` | what the stream occupies beside its messages |
 //! | `write.rs`, `recover.rs` | the way to the files, and back |
+//! | `definitions.rs` | the same for the consumers of a stream in memory |
 //! | `replica.rs` | the way to an entry of a group, and back |
 
+mod definitions;
 mod footprint;
 mod ids;
 mod lifetimes;
@@ -97,6 +99,9 @@ pub(crate) struct Contents {
     config: Rc<StreamConfig>,
     limits: Limits,
     store: Store,
+    /// The directory of a stream that stores only [definitions].
+    definitions_directory: Option<Directory>,
+    has_restarted_consumers: bool,
     consumers: Consumers,
     ids: Ids,
     lifetimes: Lifetimes,
@@ -117,12 +122,15 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Creates the contents of a stream without messages. A stream in memory has no directory.
+    /// Creates the contents of a stream without messages. A stream in memory has a directory only
+    /// in a cluster.
     pub(crate) fn new(
         account: &Account,
         definition: StreamDefinition,
-        directory: Option<Directory>,
+        mut directory: Option<Directory>,
     ) -> Self {
+        let definitions_directory = directory
+            .take_if(|it| definition.config.storage == Storage::Memory && !it.is_replica());
         let services = account.services();
         let mut contents = Self {
             services: services.clone(),
@@ -135,6 +143,8 @@ impl Contents {
             config: Rc::default(),
             limits: Limits::default(),
             store: Store::new(services, directory),
+            definitions_directory,
+            has_restarted_consumers: false,
             consumers: Consumers::default(),
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),
@@ -463,22 +473,39 @@ impl Contents {
         oldest.map_or(NEVER, |time| time.saturating_add(delay))
     }
 
+    /// Returns whether the journal gets such a consumer with its state. A group ignores
+    /// `mem_storage`, because clients take up to 20 s to notice that a watcher is gone.
+    pub(crate) fn would_store(&self, config: &ConsumerConfig) -> bool {
+        let lasts = !config.mem_storage
+            || self.store.is_replica()
+            || (self.services.is_clustered() && config.lasts_in_cluster());
+        self.store.directory().is_some() && !config.direct && lasts
+    }
+
     /// Adds a consumer at its stored progress, or else at the start that its policy selects.
     pub(crate) async fn add_consumer(
         &mut self,
         definition: ConsumerDefinition,
         progress: Option<Progress>,
     ) -> Result<ConsumerId, Fault> {
-        let is_new = progress.is_none();
+        let is_stored = self.would_store(&definition.config);
+        let is_in_journal = is_stored && progress.is_some();
         let now = self.runtime.now();
-        let consumer = Consumer::new(definition, progress, &self.config, &mut self.store, now);
+        let consumer = Consumer::new(
+            definition,
+            progress,
+            is_stored,
+            &self.config,
+            &mut self.store,
+            now,
+        );
         let consumer = consumer.await?;
         if consumer.is_stored() {
             self.store
                 .require(files::consumer_version(consumer.config()));
         }
         let id = self.consumers.insert(consumer);
-        if is_new {
+        if !is_in_journal {
             self.define_consumer(id);
         }
         Ok(id)
@@ -518,7 +545,7 @@ impl Contents {
 
     fn define_consumer(&mut self, id: ConsumerId) {
         let consumer = self.consumers.get(id);
-        if consumer.is_stored() {
+        if consumer.is_stored() || self.stores_only_definition(consumer.config()) {
             self.store
                 .require(files::consumer_version(consumer.config()));
             let definition = consumer.definition().encode();
@@ -530,7 +557,7 @@ impl Contents {
     /// Removes a consumer that exists. The caller must [close](Consumer::close) it.
     pub(crate) fn remove_consumer(&mut self, id: ConsumerId) -> Consumer {
         let consumer = self.consumers.remove(id);
-        if consumer.is_stored() {
+        if consumer.is_stored() || self.stores_only_definition(consumer.config()) {
             let batch = &mut self.unjournaled.batch;
             batch.delete_consumer(&consumer.config().name);
         }

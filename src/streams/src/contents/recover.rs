@@ -29,9 +29,10 @@ pub(crate) struct Reading {
 }
 
 /// What the committer must know of a recovery.
+#[derive(Default)]
 pub(crate) struct Recovery {
-    /// The journal, without its consumers.
-    pub(crate) journal: Journal,
+    /// The journal without its consumers, unless it has only definitions.
+    pub(crate) journal: Option<Journal>,
     /// Whether recovery has decided something that must be written before the next message.
     pub(crate) has_decisions: bool,
 }
@@ -45,6 +46,10 @@ impl Contents {
         found: io::Result<Found>,
         reading: Reading,
     ) -> Result<Recovery, Fault> {
+        if self.definitions_directory.is_some() {
+            self.recover_definitions(found).await?;
+            return Ok(Recovery::default());
+        }
         // The old messages go first, so that memory never holds both.
         self.reset(Some(directory.clone()));
         let Found {
@@ -91,7 +96,7 @@ impl Contents {
         // otherwise drop it with the copies behind the gap, or use a reported sequence again.
         let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
         Ok(Recovery {
-            journal,
+            journal: Some(journal),
             has_decisions: has_new_deadlines
                 || is_ahead
                 || verdicts.fetched_again > 0
@@ -137,7 +142,7 @@ impl Contents {
         journal.follow_clock(now)
     }
 
-    fn log_flaws(&self, journal: &Journal) {
+    pub(super) fn log_flaws(&self, journal: &Journal) {
         let name = &self.name;
         if journal.missing_batches > 0 {
             log::error!(

@@ -47,10 +47,17 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    const GAP: u64 = 1 << 40;
+
     /// Makes a receiver see a gap in the deliveries. After a rollback, the copy that reads a named
     /// consumer must ask for it again.
     pub(crate) fn interrupt(&mut self) {
-        self.consumer_sequence |= 1 << 40;
+        self.consumer_sequence |= Self::GAP;
+    }
+
+    /// Returns whether no reset has followed an [interruption](Self::interrupt).
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.consumer_sequence >= Self::GAP
     }
 }
 

@@ -40,8 +40,8 @@ impl Schedules {
     }
 }
 
-/// Writes a new stream with the messages that `read` produces. In a restore, the consumers with
-/// `mem_storage` remain in the result.
+/// Writes a new stream with the messages that `read` produces. In a restore, the consumers that
+/// stay in memory remain in the result.
 pub(super) fn build(
     disk: &dyn Disk,
     directory: &Directory,
@@ -72,7 +72,11 @@ pub(super) fn build(
         ));
     }
     for (name, mut saved) in content.consumers.extract_if(.., |_, saved| {
-        !saved.definition.config.mem_storage || !definition.is_restored
+        let config = &saved.definition.config;
+        let is_in_cluster = definition.revision.is_some();
+        !config.mem_storage
+            || !definition.is_restored
+            || (is_in_cluster && config.lasts_in_cluster())
     }) {
         if definition.is_restored && saved.definition.config.is_named_feed() {
             saved.position.interrupt();

@@ -157,9 +157,10 @@ impl Conversion {
             log::error!("{} cannot start its group: {fault}", contents.name());
         }
         if !self.is_done.get() && contents.directory().is_none() {
+            stream.committer().rewrite_definitions();
             return self.give_up(stream);
         }
-        stream.abandon_files();
+        stream.committer().close();
         stream.dismiss(Dismissal::Unassigned).await;
     }
 
@@ -173,33 +174,40 @@ impl Conversion {
         let new = self.directory.clone();
         let mut journal = contents.first_journal().map_err(Fault::Disk)?;
         let steps = start_log(&mut journal, &new, runtime);
-        let old = contents.directory();
-        if old.is_none() {
-            self.stage(contents, runtime).await?;
+        let is_in_memory = contents.directory().is_none();
+        let old = contents
+            .directory()
+            .or(contents.definitions_directory().cloned());
+        let old = old.expect("each stream of a cluster has a directory");
+        if is_in_memory {
+            Self::stage(contents, &old, runtime).await?;
         }
-        let job =
-            runtime.spawn(move |disk| {
-                let result = files::log::write(disk, old.as_ref().unwrap_or(&new), &steps)
-                    .and_then(|()| match &old {
-                        Some(old) => files::replica::write_journal(disk, old, &journal)
-                            .and_then(|()| files::replica::rename(disk, old, &new)),
-                        None => staging::install(disk, &new, &journal, false),
-                    });
-                (files::replica::has_journal(disk, &new), result)
-            });
+        let job = runtime.spawn(move |disk| {
+            let result = files::log::write(disk, &old, &steps)
+                .and_then(|()| match is_in_memory {
+                    true => staging::install(disk, &old, &journal, true),
+                    false => files::replica::write_journal(disk, &old, &journal),
+                })
+                .and_then(|()| files::replica::rename(disk, &old, &new));
+            (files::replica::has_journal(disk, &new), result)
+        });
         let (is_done, result) = job.wait().await;
         self.is_done.set(is_done);
         result.map_err(Fault::Disk)
     }
 
     /// Writes the messages of a stream in memory as staged segments.
-    async fn stage(&self, contents: &mut Contents, runtime: &Runtime) -> Result<(), Fault> {
-        let directory = self.directory.clone();
+    async fn stage(
+        contents: &mut Contents,
+        target: &Directory,
+        runtime: &Runtime,
+    ) -> Result<(), Fault> {
+        let directory = target.clone();
         let salt = directory.salt();
         runtime
             .spawn(move |disk| {
                 files::replica::create_directory(disk, &directory)
-                    .and_then(|()| staging::discard(disk, &directory))
+                    .and_then(|()| staging::discard_all(disk, &directory))
             })
             .wait()
             .await
@@ -224,7 +232,7 @@ impl Conversion {
                 ..Staged::default()
             };
             next = last.sequence + 1;
-            let directory = self.directory.clone();
+            let directory = target.clone();
             runtime
                 .spawn(move |disk| staged.write(disk, &directory, &Staged::file_with(&bytes)))
                 .wait()

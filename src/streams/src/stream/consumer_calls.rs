@@ -56,6 +56,19 @@ impl ConsumerCalls<'_> {
         self.contents.consumers().get(id)
     }
 
+    /// Lets the answer to a change of a consumer wait for the journal. Returns whether that has it.
+    fn promise(&mut self, id: ConsumerId) -> bool {
+        let consumer = self.consumer(id);
+        if consumer.is_stored() {
+            self.committer.demand_journal();
+        } else if self.contents.stores_only_definition(consumer.config()) {
+            self.committer.demand_definitions();
+        } else {
+            return false;
+        }
+        true
+    }
+
     /// Creates or updates a consumer. A source can name the `identity` that it expects.
     pub(super) async fn create(
         &mut self,
@@ -237,6 +250,9 @@ impl ConsumerCalls<'_> {
         let old = self.info(id).await;
         config.set_pause(old.config.pause_until);
         if may_repeat && config == *self.consumer(id).config() {
+            if self.committer.has_failed_definitions() {
+                self.promise(id);
+            }
             return Ok(old);
         }
         refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
@@ -265,10 +281,7 @@ impl ConsumerCalls<'_> {
         let id = self.contents.add_consumer(definition, None).await?;
         let (consumers, _, mut context) = self.parts();
         consumers.subscribe(id, &mut context);
-        let is_stored = self.consumer(id).is_stored();
-        if is_stored {
-            self.committer.demand_journal();
-        }
+        let is_stored = self.promise(id);
         Ok(Created {
             new_push_consumer: (is_stored && self.consumer(id).config().is_push()).then_some(id),
             info: self.info(id).await,
@@ -346,7 +359,7 @@ impl ConsumerCalls<'_> {
 
     /// Checks that the journal can take a change of the consumer, if that is stored.
     fn check_changeable(&self, config: &ConsumerConfig) -> Result<(), ApiError> {
-        if Consumer::would_be_stored(config, self.contents.store()) {
+        if self.contents.would_store(config) {
             self.committer.health().check_changeable()
         } else {
             Ok(())
@@ -379,9 +392,7 @@ impl ConsumerCalls<'_> {
             ApiError::consumer_create("filter can not be updated while dead letters wait"),
         )?;
         self.contents.update_consumer(id, config).await?;
-        if self.consumer(id).is_stored() {
-            self.committer.demand_journal();
-        }
+        self.promise(id);
         if has_new_filter {
             self.contents.remove_unneeded().await?;
         }
@@ -390,11 +401,9 @@ impl ConsumerCalls<'_> {
 
     /// Removes a consumer that exists, and tells its waiting clients.
     fn remove(&mut self, id: ConsumerId) -> Consumer {
+        self.promise(id);
         let mut consumer = self.contents.remove_consumer(id);
         consumer.close(id, &mut self.parts().2);
-        if consumer.is_stored() {
-            self.committer.demand_journal();
-        }
         consumer
     }
 
@@ -678,11 +687,11 @@ impl ConsumerCalls<'_> {
 
     #[inline]
     pub(super) fn may_get_foreign_acks(&self) -> bool {
-        self.account.services().options().site.has_leaves
+        self.account.services().options().site.has_leaves || self.contents.has_restarted_consumers()
     }
 
     /// Returns whether an acknowledgement is meant for another server's consumer with the same
-    /// names. Its subject then has the time of another message.
+    /// names, or for a message that a restart has lost. Its subject then has another time.
     pub(super) async fn is_foreign(
         &mut self,
         Address { purpose, id, .. }: Address,
@@ -711,6 +720,7 @@ impl ConsumerCalls<'_> {
             // elsewhere.
             None => {
                 purpose == Purpose::Acknowledgement
+                    && context.account().services().options().site.has_leaves
                     && removes_finished_jobs(context.stream())
                     && matches!(Ack::parse(message.payload), Ack::Next(_))
             }
@@ -736,7 +746,9 @@ impl ConsumerCalls<'_> {
         };
         let ack = Ack::parse(message.payload);
         let is_known = consumer.acknowledge(delivery, &ack, &mut context);
-        let is_durable = consumer.is_stored() || context.stream().retention != Retention::Limits;
+        let is_synced =
+            consumer.is_stored() && (!consumer.config().mem_storage || context.gate().has_rounds());
+        let is_durable = is_synced || context.stream().retention != Retention::Limits;
         if let Ack::Next(body) = ack {
             return Some(body);
         }
@@ -767,6 +779,15 @@ impl ConsumerCalls<'_> {
         if self.contents.consumers().has_removals_to_advise() {
             let (consumers, _, mut context) = self.parts();
             consumers.advise_of_removals(&mut context);
+        }
+    }
+
+    /// Adapts the stream and the deadlines of deliveries to a correction of the clock.
+    pub(super) fn follow_clock(&mut self) {
+        self.contents.follow_clock();
+        // The journal has the deadlines by the old clock.
+        if self.account.runtime().clock_lead() > 0 && self.contents.consumers().count() > 0 {
+            self.committer.request_snapshot();
         }
     }
 

@@ -148,6 +148,10 @@ impl Stream {
         self.contents.store()
     }
 
+    pub(crate) fn committer(&mut self) -> &mut Committer {
+        &mut self.committer
+    }
+
     pub(crate) fn gate(&mut self) -> &mut Gate {
         self.committer.gate()
     }
@@ -482,13 +486,7 @@ impl Stream {
                 self.backups.abort(&self.contents, self.committer.gate());
                 self.attach();
             }
-            Command::FollowClock => {
-                self.contents.follow_clock();
-                // The journal has the deadlines of deliveries by the old clock.
-                if self.runtime().clock_lead() > 0 && self.contents.consumers().count() > 0 {
-                    self.committer.request_snapshot();
-                }
-            }
+            Command::FollowClock => self.consumers().follow_clock(),
             Command::EndPulls(changes) => self.consumers().end_denied_pulls(&changes).await,
             Command::Revise(revision) => return self.revise(revision.0, &revision.1).await,
             Command::Dismiss(dismissal) => self.dismiss(dismissal).await,
@@ -792,11 +790,6 @@ impl Stream {
         Ok(())
     }
 
-    /// Ends all writing, because the files now belong to a replica.
-    pub(crate) fn abandon_files(&mut self) {
-        self.committer.close();
-    }
-
     /// Ends the stream, but leaves its files. A replica needs no round for that.
     pub(crate) async fn dismiss(&mut self, dismissal: Dismissal) {
         match self.is_replica() {
@@ -917,7 +910,11 @@ impl Stream {
             .is_err()
         {}
         self.committer.give_up(error);
-        let Some(directory) = self.contents.directory() else {
+        let definitions = self
+            .outage
+            .as_ref()
+            .and(self.contents.definitions_directory());
+        let Some(directory) = self.contents.directory().or(definitions.cloned()) else {
             return;
         };
         let health = self.committer.health_of_files();
@@ -947,7 +944,7 @@ impl Stream {
         let result = self.contents.recover(directory, found, reading).await;
         if let Ok(recovery) = &result {
             self.committer
-                .resume(&recovery.journal, self.contents.store().last());
+                .resume(recovery.journal.as_ref(), self.contents.store().last());
             self.committer.summary().borrow_mut().created = self.contents.created();
             if recovery.has_decisions {
                 self.committer.record_recovery();

@@ -5,6 +5,7 @@ mod machine;
 
 use std::time::Duration;
 
+use gnatsd_core::accounts::{AccountSpec, AccountsSpec};
 use gnatsd_sim::Hosts;
 use gnatsd_streams::interface::{ClusterOptions, Nanos, Report, ReportRequest};
 use gnatsd_streams::simulated::Random;
@@ -22,6 +23,20 @@ const TURNS_MAX: usize = 100_000;
 
 pub(crate) fn duration(time: Nanos) -> Duration {
     Duration::from_nanos(time.max(0).cast_unsigned())
+}
+
+/// Returns the hosts of a cluster with the account `A`.
+pub(crate) fn hosts(seed: u64, count: usize, stacks: &mut Vec<gnatsd_sim::Stack>) -> Hosts<'_> {
+    let accounts = AccountsSpec {
+        system: Some(SYSTEM_ACCOUNT.into()),
+        cluster: Some("bus".to_owned()),
+        stores_streams: true,
+        ..AccountsSpec::of([AccountSpec {
+            uses_jetstream: true,
+            ..AccountSpec::named("A")
+        }])
+    };
+    Hosts::new(seed, count, accounts, stacks)
 }
 
 /// Simulated members. They work only during calls such as [`run_until`](Self::run_until).

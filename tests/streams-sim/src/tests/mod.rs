@@ -22,6 +22,7 @@ mod isolation;
 mod lifetimes;
 mod limits;
 mod losses;
+mod memory_in_clusters;
 mod mutants;
 mod named_consumers;
 mod older_volumes;

@@ -105,8 +105,6 @@ impl Choice<'_> {
                 .extend((!warning.is_empty()).then(|| format!("consumer {name:?} {warning}")));
             if let Some(mut consumer) = consumer {
                 consumer.definition.created = created.unwrap_or(consumer.definition.created);
-                // A stream without a group cannot load a consumer that is only in memory.
-                consumer.definition.config.mem_storage &= self.definition.config.replicas() > 1;
                 consumer.end_at(self.last());
                 self.consumers.insert(name.clone(), consumer);
             }

@@ -9,15 +9,12 @@ mod rescue;
 mod traffic;
 mod world;
 
-use gnatsd_core::accounts::{AccountSpec, AccountsSpec};
-use gnatsd_sim::Hosts;
 use gnatsd_streams::interface::Mutant;
 use gnatsd_streams::simulated::Random;
 
 use self::world::{Theme, World};
 use super::world::Tally;
-use crate::members::Members;
-use crate::router::SYSTEM_ACCOUNT;
+use crate::members::{Members, hosts};
 use crate::server::{MILLISECOND, Settings};
 
 /// All faults that can be planted between members.
@@ -41,15 +38,6 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, tally: &mu
         ..Settings::default()
     };
     settings.options.accounts.remove("B");
-    let accounts = AccountsSpec {
-        system: Some(SYSTEM_ACCOUNT.into()),
-        cluster: Some("bus".to_owned()),
-        stores_streams: true,
-        ..AccountsSpec::of([AccountSpec {
-            uses_jetstream: true,
-            ..AccountSpec::named("A")
-        }])
-    };
     let count = if random.chance(80) {
         3
     } else {
@@ -63,7 +51,7 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, tally: &mu
         Theme::Letters,
     ]);
     let mut stacks = Vec::new();
-    let hosts = Hosts::new(seed, count, accounts, &mut stacks);
+    let hosts = hosts(seed, count, &mut stacks);
     let mut world = World::new(
         Members::new(hosts, count, settings.clone()),
         theme,
