@@ -10,7 +10,7 @@ use std::rc::{Rc, Weak};
 
 use super::seat::Seat;
 use crate::api::{ApiError, SECOND, Storage, StreamConfig};
-use crate::cluster::{Cluster, Entry, Holding, Progress, Stage};
+use crate::cluster::{Cluster, Depositor, Entry, Holding, Progress, Stage};
 use crate::files::{Builder, Directory};
 use crate::format::Version;
 use crate::group::{Dismissal, Group};
@@ -20,7 +20,7 @@ use crate::replica::Conversion;
 use crate::restore::{Order, Restore};
 use crate::runtime::{Job, TaskId};
 use crate::services::{Account, Caller, Listed, StreamName};
-use crate::stream::Command;
+use crate::stream::{Command, Stream};
 use crate::tasks::{Driver, Groups, LOADING_MAX, Local};
 
 /// Time before a failed step is repeated.
@@ -50,6 +50,8 @@ pub(super) struct Held {
     barrier: Option<Barrier>,
     /// See [`Barrier::is_leaky`].
     was_leaky: bool,
+    /// Whether the next start of the stream is its first one.
+    is_unused: bool,
     retry_at: Nanos,
     /// The revision that waits in the mailbox.
     revising: Weak<(u64, Rc<StreamConfig>)>,
@@ -76,6 +78,7 @@ impl Held {
             files,
             state: State::Idle,
             was_leaky: false,
+            is_unused: false,
             retry_at: 0,
             revising: Weak::new(),
             is_converted: Rc::default(),
@@ -204,7 +207,7 @@ impl Held {
         &mut self,
         seat: &Seat,
         is_hurried: bool,
-        loading: &Rc<Cell<usize>>,
+        (loading, depositor): (&Rc<Cell<usize>>, &mut Depositor),
         local: &mut Local,
     ) -> bool {
         let was_live = self.entry.stage == Stage::Live;
@@ -224,9 +227,9 @@ impl Held {
         if was_serving && is_deleted {
             self.barrier = Barrier::exit(local.services.links());
         }
-        self.poll(local);
+        self.poll(depositor, local);
         match self.state {
-            State::Idle | State::Gone if may_run => self.start(seat, loading, local),
+            State::Idle | State::Gone if may_run => self.start(seat, loading, depositor, local),
             State::Running(task) if !may_run => self.dismiss(
                 task,
                 if is_deleted {
@@ -262,14 +265,14 @@ impl Held {
                 self.revise(task, local);
             }
         }
-        self.finish_restore();
+        self.finish_restore(depositor);
         true
     }
 
     fn delete_files(&mut self) {
         let all = [
             self.files.clone(),
-            Some(self.entry.plain_directory()),
+            self.entry.plain_directory(),
             self.entry.has_group.then(|| self.entry.replica_directory()),
         ];
         let mut all = Vec::from_iter(all.into_iter().flatten());
@@ -283,7 +286,7 @@ impl Held {
     }
 
     /// Notes the end of the barrier, of a job or of the task.
-    fn poll(&mut self, local: &mut Local) {
+    fn poll(&mut self, depositor: &mut Depositor, local: &mut Local) {
         let links = local.services.links();
         if let Some(barrier) = self
             .barrier
@@ -313,6 +316,7 @@ impl Held {
             State::Failed(_) if self.retry_at <= self.cluster.now() => self.state = State::Idle,
             State::Running(task) | State::Ending(task) if !local.tasks.contains(*task) => {
                 local.groups.remove(self.entry.id);
+                depositor.close(self.entry.id);
                 self.state = State::Idle;
                 if self.is_converted.take() {
                     self.files = Some(self.entry.replica_directory());
@@ -330,7 +334,13 @@ impl Held {
     }
 
     /// Creates the files or starts the task, if that is due.
-    fn start(&mut self, seat: &Seat, loading: &Rc<Cell<usize>>, local: &mut Local) {
+    fn start(
+        &mut self,
+        seat: &Seat,
+        loading: &Rc<Cell<usize>>,
+        depositor: &mut Depositor,
+        local: &mut Local,
+    ) {
         let entry = self.entry.clone();
         let is_first = entry.holders[0] == *self.cluster.own();
         let is_planned = entry.stage == Stage::Planned;
@@ -349,13 +359,12 @@ impl Held {
             return;
         } else if is_planned && entry.restore.is_some() && !(self.is_filled() && replica.is_some())
         {
-            return self.start_restore(seat, local);
+            return self.start_restore(seat, depositor, local);
         }
         let account = self.account.clone();
         let definition = entry.definition();
         let last = entry.config.first_seq.saturating_sub(1);
-        let is_in_files = entry.config.storage == Storage::File;
-        let task = match self.files.clone().unwrap_or(entry.plain_directory()) {
+        let task = match self.files.clone().or(entry.plain_directory()) {
             _ if replica.is_some() || (entry.has_group && !entry.is_converting) => {
                 let is_founder = is_planned
                     || (is_first && account.runtime().has_mutant(Mutant::SecondFirstVoter));
@@ -367,16 +376,20 @@ impl Held {
                     Driver::Replica(it.into())
                 })
             }
-            directory if is_planned && is_in_files && self.files.is_none() => {
+            Some(directory) if is_planned && self.files.is_none() => {
                 return self.work(move |disk| {
                     let mut builder = Builder::new(disk, directory.clone(), definition)?;
                     builder.require(Version::Three);
                     builder.finish(last, 0).map(|()| Some(directory))
                 });
             }
-            _ if is_planned => return,
-            // Without its files, a stream that is not in memory is offline until they return.
-            directory => local.load(directory, Some(definition), loading.clone()),
+            _ if is_planned => {
+                self.is_unused = true;
+                return;
+            }
+            // Without its files, the stream is offline until they return.
+            Some(directory) => local.load(directory, Some(definition), loading.clone()),
+            None => self.start_in_memory(depositor, local),
         };
         if !entry.is_importing {
             local.tasks.send(task, Command::Attach);
@@ -384,7 +397,30 @@ impl Held {
         self.state = State::Running(task);
     }
 
-    fn start_restore(&mut self, seat: &Seat, local: &mut Local) {
+    fn start_in_memory(&mut self, depositor: &mut Depositor, local: &mut Local) -> TaskId {
+        let mut definition = self.entry.definition();
+        let last = definition.config.first_seq.saturating_sub(1);
+        // The new epoch tells a chain of copies that no message is a repeat.
+        if !std::mem::take(&mut self.is_unused) && definition.config.origins().count() == 0 {
+            definition.roll_back(0, self.account.runtime().time_of_day());
+        }
+        let task = local.spawn(self.account.clone(), definition, None, |stream, _| {
+            stream.contents().skip_to(last, 0);
+            self.open_deposit(stream, depositor);
+            None
+        });
+        local.tasks.send(task, Command::RestartConsumers);
+        task
+    }
+
+    fn open_deposit(&self, stream: &mut Stream, depositor: &mut Depositor) {
+        if self.entry.has_deposit() {
+            let deposit = depositor.open(&self.cluster, self.entry.id, stream.task());
+            stream.contents().set_deposit(deposit);
+        }
+    }
+
+    fn start_restore(&mut self, seat: &Seat, depositor: &mut Depositor, local: &mut Local) {
         let Some(call) = self
             .entry
             .restore
@@ -413,8 +449,9 @@ impl Held {
         self.state = State::Running(local.spawn(
             self.account.clone(),
             self.entry.definition(),
-            (self.entry.config.storage == Storage::Memory).then(|| self.entry.plain_directory()),
+            None,
             |stream, _| {
+                self.open_deposit(stream, depositor);
                 Restore::start(stream, caller, call.bytes, Some(order))
                     .map(|it| Driver::Restore(it.into()))
             },
@@ -422,12 +459,13 @@ impl Held {
     }
 
     /// Answers the client of a restore once a majority has the stream, or the stream is given up.
-    fn finish_restore(&self) {
+    fn finish_restore(&self, depositor: &Depositor) {
         let is_served = || {
             self.cluster
                 .roster()
                 .server(&self.entry)
                 .is_some_and(|it| it.1.progress != Progress::Serving(0))
+                && depositor.is_confirmed(self.entry.id)
         };
         if let Some(restore) = self.restore.as_ref().and_then(|it| {
             it.filled

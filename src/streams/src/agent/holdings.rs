@@ -8,11 +8,12 @@ use super::advisories;
 use super::held::Held;
 use super::seat::Seat;
 use crate::api::SECOND;
-use crate::cluster::{Cluster, Entry, Holding, Progress};
+use crate::cluster::{Cluster, Depositor, Entry, Holding, Progress};
 use crate::files::Directory;
 use crate::interface::Nanos;
 use crate::runtime::TaskId;
 use crate::services::Account;
+use crate::stream::Command;
 use crate::tasks::{Groups, Local};
 
 /// Time after a change of its entry for which a stream is looked at in each step, and not only at
@@ -34,6 +35,7 @@ pub(super) struct Holdings {
     /// The streams that were not [steady](Held::is_steady) at the last look.
     unsteady: BTreeSet<u64>,
     loading: Rc<Cell<usize>>,
+    depositor: Depositor,
     ticks: u64,
 }
 
@@ -46,6 +48,7 @@ impl Holdings {
             busy: BTreeMap::new(),
             unsteady: BTreeSet::new(),
             loading: Rc::default(),
+            depositor: Depositor::default(),
             ticks: 0,
         }
     }
@@ -87,6 +90,11 @@ impl Holdings {
         self.held.get(&id)?.0.serving_task(groups)
     }
 
+    /// See [`Depositor::confirm`].
+    pub(super) fn confirm_deposit(&mut self, id: u64, number: u64) {
+        self.depositor.confirm(id, number);
+    }
+
     /// See [`Held::is_parting`].
     pub(super) fn is_parting(&self, id: u64) -> bool {
         self.held.get(&id).is_some_and(|it| it.0.is_parting())
@@ -126,6 +134,9 @@ impl Holdings {
         (is_tick, is_hurried): (bool, bool),
         local: &mut Local,
     ) -> Vec<Holding> {
+        for task in self.depositor.run(&self.cluster, is_tick) {
+            local.tasks.send(task, Command::Deposited);
+        }
         let mut ids = BTreeSet::from_iter(self.busy.keys().copied());
         if is_tick {
             self.ticks += 1;
@@ -152,7 +163,12 @@ impl Holdings {
         local: &mut Local,
     ) -> Option<Holding> {
         let (held, told) = self.held.get_mut(&id)?;
-        if !held.advance(seat, is_hurried, &self.loading, local) {
+        if !held.advance(
+            seat,
+            is_hurried,
+            (&self.loading, &mut self.depositor),
+            local,
+        ) {
             self.strays
                 .extend(self.held.remove(&id)?.0.into_files().map(|it| (id, it)));
             return None;

@@ -202,6 +202,16 @@ impl Agent {
                     local.tasks.send(task, Command::DeadLetters(parcel));
                 }
             }
+            Some(Message::Deposit {
+                number,
+                stream,
+                batch,
+            }) => self
+                .registrar
+                .deposit(cluster, member, (stream, number), batch),
+            Some(Message::Deposited { number, stream }) => {
+                self.holdings.confirm_deposit(stream, number)
+            }
             Some(Message::Volume(run, volume)) => self.seat.note_volume(member, run, volume),
             Some(Message::Outcome(number, outcome)) => self.courier.complete(number, outcome),
             None => {}

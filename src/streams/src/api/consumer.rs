@@ -143,8 +143,10 @@ impl ConsumerConfig {
     /// Returns whether a member of a cluster keeps the consumer over a restart, whatever its
     /// storage is. The owner of an ordered or `direct` one creates that again.
     pub(crate) fn lasts_in_cluster(&self) -> bool {
-        let is_ordered =
-            self.mem_storage && self.ack_policy == AckPolicy::None && !self.is_durable();
+        let is_ordered = self.mem_storage
+            && self.num_replicas == 1
+            && self.ack_policy == AckPolicy::None
+            && !self.is_durable();
         !self.direct && !is_ordered
     }
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::entry::{Entry, Item, Key, Profile, Stage};
 use crate::format::Runs;
 use crate::interface::Member;
-use crate::services::Account;
+use crate::services::{Account, Deposited};
 
 /// The streams and members of a cluster.
 #[derive(Default)]
@@ -18,6 +18,9 @@ pub(crate) struct Catalogue {
     names: BTreeMap<String, BTreeMap<String, Rc<Entry>>>,
     /// The streams that are not [settled](Entry::is_settled).
     unsettled: BTreeSet<u64>,
+    /// The deposited consumers by the ids of their streams.
+    consumers: BTreeMap<u64, Deposited>,
+    changed_consumers: Vec<(u64, Rc<str>)>,
     /// The key of each message by its sequence.
     keys: BTreeMap<u64, Key>,
     last: u64,
@@ -95,6 +98,24 @@ impl Catalogue {
             .collect()
     }
 
+    pub(super) fn consumers(&self, stream: u64) -> Option<&Deposited> {
+        self.consumers.get(&stream)
+    }
+
+    /// Returns the keys of the consumers whose streams have no deposit any more.
+    pub(super) fn unused_consumers(&self) -> impl Iterator<Item = Key> {
+        let is_used = |id| self.get(id).is_some_and(|it| it.has_deposit());
+        self.consumers
+            .iter()
+            .filter(move |it| !is_used(*it.0))
+            .flat_map(|(id, all)| all.keys().map(|name| Key::Consumer(*id, name.clone())))
+    }
+
+    /// Returns the streams and names of the consumers that have changed since the last call.
+    pub(super) fn take_changed_consumers(&mut self) -> Vec<(u64, Rc<str>)> {
+        std::mem::take(&mut self.changed_consumers)
+    }
+
     /// Returns the last sequence of the hidden stream.
     pub(crate) fn last(&self) -> u64 {
         self.last
@@ -130,6 +151,7 @@ impl Catalogue {
                 Key::Member(name) => drop(self.members.remove(&name)),
                 Key::Stream(id) => self.remove(id),
                 Key::Rescued => {}
+                Key::Consumer(id, name) => self.set_consumer(id, name, None),
             }
         }
         for (sequence, item) in new {
@@ -138,8 +160,21 @@ impl Catalogue {
                 Item::Member(it) => drop(self.members.insert(it.name.clone(), it)),
                 Item::Stream(it) => self.insert(it.into()),
                 Item::Rescued(id) => self.rescued = id,
+                Item::Consumer(id, name, json) => self.set_consumer(id, name, Some(json)),
             }
         }
+    }
+
+    fn set_consumer(&mut self, stream: u64, name: Rc<str>, json: Option<Rc<str>>) {
+        let all = self.consumers.entry(stream).or_default();
+        match json {
+            Some(json) => all.insert(name.clone(), json),
+            None => all.remove(&name),
+        };
+        if all.is_empty() {
+            self.consumers.remove(&stream);
+        }
+        self.changed_consumers.push((stream, name));
     }
 
     fn insert(&mut self, entry: Rc<Entry>) {

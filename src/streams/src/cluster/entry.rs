@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::StreamConfig;
+use crate::api::{Storage, StreamConfig};
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{Member, Nanos};
 
@@ -192,6 +192,13 @@ impl Entry {
         self.holders.contains(member) || self.dropped.contains(member)
     }
 
+    /// Returns whether the catalogue keeps the consumers, because no files have them.
+    pub(crate) fn has_deposit(&self) -> bool {
+        self.config.storage == Storage::Memory
+            && self.stage <= Stage::Live
+            && (!self.has_group || self.is_converting)
+    }
+
     /// Returns whether only the first holder may have the stream so far.
     pub(crate) fn is_starting(&self) -> bool {
         self.stage == Stage::Planned || self.is_converting
@@ -234,9 +241,10 @@ impl Entry {
         }
     }
 
-    /// Returns the directory of the stream without a group.
-    pub(crate) fn plain_directory(&self) -> Directory {
-        Directory::new(&self.account, &self.config.name, self.id)
+    /// Returns the directory of the stream without a group, unless it is only in memory then.
+    pub(crate) fn plain_directory(&self) -> Option<Directory> {
+        (self.config.storage == Storage::File)
+            .then(|| Directory::new(&self.account, &self.config.name, self.id))
     }
 
     pub(crate) fn replica_directory(&self) -> Directory {
@@ -266,6 +274,8 @@ pub(super) enum Item {
     Member(Profile),
     /// The id that the cluster has got from its last rescue. It is lower by one while that runs.
     Rescued(u64),
+    /// The id of a stream that [has a deposit](Entry::has_deposit), and a consumer's name and JSON.
+    Consumer(u64, Rc<str>, Rc<str>),
 }
 
 /// What an item is about. The catalogue has one message for each key.
@@ -274,6 +284,8 @@ pub(super) enum Key {
     Stream(u64),
     Member(Member),
     Rescued,
+    /// These keys sort last.
+    Consumer(u64, Rc<str>),
 }
 
 impl Item {
@@ -281,6 +293,7 @@ impl Item {
         match self {
             Self::Stream(it) => Key::Stream(it.id),
             Self::Rescued(_) => Key::Rescued,
+            Self::Consumer(stream, name, _) => Key::Consumer(*stream, name.clone()),
             Self::Member(it) => Key::Member(it.name.clone()),
         }
     }

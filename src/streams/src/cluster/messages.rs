@@ -11,7 +11,7 @@ use crate::api::{ApiError, StreamConfig, StreamInfo};
 use crate::go_format::Volume;
 use crate::group::Position;
 use crate::interface::Member;
-use crate::services::{Letters, Outcome};
+use crate::services::{DepositBatch, Letters, Outcome};
 
 /// A message between members. A number tells its answer from others.
 #[derive(Serialize, Deserialize)]
@@ -31,6 +31,16 @@ pub(crate) enum Message {
         letters: Letters,
     },
     Outcome(u64, Outcome),
+    /// Changed consumers of the stream with an id, for the leader of the catalogue.
+    Deposit {
+        number: u64,
+        stream: u64,
+        batch: DepositBatch,
+    },
+    Deposited {
+        number: u64,
+        stream: u64,
+    },
     /// What nats-server has left in the store of the sender, with the id of the sender's process.
     Volume(u64, Arc<Volume>),
 }

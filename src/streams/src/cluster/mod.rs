@@ -8,10 +8,12 @@
 //! | `messages.rs`, `roster.rs` | what members say, and what each has said last |
 //! | `inventory.rs`, `founding.rs` | the store at a start, and the first catalogue |
 //! | `registrar/`, `placement.rs` | the work of the catalogue's leader |
+//! | `depositor.rs` | the consumers of streams in memory, on their way to the catalogue |
 //! | `courier.rs` | dead letters between members |
 
 mod catalogue;
 mod courier;
+mod depositor;
 mod entry;
 mod founding;
 mod inventory;
@@ -24,6 +26,7 @@ mod roster;
 mod shared;
 
 pub(crate) use self::courier::Courier;
+pub(crate) use self::depositor::Depositor;
 pub(crate) use self::entry::{Entry, Profile, Stage};
 pub(crate) use self::founding::Founding;
 pub(crate) use self::inventory::Inventory;

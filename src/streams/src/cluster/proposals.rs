@@ -7,6 +7,15 @@ use super::entry::{Item, Key, Stage};
 /// New items by their keys. `None` removes one.
 pub(super) type Changes = BTreeMap<Key, Option<Item>>;
 
+/// Returns whether a check must wait for these changes. None depends on consumers, which must not
+/// hold up the changes of streams.
+fn affects_checks(changes: &Changes) -> bool {
+    changes
+        .keys()
+        .next()
+        .is_some_and(|it| !matches!(it, Key::Consumer(..)))
+}
+
 /// The running round of the catalogue, and the next one.
 #[derive(Default)]
 pub(crate) struct Proposals {
@@ -14,7 +23,7 @@ pub(crate) struct Proposals {
     reign: u64,
     /// Number of the last round that has ended.
     ended: u64,
-    /// Whether the running round has changes, if one runs.
+    /// Whether the running round [affects checks](affects_checks), if one runs.
     running: Option<bool>,
     /// The streams that the running round deletes.
     deleted: BTreeSet<u64>,
@@ -44,7 +53,7 @@ impl Proposals {
 
     /// Returns whether the catalogue has all proposed changes, so that a check against it holds.
     pub(super) fn is_quiet(&self) -> bool {
-        self.running != Some(true) && self.next.iter().all(Changes::is_empty)
+        self.running != Some(true) && !self.next.iter().any(affects_checks)
     }
 
     /// Works like [`is_quiet`](Self::is_quiet) for a change that depends on only one item.
@@ -84,7 +93,7 @@ impl Proposals {
     /// Starts the next round if it is due, and returns its changes.
     pub(super) fn begin_round(&mut self) -> Option<Changes> {
         let changes = self.next.take_if(|_| self.running.is_none())?;
-        self.running = Some(!changes.is_empty());
+        self.running = Some(affects_checks(&changes));
         self.deleted
             .extend(changes.values().filter_map(|it| match it {
                 Some(Item::Stream(it)) if it.stage > Stage::Live => Some(it.id),

@@ -399,16 +399,6 @@ impl Gate {
         }
     }
 
-    /// Turns the answers to the changes of consumers in the running commit into errors.
-    pub(super) fn fail_definitions(&mut self, error: &ApiError) {
-        const KINDS: [&str; 3] = ["consumer_create", "consumer_delete", "consumer_pause"];
-        for (caller, answer) in self.in_flight.iter_mut().flat_map(|it| &mut it.1.answers) {
-            if KINDS.contains(&caller.kind) && answer.is_ok() {
-                *answer = Err(error.clone());
-            }
-        }
-    }
-
     /// Turns all waiting answers into errors, and drops the other waiting output. The changes
     /// behind it are given up. In a group, the next leader may still commit them, so no error
     /// leaves.

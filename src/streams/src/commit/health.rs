@@ -7,7 +7,7 @@ use crate::files::CommitError;
 use crate::interface::Nanos;
 
 /// Time after a failed write in which the stream writes only what a request demands.
-pub(super) const RETRY_DELAY: Nanos = 500 * MILLISECOND;
+const RETRY_DELAY: Nanos = 500 * MILLISECOND;
 
 /// What a stream may do with its files. The variants are ordered from good to bad.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

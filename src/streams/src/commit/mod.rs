@@ -9,7 +9,6 @@
 //!
 //! This module starts no job and never waits. It knows neither the store nor the consumers.
 
-mod definitions;
 mod gate;
 mod health;
 mod rounds;
@@ -143,9 +142,8 @@ pub(crate) struct Committer {
     health_before_outage: Health,
     /// What others know about the stream. Like all output, it shows only committed changes.
     summary: Rc<RefCell<Summary>>,
-    /// Whether the stream has files. Without them, only [definitions] can need a commit.
+    /// Whether the stream has files. Without them, every change counts as committed at once.
     has_files: bool,
-    has_failed_definitions: bool,
     /// Highest sequence that the files have.
     written: u64,
     journal: JournalEnd,
@@ -169,7 +167,6 @@ impl Committer {
             health_before_outage: Health::Writable,
             summary: Rc::new(RefCell::new(summary)),
             has_files: false,
-            has_failed_definitions: false,
             written: 0,
             journal: JournalEnd::default(),
             unsynced: None,
@@ -178,14 +175,12 @@ impl Committer {
     }
 
     /// Goes on behind the files that recovery has read. `last` is their last sequence.
-    /// Without a `journal`, the stream is in memory.
-    pub(crate) fn resume(&mut self, journal: Option<&Journal>, last: u64) {
+    pub(crate) fn resume(&mut self, journal: &Journal, last: u64) {
         assert!(self.flight.is_none(), "recovery waits for the last commit");
         if self.health.is_offline() {
             log::info!("{} is online again", self.name);
             self.set_health(self.health_before_outage.clone());
         }
-        let Some(journal) = journal else { return };
         self.journal = JournalEnd {
             version: journal.version,
             tail: Tail::new(journal.number, journal.length),
@@ -289,7 +284,7 @@ impl Committer {
     /// Makes the changes of consumers so far a promise, with the removals that they have caused.
     #[inline]
     pub(crate) fn demand_consumers(&mut self) {
-        self.journal.is_demanded |= self.is_writing();
+        self.journal.is_demanded = self.is_writing();
     }
 
     /// Makes all changes so far a promise that includes their sync.
@@ -391,10 +386,8 @@ impl Committer {
     /// Returns when the next commit starts.
     #[inline]
     pub(crate) fn next_commit(&self, unwritten: &Unwritten) -> Nanos {
-        if self.flight.is_some() || !self.health.is_writing() {
+        if self.flight.is_some() || !self.is_writing() {
             return NEVER;
-        } else if !self.has_files {
-            return self.journal.due.unwrap_or(NEVER);
         } else if self.has_promises(unwritten.record_bytes) {
             return 0;
         }
@@ -415,16 +408,6 @@ impl Committer {
     /// Returns whether the disk is likely to take a copy of a segment, or an index.
     pub(crate) fn has_room_for_work(&self) -> bool {
         !self.account.services().is_disk_full() && self.health.retry_at() <= self.runtime.now()
-    }
-
-    /// Returns whether a snapshot should replace the journal.
-    fn is_long(&self) -> bool {
-        // The limit grows with the state, so snapshots take a fixed share of all writes.
-        let length_max = 2 * self.journal.snapshot_length + self.journal_bytes_min();
-        // A snapshot needs room beside the old journal. On a full disk, the commit writes one only
-        // if it finds no room for a batch.
-        (self.journal.tail.length() > length_max || self.journal.has_flaws)
-            && !self.account.services().is_disk_full()
     }
 
     /// Decides what the next commit writes to the journal, and whether it syncs.
@@ -448,8 +431,14 @@ impl Committer {
             || unwritten.has_urgent_removals
             || (is_sync_due && unwritten.may_defer_progress)
             || journal.due.is_some_and(|due| due <= now);
+        // A snapshot needs room beside the old journal. On a full disk, the commit writes one only
+        // if it finds no room for a batch.
         let is_disk_full = self.account.services().is_disk_full();
-        let is_long = needs_journal && self.is_long();
+        // The limit grows with the state, so snapshots take a fixed share of all writes.
+        let length_max = || 2 * journal.snapshot_length + self.journal_bytes_min();
+        let is_long = needs_journal
+            && (journal.tail.length() > length_max() || journal.has_flaws)
+            && !is_disk_full;
         let part = needs_journal.then_some(match journal.needs_snapshot || is_long {
             true => JournalPart::Snapshot,
             false => JournalPart::Changes,
@@ -565,10 +554,7 @@ impl Committer {
         if let Some(length) = commit.compacted_length {
             self.journal.tail = Tail::new(1, length);
         }
-        if !self.has_files {
-            self.end_definitions(result);
-        }
-        let Some(failure) = result.as_ref().err().filter(|_| self.has_files) else {
+        let Err(failure) = result else {
             self.keep_promises(promised);
             return Ok(());
         };
@@ -650,7 +636,7 @@ impl Committer {
         self.set_health(Health::Offline { reason });
     }
 
-    /// Ends all writing, because the stream is deleted, or its files now belong to a replica.
+    /// Ends all writing, because the stream is deleted.
     pub(crate) fn close(&mut self) {
         self.has_files = false;
         self.journal = JournalEnd::default();
@@ -661,7 +647,7 @@ impl Committer {
         let has_promises = self.has_promises(unwritten.record_bytes);
         let promised = self.flight.as_ref().and_then(|it| it.promised.as_ref());
         assert!(
-            self.is_writing() || !has_promises || self.journal.due == Some(0) && !self.has_files,
+            self.is_writing() || !has_promises,
             "a promise cannot be kept"
         );
         assert!(

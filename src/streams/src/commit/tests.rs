@@ -26,7 +26,7 @@ fn committer() -> Committer {
         length: 100,
         ..Journal::default()
     };
-    committer.resume(Some(&journal), 0);
+    committer.resume(&journal, 0);
     sent(&committer);
     committer
 }

@@ -286,6 +286,11 @@ impl Consumer {
         &self.definition.config
     }
 
+    /// Lets the journal get the consumer from now on.
+    pub(crate) fn begin_storing(&mut self) {
+        self.is_stored = true;
+    }
+
     pub(crate) fn is_stored(&self) -> bool {
         self.is_stored
     }
@@ -707,12 +712,11 @@ impl Consumer {
         }
     }
 
-    /// Delays the deliveries of a push consumer until `time`, if messages already wait for it.
+    /// Delays the first delivery of a push consumer until `time`, if messages already wait for it.
     pub(crate) fn hold_backlog(&mut self, time: Nanos) {
-        if let Mode::Push(push) = &mut self.mode
-            && self.cursor.remaining() > 0
-        {
-            push.start_at(time);
+        if let Mode::Push(push) = &mut self.mode {
+            let is_held = self.cursor.remaining() > 0 && self.delivered_at == 0;
+            push.start_at(if is_held { time } else { 0 });
         }
     }
 

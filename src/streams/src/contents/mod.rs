@@ -11,10 +11,10 @@
 //! | `ids.rs`, `positions/` | ids of recent messages, and how far each source has been copied |
 //! | `footprint.rs` | what the stream occupies beside its messages |
 //! | `write.rs`, `recover.rs` | the way to the files, and back |
-//! | `definitions.rs` | the same for the consumers of a stream in memory |
+//! | `deposit.rs` | the way of consumers to the catalogue, and back |
 //! | `replica.rs` | the way to an entry of a group, and back |
 
-mod definitions;
+mod deposit;
 mod footprint;
 mod ids;
 mod lifetimes;
@@ -47,7 +47,7 @@ use crate::files::{self, ConsumerDefinition, Directory, Rollbacks, StreamDefinit
 use crate::format::{Entry, Flags, Progress, Record, Version};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime, Share};
-use crate::services::{Account, Receipts, Services, StreamName};
+use crate::services::{Account, Receipts, Services, SharedDeposit, StreamName};
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
@@ -99,10 +99,9 @@ pub(crate) struct Contents {
     config: Rc<StreamConfig>,
     limits: Limits,
     store: Store,
-    /// The directory of a stream that stores only [definitions].
-    definitions_directory: Option<Directory>,
-    has_restarted_consumers: bool,
     consumers: Consumers,
+    deposit: Option<SharedDeposit>,
+    has_restarted_consumers: bool,
     ids: Ids,
     lifetimes: Lifetimes,
     positions: Positions,
@@ -122,15 +121,12 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Creates the contents of a stream without messages. A stream in memory has a directory only
-    /// in a cluster.
+    /// Creates the contents of a stream without messages. A stream in memory has no directory.
     pub(crate) fn new(
         account: &Account,
         definition: StreamDefinition,
-        mut directory: Option<Directory>,
+        directory: Option<Directory>,
     ) -> Self {
-        let definitions_directory = directory
-            .take_if(|it| definition.config.storage == Storage::Memory && !it.is_replica());
         let services = account.services();
         let mut contents = Self {
             services: services.clone(),
@@ -143,9 +139,9 @@ impl Contents {
             config: Rc::default(),
             limits: Limits::default(),
             store: Store::new(services, directory),
-            definitions_directory,
-            has_restarted_consumers: false,
             consumers: Consumers::default(),
+            deposit: None,
+            has_restarted_consumers: false,
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),
             positions: Positions::default(),
@@ -473,8 +469,8 @@ impl Contents {
         oldest.map_or(NEVER, |time| time.saturating_add(delay))
     }
 
-    /// Returns whether the journal gets such a consumer with its state. A group ignores
-    /// `mem_storage`, because clients take up to 20 s to notice that a watcher is gone.
+    /// Returns whether the journal gets such a consumer. A group ignores `mem_storage`, because
+    /// clients take up to 20 s to notice that a watcher is gone.
     pub(crate) fn would_store(&self, config: &ConsumerConfig) -> bool {
         let lasts = !config.mem_storage
             || self.store.is_replica()
@@ -482,14 +478,26 @@ impl Contents {
         self.store.directory().is_some() && !config.direct && lasts
     }
 
-    /// Adds a consumer at its stored progress, or else at the start that its policy selects.
+    /// Adds a new consumer with some progress, or else at the start that its policy selects.
     pub(crate) async fn add_consumer(
         &mut self,
         definition: ConsumerDefinition,
         progress: Option<Progress>,
     ) -> Result<ConsumerId, Fault> {
         let is_stored = self.would_store(&definition.config);
-        let is_in_journal = is_stored && progress.is_some();
+        let id = self
+            .insert_consumer(definition, progress, is_stored)
+            .await?;
+        self.define_consumer(id);
+        Ok(id)
+    }
+
+    async fn insert_consumer(
+        &mut self,
+        definition: ConsumerDefinition,
+        progress: Option<Progress>,
+        is_stored: bool,
+    ) -> Result<ConsumerId, Fault> {
         let now = self.runtime.now();
         let consumer = Consumer::new(
             definition,
@@ -504,11 +512,7 @@ impl Contents {
             self.store
                 .require(files::consumer_version(consumer.config()));
         }
-        let id = self.consumers.insert(consumer);
-        if !is_in_journal {
-            self.define_consumer(id);
-        }
-        Ok(id)
+        Ok(self.consumers.insert(consumer))
     }
 
     /// Replaces the configuration of a consumer by one that has passed the checks for an update.
@@ -521,6 +525,11 @@ impl Contents {
             .consumers
             .update(id, config, &mut self.store, &self.runtime);
         update.await?;
+        if self.would_store(self.consumers.get(id).config())
+            && let Some(consumer) = self.consumers.wake(id)
+        {
+            consumer.begin_storing();
+        }
         self.define_consumer(id);
         Ok(())
     }
@@ -545,7 +554,8 @@ impl Contents {
 
     fn define_consumer(&mut self, id: ConsumerId) {
         let consumer = self.consumers.get(id);
-        if consumer.is_stored() || self.stores_only_definition(consumer.config()) {
+        self.deposit_consumer(&consumer.config().name, Some(consumer.definition()));
+        if consumer.is_stored() {
             self.store
                 .require(files::consumer_version(consumer.config()));
             let definition = consumer.definition().encode();
@@ -557,7 +567,8 @@ impl Contents {
     /// Removes a consumer that exists. The caller must [close](Consumer::close) it.
     pub(crate) fn remove_consumer(&mut self, id: ConsumerId) -> Consumer {
         let consumer = self.consumers.remove(id);
-        if consumer.is_stored() || self.stores_only_definition(consumer.config()) {
+        self.deposit_consumer(&consumer.config().name, None);
+        if consumer.is_stored() {
             let batch = &mut self.unjournaled.batch;
             batch.delete_consumer(&consumer.config().name);
         }

@@ -29,10 +29,9 @@ pub(crate) struct Reading {
 }
 
 /// What the committer must know of a recovery.
-#[derive(Default)]
 pub(crate) struct Recovery {
-    /// The journal without its consumers, unless it has only definitions.
-    pub(crate) journal: Option<Journal>,
+    /// The journal, without its consumers.
+    pub(crate) journal: Journal,
     /// Whether recovery has decided something that must be written before the next message.
     pub(crate) has_decisions: bool,
 }
@@ -46,10 +45,6 @@ impl Contents {
         found: io::Result<Found>,
         reading: Reading,
     ) -> Result<Recovery, Fault> {
-        if self.definitions_directory.is_some() {
-            self.recover_definitions(found).await?;
-            return Ok(Recovery::default());
-        }
         // The old messages go first, so that memory never holds both.
         self.reset(Some(directory.clone()));
         let Found {
@@ -96,7 +91,7 @@ impl Contents {
         // otherwise drop it with the copies behind the gap, or use a reported sequence again.
         let changes = [&verdicts.lost, &verdicts.torn, &verdicts.returned];
         Ok(Recovery {
-            journal: Some(journal),
+            journal,
             has_decisions: has_new_deadlines
                 || is_ahead
                 || verdicts.fetched_again > 0
@@ -142,7 +137,7 @@ impl Contents {
         journal.follow_clock(now)
     }
 
-    pub(super) fn log_flaws(&self, journal: &Journal) {
+    fn log_flaws(&self, journal: &Journal) {
         let name = &self.name;
         if journal.missing_batches > 0 {
             log::error!(
@@ -200,7 +195,8 @@ impl Contents {
             if self.config.retention != Retention::Limits && !known_losses.is_empty() {
                 progress.unseen.get_or_insert_with(|| known_losses.clone());
             }
-            self.add_consumer(definition, Some(progress)).await?;
+            self.insert_consumer(definition, Some(progress), true)
+                .await?;
         }
         Ok(())
     }

@@ -94,14 +94,6 @@ pub(crate) fn discard(disk: &dyn Disk, directory: &Directory) -> io::Result<()> 
     disk.sync_directory(directory.path())
 }
 
-/// Works like [`discard`], but also removes the segments that an install has left.
-pub(crate) fn discard_all(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
-    for name in segments(disk, directory)? {
-        disk.remove(&directory.segment(name))?;
-    }
-    discard(disk, directory)
-}
-
 /// Makes the staged segments ordinary ones, and then replaces the journal. Unless it `keeps_old`
 /// segments, it sets those aside that have another history or may have lost messages, and removes
 /// the others.

@@ -157,10 +157,9 @@ impl Conversion {
             log::error!("{} cannot start its group: {fault}", contents.name());
         }
         if !self.is_done.get() && contents.directory().is_none() {
-            stream.committer().rewrite_definitions();
             return self.give_up(stream);
         }
-        stream.committer().close();
+        stream.abandon_files();
         stream.dismiss(Dismissal::Unassigned).await;
     }
 
@@ -175,17 +174,14 @@ impl Conversion {
         let mut journal = contents.first_journal().map_err(Fault::Disk)?;
         let steps = start_log(&mut journal, &new, runtime);
         let is_in_memory = contents.directory().is_none();
-        let old = contents
-            .directory()
-            .or(contents.definitions_directory().cloned());
-        let old = old.expect("each stream of a cluster has a directory");
+        let old = contents.directory().unwrap_or(new.temporary());
         if is_in_memory {
-            Self::stage(contents, &old, runtime).await?;
+            self.stage(contents, runtime).await?;
         }
         let job = runtime.spawn(move |disk| {
             let result = files::log::write(disk, &old, &steps)
                 .and_then(|()| match is_in_memory {
-                    true => staging::install(disk, &old, &journal, true),
+                    true => staging::install(disk, &old, &journal, false),
                     false => files::replica::write_journal(disk, &old, &journal),
                 })
                 .and_then(|()| files::replica::rename(disk, &old, &new));
@@ -196,18 +192,14 @@ impl Conversion {
         result.map_err(Fault::Disk)
     }
 
-    /// Writes the messages of a stream in memory as staged segments.
-    async fn stage(
-        contents: &mut Contents,
-        target: &Directory,
-        runtime: &Runtime,
-    ) -> Result<(), Fault> {
-        let directory = target.clone();
+    /// Writes the messages of a stream in memory as staged segments of a temporary directory.
+    async fn stage(&self, contents: &mut Contents, runtime: &Runtime) -> Result<(), Fault> {
+        let directory = self.directory.temporary();
         let salt = directory.salt();
         runtime
-            .spawn(move |disk| {
-                files::replica::create_directory(disk, &directory)
-                    .and_then(|()| staging::discard_all(disk, &directory))
+            .spawn(move |disk| match disk.remove_directory(directory.path()) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => files::replica::create_directory(disk, &directory),
             })
             .wait()
             .await
@@ -232,7 +224,7 @@ impl Conversion {
                 ..Staged::default()
             };
             next = last.sequence + 1;
-            let directory = target.clone();
+            let directory = self.directory.temporary();
             runtime
                 .spawn(move |disk| staged.write(disk, &directory, &Staged::file_with(&bytes)))
                 .wait()

@@ -26,6 +26,8 @@ pub(super) struct Reply {
     pub(super) body: Vec<u8>,
     /// The stored push consumer that the request has created.
     pub(super) new_push_consumer: Option<ConsumerId>,
+    /// The name of the consumer that the request has created or updated.
+    pub(super) consumer: Option<String>,
     /// See [`Caller::identity`].
     pub(super) identity: String,
 }
@@ -76,6 +78,7 @@ pub(super) async fn answer(
             let created = consumers.create(*request, &caller.known_identity).await?;
             return Ok(Reply {
                 new_push_consumer: created.new_push_consumer,
+                consumer: Some(created.info.name.clone()),
                 identity: created.identity,
                 ..Reply::new(caller, &created.info)
             });

@@ -56,19 +56,6 @@ impl ConsumerCalls<'_> {
         self.contents.consumers().get(id)
     }
 
-    /// Lets the answer to a change of a consumer wait for the journal. Returns whether that has it.
-    fn promise(&mut self, id: ConsumerId) -> bool {
-        let consumer = self.consumer(id);
-        if consumer.is_stored() {
-            self.committer.demand_journal();
-        } else if self.contents.stores_only_definition(consumer.config()) {
-            self.committer.demand_definitions();
-        } else {
-            return false;
-        }
-        true
-    }
-
     /// Creates or updates a consumer. A source can name the `identity` that it expects.
     pub(super) async fn create(
         &mut self,
@@ -250,9 +237,6 @@ impl ConsumerCalls<'_> {
         let old = self.info(id).await;
         config.set_pause(old.config.pause_until);
         if may_repeat && config == *self.consumer(id).config() {
-            if self.committer.has_failed_definitions() {
-                self.promise(id);
-            }
             return Ok(old);
         }
         refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
@@ -281,7 +265,10 @@ impl ConsumerCalls<'_> {
         let id = self.contents.add_consumer(definition, None).await?;
         let (consumers, _, mut context) = self.parts();
         consumers.subscribe(id, &mut context);
-        let is_stored = self.promise(id);
+        let is_stored = self.consumer(id).is_stored();
+        if is_stored {
+            self.committer.demand_journal();
+        }
         Ok(Created {
             new_push_consumer: (is_stored && self.consumer(id).config().is_push()).then_some(id),
             info: self.info(id).await,
@@ -392,7 +379,9 @@ impl ConsumerCalls<'_> {
             ApiError::consumer_create("filter can not be updated while dead letters wait"),
         )?;
         self.contents.update_consumer(id, config).await?;
-        self.promise(id);
+        if self.consumer(id).is_stored() {
+            self.committer.demand_journal();
+        }
         if has_new_filter {
             self.contents.remove_unneeded().await?;
         }
@@ -401,9 +390,11 @@ impl ConsumerCalls<'_> {
 
     /// Removes a consumer that exists, and tells its waiting clients.
     fn remove(&mut self, id: ConsumerId) -> Consumer {
-        self.promise(id);
         let mut consumer = self.contents.remove_consumer(id);
         consumer.close(id, &mut self.parts().2);
+        if consumer.is_stored() {
+            self.committer.demand_journal();
+        }
         consumer
     }
 
@@ -746,6 +737,7 @@ impl ConsumerCalls<'_> {
         };
         let ack = Ack::parse(message.payload);
         let is_known = consumer.acknowledge(delivery, &ack, &mut context);
+        // Outside of a group, `mem_storage` still saves the wait for a sync.
         let is_synced =
             consumer.is_stored() && (!consumer.config().mem_storage || context.gate().has_rounds());
         let is_durable = is_synced || context.stream().retention != Retention::Limits;
@@ -765,20 +757,11 @@ impl ConsumerCalls<'_> {
         None
     }
 
-    /// Delays the first deliveries of a push consumer whose creation has just been answered.
-    pub(super) fn hold_backlog(&mut self, id: ConsumerId) {
-        let (consumers, _, context) = self.parts();
-        if let Some(consumer) = consumers.wake(id) {
-            consumer.hold_backlog(context.now() + ANSWER_LEAD);
-        }
-    }
-
-    /// Publishes the advisories for unacknowledged messages that have left the stream.
-    #[inline]
-    pub(super) fn advise_of_removals(&mut self) {
-        if self.contents.consumers().has_removals_to_advise() {
-            let (consumers, _, mut context) = self.parts();
-            consumers.advise_of_removals(&mut context);
+    /// Delays the first deliveries of a push consumer whose creation is answered within `wait`.
+    pub(super) fn hold_backlog(&mut self, id: ConsumerId, wait: Nanos) {
+        let answered_at = self.account.runtime().now() + wait;
+        if let Some(consumer) = self.parts().0.wake(id) {
+            consumer.hold_backlog(answered_at + ANSWER_LEAD);
         }
     }
 
@@ -788,6 +771,15 @@ impl ConsumerCalls<'_> {
         // The journal has the deadlines by the old clock.
         if self.account.runtime().clock_lead() > 0 && self.contents.consumers().count() > 0 {
             self.committer.request_snapshot();
+        }
+    }
+
+    /// Publishes the advisories for unacknowledged messages that have left the stream.
+    #[inline]
+    pub(super) fn advise_of_removals(&mut self) {
+        if self.contents.consumers().has_removals_to_advise() {
+            let (consumers, _, mut context) = self.parts();
+            consumers.advise_of_removals(&mut context);
         }
     }
 

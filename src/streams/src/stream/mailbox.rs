@@ -22,6 +22,8 @@ pub(crate) enum Command {
     CopyDeleted,
     /// A consumer of another stream sends dead letters.
     DeadLetters(Parcel),
+    /// Answers that wait for the catalogue may be due.
+    Deposited,
     Drain,
     /// Users have lost permissions.
     EndPulls(Rc<[Narrowing]>),
@@ -29,6 +31,8 @@ pub(crate) enum Command {
     FollowClock,
     /// The scan for damage has left suspects in the store.
     ReadSuspects,
+    /// A stream in memory starts, and the catalogue has its consumers.
+    RestartConsumers,
     /// The catalogue has this revision of the configuration.
     Revise(Rc<(u64, Rc<StreamConfig>)>),
     /// The catalogue no longer assigns the stream to this member. It ends, and leaves its files.

@@ -11,7 +11,7 @@
 //! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
 //! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
 //! | `dead_letters.rs` | dead letters of other streams |
-//! | `get.rs`, `calls.rs`, `consumer_calls.rs`, `backup.rs` | requests and backups |
+//! | `get.rs`, `calls.rs`, `consumer_calls.rs`, `deposit.rs`, `backup.rs` | requests and backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
 
 mod backup;
@@ -21,6 +21,7 @@ mod checks;
 mod consumer_calls;
 mod counters;
 mod dead_letters;
+mod deposit;
 mod failure;
 mod get;
 mod mailbox;
@@ -146,10 +147,6 @@ impl Stream {
 
     pub(crate) fn store(&self) -> &Store {
         self.contents.store()
-    }
-
-    pub(crate) fn committer(&mut self) -> &mut Committer {
-        &mut self.committer
     }
 
     pub(crate) fn gate(&mut self) -> &mut Gate {
@@ -487,6 +484,8 @@ impl Stream {
                 self.attach();
             }
             Command::FollowClock => self.consumers().follow_clock(),
+            Command::RestartConsumers => return self.contents.restart_consumers().await,
+            Command::Deposited => self.consumers().answer_deposited(),
             Command::EndPulls(changes) => self.consumers().end_denied_pulls(&changes).await,
             Command::Revise(revision) => return self.revise(revision.0, &revision.1).await,
             Command::Dismiss(dismissal) => self.dismiss(dismissal).await,
@@ -555,11 +554,13 @@ impl Stream {
         let work = 3000 + caller.body.len() + 4 * self.contents.config().subjects.len();
         self.runtime().pace(work).await;
         let mut new_push_consumer = None;
+        let mut changed = deposit::changed_consumer(&request);
         let mut result = Ok(());
         let answered = catch_panic(pin!(self.answer(&caller, request))).await;
         let answer = match answered {
             Ok(Ok(reply)) => {
                 new_push_consumer = reply.new_push_consumer;
+                changed = reply.consumer.or(changed);
                 caller.identity = reply.identity;
                 Ok(reply.body)
             }
@@ -576,10 +577,10 @@ impl Stream {
             Err(panic) => Err(self.contain(panic)),
         };
         self.runtime().charge(answer.as_ref().map_or(0, Vec::len));
-        self.committer.gate().answer(caller, answer);
+        self.consumers().answer(caller, answer, changed);
         if let Some(id) = new_push_consumer {
             self.commit_now().await?;
-            self.consumers().hold_backlog(id);
+            self.consumers().hold_backlog(id, 0);
         }
         self.flush();
         self.runtime().pace(0).await;
@@ -708,6 +709,7 @@ impl Stream {
     fn close_clients(&mut self) {
         self.backups.abort(&self.contents, self.committer.gate());
         let clients = self.contents.take_consumers();
+        self.consumers().give_up_deposit();
         self.consumers().close(clients);
         if let Some(outage) = self.outage.take() {
             self.consumers().close(outage.end().0);
@@ -788,6 +790,11 @@ impl Stream {
         self.commit_now().await?;
         self.committer.summary().borrow_mut().revision = self.contents.revision();
         Ok(())
+    }
+
+    /// Ends all writing, because the files now belong to a replica.
+    pub(crate) fn abandon_files(&mut self) {
+        self.committer.close();
     }
 
     /// Ends the stream, but leaves its files. A replica needs no round for that.
@@ -910,11 +917,7 @@ impl Stream {
             .is_err()
         {}
         self.committer.give_up(error);
-        let definitions = self
-            .outage
-            .as_ref()
-            .and(self.contents.definitions_directory());
-        let Some(directory) = self.contents.directory().or(definitions.cloned()) else {
+        let Some(directory) = self.contents.directory() else {
             return;
         };
         let health = self.committer.health_of_files();
@@ -944,7 +947,7 @@ impl Stream {
         let result = self.contents.recover(directory, found, reading).await;
         if let Ok(recovery) = &result {
             self.committer
-                .resume(recovery.journal.as_ref(), self.contents.store().last());
+                .resume(&recovery.journal, self.contents.store().last());
             self.committer.summary().borrow_mut().created = self.contents.created();
             if recovery.has_decisions {
                 self.committer.record_recovery();

@@ -185,8 +185,6 @@ struct Work {
     commit: Commit,
     /// Size of the reserve, if the commit frees space on a full disk and may restore it.
     reserve_bytes: Option<usize>,
-    /// Whether the directory may not exist yet.
-    needs_directory: bool,
 }
 
 /// A commit that has run.
@@ -207,9 +205,6 @@ fn prepare(
     unwritten: Unwritten,
 ) -> Option<Work> {
     if !committer.is_writing() {
-        if contents.definitions_directory().is_some() {
-            return prepare_definitions(contents, committer, state, &unwritten);
-        }
         contents.drop_definitions();
         return None;
     } else if !committer.schedule(&unwritten) {
@@ -245,40 +240,13 @@ fn prepare(
     Some(Work {
         commit,
         reserve_bytes: may_restore.then(|| account.runtime().scaled(RESERVE_BYTES)),
-        needs_directory: false,
-    })
-}
-
-/// Works like [`prepare`] for a stream that stores only definitions.
-fn prepare_definitions(
-    contents: &mut Contents,
-    committer: &mut Committer,
-    state: StreamState,
-    unwritten: &Unwritten,
-) -> Option<Work> {
-    let part = committer.plan_definitions(unwritten)?;
-    let is_snapshot = part == JournalPart::Snapshot;
-    let directory = contents.definitions_directory()?.clone();
-    let mut commit = Commit::new(directory, contents.runtime().scaled(RESERVE_BYTES));
-    let batch = contents.take_definitions(is_snapshot);
-    committer.begin_definitions(&mut commit, part, batch, state);
-    Some(Work {
-        commit,
-        reserve_bytes: None,
-        needs_directory: is_snapshot,
     })
 }
 
 impl Work {
     /// Writes the commit. This blocks.
     fn run(mut self, disk: &dyn Disk) -> Outcome {
-        let (result, was_full) = if self.needs_directory
-            && let Err(error) = files::replica::create_directory(disk, &self.commit.directory)
-        {
-            (Err(CommitError::Write(error)), false)
-        } else {
-            self.commit.run(disk)
-        };
+        let (result, was_full) = self.commit.run(disk);
         let is_disk_full = match self.reserve_bytes {
             Some(bytes) => Some(!files::restore_reserve(disk, bytes)),
             None => was_full.then_some(true),
@@ -316,7 +284,6 @@ impl Outcome {
         }
         let ended = committer.end(&self.commit, &self.result);
         match self.result {
-            _ if contents.definitions_directory().is_some() => {}
             Ok(()) => contents.confirm_commit(self.commit),
             Err(_) => contents.cancel_commit(self.commit),
         }

@@ -9,7 +9,7 @@ use gnatsd_core::quote::Printable;
 use super::groups::Groups;
 use super::table::Tasks;
 use super::worker::{Driver, Worker};
-use crate::api::{Storage, StreamConfig};
+use crate::api::StreamConfig;
 use crate::files::{self, Directory, StreamDefinition, Trust};
 use crate::group::SharedGroup;
 use crate::replica::Replica;
@@ -83,8 +83,8 @@ impl Local<'_> {
         task
     }
 
-    /// Starts the task of a stored stream. If it is in memory, or its journal is unreadable, it has
-    /// the `expected` definition, or else the names in its directory.
+    /// Starts the task of a stored stream. If its journal is unreadable, it has the `expected`
+    /// definition, or else the names in its directory.
     pub(crate) fn load(
         &mut self,
         directory: Directory,
@@ -105,7 +105,6 @@ impl Local<'_> {
                 .ok()
                 .and_then(|found| found.as_ref().ok())
                 .map(|found| found.definition.clone())
-                .filter(|it| it.config.storage == Storage::File || expected.is_none())
                 .or(expected)
                 .unwrap_or_else(|| {
                     let (account, name) = directory.names();

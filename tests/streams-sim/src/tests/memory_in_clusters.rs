@@ -92,14 +92,10 @@ impl Trio<'_> {
         files
     }
 
-    fn cut_power(&mut self) {
+    fn restart(&mut self) {
         self.0.kill(0, true);
         self.disk().revive();
         self.0.start(0);
-    }
-
-    fn restart(&mut self) {
-        self.cut_power();
         self.names();
     }
 }
@@ -112,13 +108,18 @@ fn restart_keeps_all_consumers_but_ordered_ones() {
                 .add_consumer("C", json!({"mem_storage": true}))
                 .unwrap();
             let mut config = json!({"durable_name": "", "inactive_threshold": 600 * SECOND});
-            trio.add_consumer("named", config.clone()).unwrap();
             config["mem_storage"] = json!(true);
             config["ack_policy"] = json!("none");
-            trio.add_consumer("ordered", config).unwrap();
+            trio.add_consumer("named", config.clone()).unwrap();
+            config["num_replicas"] = json!(1);
+            for name in ["ordered", "updated"] {
+                trio.add_consumer(name, config.clone()).unwrap();
+            }
+            config["durable_name"] = json!("updated");
+            trio.add_consumer("updated", config).unwrap();
             trio.publish("old");
             trio.restart();
-            assert_eq!(trio.names(), json!(["C", "named"]));
+            assert_eq!(trio.names(), json!(["C", "named", "updated"]));
             let after = trio.insist("CONSUMER.INFO.S.C", &Value::Null);
             for key in ["config", "created"] {
                 assert_eq!(after[key], before[key]);
@@ -127,8 +128,6 @@ fn restart_keeps_all_consumers_but_ordered_ones() {
             let message = trio.next().unwrap();
             assert_eq!(message.text(), next);
             assert_eq!(message.delivery().unwrap().sequence, 7);
-            trio.insist("STREAM.DELETE.S", &Value::Null);
-            assert_eq!(trio.files().len(), 0);
         });
     }
 }
@@ -150,30 +149,70 @@ fn acknowledgement_of_a_lost_job_finishes_no_new_one() {
 }
 
 #[test]
-fn messages_and_their_acknowledgements_need_no_disk() {
-    with_trio(3, json!({"retention": "workqueue"}), |trio| {
-        trio.add_consumer("C", json!({})).unwrap();
-        let before = trio.files();
-        trio.0.machines[0].disk_busy_until = trio.0.now() + 3 * SECOND;
+fn only_changes_of_consumers_wait_for_the_catalogue() {
+    with_trio(3, json!({}), |trio| {
+        for name in ["C", "D"] {
+            trio.add_consumer(name, json!({})).unwrap();
+        }
+        let end = trio.0.now() + 8 * SECOND;
+        trio.0
+            .machines
+            .iter_mut()
+            .for_each(|it| it.disk_busy_until = end);
+        let delete = Message::api("CONSUMER.DELETE.S.D", &Value::Null);
+        let requests = [
+            consumer_request("S", "E", json!({})),
+            delete.clone(),
+            delete,
+        ];
+        let numbers = requests.map(|it| trio.0.ask(1, it));
         trio.publish("job");
         let job = trio.next().unwrap();
         trio.request(Message::new(&job.reply, "+ACK")).unwrap();
-        trio.0.advance(10 * SECOND);
-        assert!(trio.files() == before);
+        trio.0.advance(20 * SECOND);
+        for number in numbers {
+            assert_eq!(
+                trio.0.calls[number].answers[0].json()["error"]["err_code"],
+                10008
+            );
+        }
+        trio.restart();
+        assert_eq!(trio.names(), json!(["C", "E"]));
     });
 }
 
 #[test]
-fn confirmed_changes_of_consumers_outlast_faults_of_the_disk() {
+fn backlog_of_a_push_consumer_follows_the_answer() {
+    with_trio(3, json!({}), |trio| {
+        trio.publish("old");
+        let config = json!({"deliver_subject": format!("_INBOX.{}", trio.0.calls.len())});
+        let number = trio.0.ask(1, consumer_request("S", "C", config));
+        trio.0.advance(SECOND / 2);
+        let answers = &trio.0.calls[number].answers;
+        assert_eq!(answers[0].json()["name"], "C");
+        assert_eq!(answers[1].text(), "old");
+    });
+}
+
+#[test]
+fn confirmed_changes_of_consumers_outlast_faults() {
     for seed in 1..=by_tier(3, 60) {
         let mut random = Random::new(seed);
         with_trio(seed, json!({}), |trio| {
             // The descriptions that each consumer may have. Null stands for a deleted one.
             let mut possible = BTreeMap::from(["a", "b", "c"].map(|it| (it, vec![Value::Null])));
             for _ in 0..6 {
-                trio.publish("kept");
-                let fault = random.pick(&[Fault::Kill, Fault::Write, Fault::Sync]);
-                trio.disk().plan(fault, random.below(12));
+                let victim = random.index(3);
+                match random.below(3) {
+                    0 => trio.0.isolate(victim, 3 * SECOND),
+                    1 => drop(
+                        trio.0
+                            .ask(1, Message::api("META.LEADER.STEPDOWN", &Value::Null)),
+                    ),
+                    _ => trio.0.machines[victim]
+                        .disk()
+                        .plan(Fault::Kill, random.below(12)),
+                }
                 for _ in 0..random.below(8) {
                     let name = random.pick(&["a", "b", "c"]);
                     let text = json!(random.pick(&[None, Some("x"), Some("y")]));
@@ -185,10 +224,8 @@ fn confirmed_changes_of_consumers_outlast_faults_of_the_disk() {
                     texts.retain(|_| answer.is_none());
                     texts.push(text);
                 }
-                assert!(
-                    fault == Fault::Kill || trio.messages("S") == 1,
-                    "seed {seed}"
-                );
+                trio.0.machines[victim].disk().revive();
+                trio.0.start(victim);
                 trio.restart();
                 for (name, texts) in &possible {
                     let info = trio.api(&format!("CONSUMER.INFO.S.{name}"), &Value::Null);
@@ -201,16 +238,17 @@ fn confirmed_changes_of_consumers_outlast_faults_of_the_disk() {
 }
 
 #[test]
-fn unreadable_consumers_keep_their_stream_offline() {
+fn consumer_with_a_start_sequence_gets_all_messages_on_an_empty_disk() {
     with_trio(4, json!({"retention": "interest"}), |trio| {
-        trio.add_consumer("C", json!({})).unwrap();
-        let (path, journal) = trio.files().pop_first().unwrap();
-        trio.disk().put(&path, b"damaged");
-        trio.cut_power();
-        trio.0.advance(20 * SECOND);
-        assert_eq!(trio.0.report(0, None).unwrap().failed_streams, 1);
-        trio.disk().put(&path, &journal);
+        trio.publish("old");
+        let config = json!({"deliver_policy": "by_start_sequence", "opt_start_seq": 2});
+        trio.add_consumer("C", config).unwrap();
+        trio.0.kill(0, true);
+        trio.0.machines[0].replace_disk(SimulatedDisk::new(1));
+        trio.0.start(0);
         assert_eq!(trio.names(), json!(["C"]));
+        trio.publish("new");
+        assert_eq!(trio.next().unwrap().text(), "new");
     });
 }
 
@@ -263,5 +301,39 @@ fn sources_get_each_message_after_a_restart() {
                 trio.restart();
             }
         });
+    }
+}
+
+/// Runs the chain `S`, `M`, `T` with equal messages, and restarts the member of `S` and `M`.
+fn check_chain(storage: &str, mut middle: Value) {
+    with_trio(6, json!({"storage": storage}), |trio| {
+        middle["name"] = json!("M");
+        middle["storage"] = json!("memory");
+        middle["placement"] = json!({"tags": ["n0"]});
+        trio.insist("STREAM.CREATE.M", &middle);
+        let end = json!({"name": "T", "sources": [{"name": "M"}], "placement": {"tags": ["n1"]}});
+        trio.insist("STREAM.CREATE.T", &end);
+        let mut total = 0;
+        for count in [3, 5, 2, 0, 2, 1, 4].into_iter().take(by_tier(3, 7)) {
+            (0..count).for_each(|_| trio.publish("tick"));
+            total += count;
+            trio.0.advance(40 * SECOND);
+            assert_eq!(trio.messages("T"), total);
+            trio.restart();
+        }
+    });
+}
+
+#[test]
+fn chain_tells_a_refill_from_equal_new_messages_through_a_source() {
+    for storage in ["file", "memory"] {
+        check_chain(storage, json!({"sources": [{"name": "S"}]}));
+    }
+}
+
+#[test]
+fn chain_tells_a_refill_from_equal_new_messages_through_a_mirror() {
+    for storage in ["file", "memory"] {
+        check_chain(storage, json!({"mirror": {"name": "S"}}));
     }
 }

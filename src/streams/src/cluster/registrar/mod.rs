@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | `desk.rs` | the waits of a request |
 //! | `changes.rs`, `removals.rs`, `lists.rs` | the requests |
+//! | `deposits.rs` | the consumers of streams in memory |
 //! | `rescue.rs` | new first voters for groups without a majority |
 //! | `stages.rs` | the changes that follow from what the members report |
 
 mod changes;
+mod deposits;
 mod desk;
 mod last_voter;
 mod lists;
@@ -25,6 +27,7 @@ use std::task::{Context, Waker};
 
 use serde_json::Value;
 
+use self::deposits::Deposits;
 use self::desk::{Desk, Surveys};
 use self::stages::Stages;
 use super::messages::Findings;
@@ -32,7 +35,7 @@ use super::shared::Cluster;
 use crate::api::{ApiError, Request};
 use crate::group::TICK;
 use crate::interface::{Member, Nanos};
-use crate::services::{Account, Caller};
+use crate::services::{Account, Caller, DepositBatch};
 
 /// Most requests of one account that run at the same time.
 const RUNNING_MAX: usize = 32;
@@ -76,6 +79,7 @@ pub(crate) struct Registrar {
     last_writer: String,
     surveys: Rc<Surveys>,
     stages: Stages,
+    deposits: Deposits,
     /// Time of the next look for groups without a majority.
     review_at: Nanos,
 }
@@ -129,6 +133,20 @@ impl Registrar {
         self.stages.has_barriers()
     }
 
+    /// Proposes the changed consumers of a stream. `ids` are those of the stream and of the batch.
+    pub(crate) fn deposit(
+        &mut self,
+        cluster: &Cluster,
+        holder: Member,
+        ids: (u64, u64),
+        batch: DepositBatch,
+    ) {
+        self.follow_reign(cluster);
+        if cluster.is_leader() {
+            self.deposits.propose(cluster, holder, ids, batch);
+        }
+    }
+
     pub(crate) fn note_findings(&self, member: Member, number: u64, findings: Findings) {
         self.surveys.note(member, number, findings);
     }
@@ -139,10 +157,12 @@ impl Registrar {
         if self.reign == 0 || rescue::begin(cluster) {
             return;
         }
+        self.deposits.confirm(cluster);
         stages::enrol(cluster, &account);
         if self.review_at <= cluster.now() && cluster.proposals().is_quiet() {
             self.review_at = cluster.now() + TICK;
             rescue::advance(cluster, &account);
+            deposits::remove_unused(cluster);
         }
         let mut queues = Vec::from_iter(&mut self.queues);
         queues.sort_by_key(|(name, _)| **name <= self.last_writer);

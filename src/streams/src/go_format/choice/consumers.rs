@@ -111,13 +111,13 @@ impl Choice<'_> {
         }
     }
 
-    /// Returns a durable consumer as nats-server would create it again at its start. The import
+    /// Returns a consumer as nats-server would create it again at its start. The import
     /// moves it if its start depends on the messages.
     fn restart(&self, name: &str, assigned: &AssignedConsumer) -> Option<SavedConsumer> {
         let is_feed = feeds_a_copy(assigned.consumer.to_string().as_bytes());
         let config = ConsumerConfig::deserialize(&assigned.consumer)
             .ok()
-            .filter(|it| it.is_durable() && !is_feed)?;
+            .filter(|it| it.lasts_in_cluster() && !is_feed)?;
         let start = match config.deliver_policy {
             DeliverPolicy::New => self.last(),
             DeliverPolicy::Last if config.filters().is_empty() => self.last().saturating_sub(1),
