@@ -9,7 +9,7 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use super::seat::Seat;
-use crate::api::{ApiError, SECOND, Storage, StreamConfig};
+use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
 use crate::cluster::{Cluster, Depositor, Entry, Holding, Progress, Stage};
 use crate::files::{Builder, Directory};
 use crate::format::Version;
@@ -400,8 +400,12 @@ impl Held {
     fn start_in_memory(&mut self, depositor: &mut Depositor, local: &mut Local) -> TaskId {
         let mut definition = self.entry.definition();
         let last = definition.config.first_seq.saturating_sub(1);
-        // The new epoch tells a chain of copies that no message is a repeat.
-        if !std::mem::take(&mut self.is_unused) && definition.config.origins().count() == 0 {
+        // A new epoch tells the copies that the sequences get other messages. A stream with origins
+        // probably gets the same ones again, but a queue would delete those that a copy skips.
+        let config = &definition.config;
+        let keeps_epoch = config.mirror.is_some()
+            || (!config.sources.is_empty() && config.retention == Retention::Limits);
+        if !std::mem::take(&mut self.is_unused) && !keeps_epoch {
             definition.roll_back(0, self.account.runtime().time_of_day());
         }
         let task = local.spawn(self.account.clone(), definition, None, |stream, _| {
@@ -465,7 +469,7 @@ impl Held {
                 .roster()
                 .server(&self.entry)
                 .is_some_and(|it| it.1.progress != Progress::Serving(0))
-                && depositor.is_confirmed(self.entry.id)
+                && !depositor.has_pending(self.entry.id)
         };
         if let Some(restore) = self.restore.as_ref().and_then(|it| {
             it.filled

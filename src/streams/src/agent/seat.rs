@@ -408,6 +408,7 @@ impl Seat {
                 tags: own.tags,
                 limits: [options.max_storage, options.max_memory],
                 max_groups: own.max_ha_assets,
+                knows_deposits: true,
                 is_removed: self.is_removed()
                     && !cluster
                         .catalogue()

@@ -145,6 +145,7 @@ impl ConsumerConfig {
     pub(crate) fn lasts_in_cluster(&self) -> bool {
         let is_ordered = self.mem_storage
             && self.num_replicas == 1
+            && (self.flow_control || !self.is_push())
             && self.ack_policy == AckPolicy::None
             && !self.is_durable();
         !self.direct && !is_ordered

@@ -98,6 +98,11 @@ impl Catalogue {
             .collect()
     }
 
+    /// Returns whether each member can read deposited consumers.
+    pub(super) fn takes_deposits(&self) -> bool {
+        self.remaining().all(|it| it.knows_deposits)
+    }
+
     pub(super) fn consumers(&self, stream: u64) -> Option<&Deposited> {
         self.consumers.get(&stream)
     }
@@ -203,5 +208,25 @@ impl Catalogue {
         }
         self.unsettled.remove(&id);
         self.changes.insert(id, entry);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deposits_wait_until_each_older_member_is_upgraded_or_removed() {
+        for (rest, is_ready) in [
+            (r#""is_removed":false"#, false),
+            (r#""is_removed":true"#, true),
+            (r#""is_removed":false,"knows_deposits":true"#, true),
+        ] {
+            let json = format!(r#"{{"name":"a","run":1,"tags":[],"limits":[0,0],{rest}}}"#);
+            let item = Item::Member(serde_json::from_str(&json).unwrap());
+            let mut catalogue = Catalogue::default();
+            catalogue.update(Vec::new(), &Runs::default(), vec![(1, item)], 1);
+            assert_eq!(catalogue.takes_deposits(), is_ready);
+        }
     }
 }

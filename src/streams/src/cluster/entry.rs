@@ -265,6 +265,9 @@ pub(crate) struct Profile {
     pub(crate) max_groups: Option<u64>,
     /// Whether an operator has removed it. Its next process joins again.
     pub(crate) is_removed: bool,
+    /// Whether its version can read [`Item::Consumer`].
+    #[serde(default)]
+    pub(crate) knows_deposits: bool,
 }
 
 /// The content of a message.

@@ -830,7 +830,7 @@ impl Consumer {
     }
 
     /// Starts the wait for `inactive_threshold` anew.
-    fn mark_active(&mut self, now: Nanos) {
+    pub(crate) fn mark_active(&mut self, now: Nanos) {
         self.active_at = now;
     }
 

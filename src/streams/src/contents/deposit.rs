@@ -3,6 +3,7 @@
 use gnatsd_core::quote::Printable;
 
 use super::Contents;
+use crate::consumer::ConsumerId;
 use crate::files::ConsumerDefinition;
 use crate::format::{Progress, SEQUENCE_MAX};
 use crate::services::SharedDeposit;
@@ -20,7 +21,12 @@ impl Contents {
     /// Returns whether clients can still have deliveries whose sequences are used again.
     #[inline]
     pub(crate) fn has_restarted_consumers(&self) -> bool {
-        self.has_restarted_consumers
+        self.last_restarted.is_some()
+    }
+
+    /// Returns whether the stream has begun its sequences again since a consumer was created.
+    pub(crate) fn is_renumbered_for(&self, id: ConsumerId) -> bool {
+        Some(id) <= self.last_restarted && self.config.mirror.is_none()
     }
 
     /// Notes the definition of a consumer, or its deletion.
@@ -57,8 +63,8 @@ impl Contents {
         let mut config = old.config;
         config.interrupt_copy();
         let mut floor = self.store.last();
-        // A start sequence keeps its meaning only if the stream fetches its messages again.
-        if self.config.origins().count() > 0 && !config.sourcing {
+        // A start sequence keeps its meaning only in a mirror.
+        if self.config.mirror.is_some() && !config.sourcing {
             floor = floor.max(config.opt_start_seq.min(SEQUENCE_MAX).saturating_sub(1));
         }
         let mut progress = Progress::default();
@@ -67,10 +73,8 @@ impl Contents {
         if config.is_named_feed() {
             progress.position.interrupt();
         }
-        self.has_restarted_consumers = true;
         let definition = ConsumerDefinition::new(old.created, config);
-        self.add_consumer(definition, Some(progress))
-            .await
-            .map(drop)
+        self.last_restarted = Some(self.add_consumer(definition, Some(progress)).await?);
+        Ok(())
     }
 }

@@ -101,7 +101,8 @@ pub(crate) struct Contents {
     store: Store,
     consumers: Consumers,
     deposit: Option<SharedDeposit>,
-    has_restarted_consumers: bool,
+    /// The highest id of the consumers that come from the deposit.
+    last_restarted: Option<ConsumerId>,
     ids: Ids,
     lifetimes: Lifetimes,
     positions: Positions,
@@ -141,7 +142,7 @@ impl Contents {
             store: Store::new(services, directory),
             consumers: Consumers::default(),
             deposit: None,
-            has_restarted_consumers: false,
+            last_restarted: None,
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),
             positions: Positions::default(),

@@ -47,7 +47,7 @@ pub(super) struct ConsumerCalls<'a> {
 
 impl ConsumerCalls<'_> {
     #[inline]
-    fn parts(&mut self) -> (&mut Consumers, &mut Store, Context<'_>) {
+    pub(super) fn parts(&mut self) -> (&mut Consumers, &mut Store, Context<'_>) {
         self.contents
             .with_consumers(self.account, self.committer.gate())
     }
@@ -179,7 +179,10 @@ impl ConsumerCalls<'_> {
             // copies. The receiver skips the messages that it has, and confirms them.
             let goes_back =
                 (1..=old.floor()).contains(&config.opt_start_seq) && !config.is_start_stale();
-            if !accepted.is_start_binding && !goes_back && accepted.position != Some(0) {
+            // With an unchecked position from before a restart, it would confirm new messages.
+            let may_skip = accepted.position.is_none() && self.contents.is_renumbered_for(id);
+            if !accepted.is_start_binding && !goes_back && !may_skip && accepted.position != Some(0)
+            {
                 config.start_at(old.floor() + 1);
             }
             config.set_pause(old.config().pause_until);
@@ -603,6 +606,7 @@ impl ConsumerCalls<'_> {
             _ if self.consumer(id).has_dead_messages() => (true, "dead letters wait"),
             _ if sequence == 0 => (false, ""),
             DeliverPolicy::All => (false, ""),
+            DeliverPolicy::ByStartSequence if self.contents.is_renumbered_for(id) => (false, ""),
             DeliverPolicy::ByStartSequence => (sequence < config.opt_start_seq, "below start seq"),
             DeliverPolicy::ByStartTime => {
                 let time = config.opt_start_time.unwrap_or_default().0;

@@ -2,6 +2,7 @@
 
 use super::consumer_calls::ConsumerCalls;
 use crate::api::{ConsumerCall, Request, StreamCall};
+use crate::consumer::ConsumerId;
 use crate::interface::Nanos;
 use crate::runtime::NEVER;
 use crate::services::{Answer, Caller, DepositAnswer};
@@ -38,7 +39,7 @@ impl ConsumerCalls<'_> {
             .borrow_mut()
             .hold(held, self.account.runtime().now());
         if let Some(id) = id {
-            self.hold_backlog(id, wait);
+            self.await_answer(id, wait);
         }
     }
 
@@ -52,6 +53,15 @@ impl ConsumerCalls<'_> {
         self.answer_due(NEVER);
     }
 
+    /// Lets a consumer neither expire nor start its backlog before an answer within `wait`.
+    fn await_answer(&mut self, id: ConsumerId, wait: Nanos) {
+        self.hold_backlog(id, wait);
+        let (consumers, _, context) = self.parts();
+        if let Some(consumer) = consumers.wake(id) {
+            consumer.mark_active(context.now() + wait);
+        }
+    }
+
     fn answer_due(&mut self, time: Nanos) {
         let due = self
             .contents
@@ -60,7 +70,7 @@ impl ConsumerCalls<'_> {
         for held in due.unwrap_or_default() {
             self.committer.gate().answer(held.caller, held.answer);
             if let Some(id) = self.contents.consumers().find(&held.consumer) {
-                self.hold_backlog(id, 0);
+                self.await_answer(id, 0);
             }
         }
     }

@@ -31,7 +31,7 @@ pub(crate) enum Command {
     FollowClock,
     /// The scan for damage has left suspects in the store.
     ReadSuspects,
-    /// A stream in memory starts, and the catalogue has its consumers.
+    /// A stream in memory starts, with any consumers that its deposit has.
     RestartConsumers,
     /// The catalogue has this revision of the configuration.
     Revise(Rc<(u64, Rc<StreamConfig>)>),

@@ -115,11 +115,14 @@ fn restart_keeps_all_consumers_but_ordered_ones() {
             for name in ["ordered", "updated"] {
                 trio.add_consumer(name, config.clone()).unwrap();
             }
+            let mut push = config.clone();
+            push["deliver_subject"] = json!("to");
+            trio.add_consumer("push", push).unwrap();
             config["durable_name"] = json!("updated");
             trio.add_consumer("updated", config).unwrap();
             trio.publish("old");
             trio.restart();
-            assert_eq!(trio.names(), json!(["C", "named", "updated"]));
+            assert_eq!(trio.names(), json!(["C", "named", "push", "updated"]));
             let after = trio.insist("CONSUMER.INFO.S.C", &Value::Null);
             for key in ["config", "created"] {
                 assert_eq!(after[key], before[key]);
@@ -162,6 +165,7 @@ fn only_changes_of_consumers_wait_for_the_catalogue() {
         let delete = Message::api("CONSUMER.DELETE.S.D", &Value::Null);
         let requests = [
             consumer_request("S", "E", json!({})),
+            consumer_request("S", "brief", json!({"inactive_threshold": SECOND})),
             delete.clone(),
             delete,
         ];
@@ -249,6 +253,7 @@ fn consumer_with_a_start_sequence_gets_all_messages_on_an_empty_disk() {
         assert_eq!(trio.names(), json!(["C"]));
         trio.publish("new");
         assert_eq!(trio.next().unwrap().text(), "new");
+        trio.insist("CONSUMER.RESET.S.C", &json!({"seq": 1}));
     });
 }
 
@@ -336,4 +341,24 @@ fn chain_tells_a_refill_from_equal_new_messages_through_a_mirror() {
     for storage in ["file", "memory"] {
         check_chain(storage, json!({"mirror": {"name": "S"}}));
     }
+}
+
+#[test]
+fn queue_keeps_the_jobs_that_a_copy_in_nats_server_skips() {
+    with_trio(7, json!({"retention": "workqueue"}), |trio| {
+        let mut config = json!({"durable_name": "", "deliver_subject": "to", "sourcing": true,
+            "direct": true, "ack_policy": "none", "flow_control": true, "idle_heartbeat": SECOND});
+        trio.add_consumer("JS_MIRROR", config.clone()).unwrap();
+        trio.restart();
+        assert_eq!(trio.names(), json!(["JS_MIRROR"]));
+        (0..3).for_each(|_| trio.publish("job"));
+        config["deliver_policy"] = json!("by_start_sequence");
+        config["opt_start_seq"] = json!(3);
+        assert_eq!(
+            trio.add_consumer("JS_MIRROR", config).unwrap()["num_pending"],
+            1
+        );
+        trio.0.advance(30 * SECOND);
+        assert_eq!(trio.messages("S"), 3);
+    });
 }

@@ -142,7 +142,7 @@ impl Registrar {
         batch: DepositBatch,
     ) {
         self.follow_reign(cluster);
-        if cluster.is_leader() {
+        if cluster.is_leader() && cluster.catalogue().takes_deposits() {
             self.deposits.propose(cluster, holder, ids, batch);
         }
     }

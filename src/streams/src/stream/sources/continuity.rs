@@ -252,8 +252,8 @@ async fn warn_of_skip(contents: &mut Contents, config: &ConsumerConfig) -> Resul
     if may_be_ahead && refill(contents, kept, position).await? != Refill::Same {
         log::warn!(
             "{} uses its sequences after {kept} again, and a mirror or source in nats-server goes \
-             on after {position}. If it had come so far before the rescue or restore, it can skip \
-             the messages in between: create it again",
+             on after {position}. If it had come so far before the rescue, restore or restart, it \
+             can skip the messages in between: create it again",
             contents.name()
         );
     }
