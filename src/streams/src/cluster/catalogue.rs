@@ -98,9 +98,9 @@ impl Catalogue {
             .collect()
     }
 
-    /// Returns whether each member can read deposited consumers.
+    /// Returns whether each member can read deposited consumers, or must do so already.
     pub(super) fn takes_deposits(&self) -> bool {
-        self.remaining().all(|it| it.knows_deposits)
+        !self.consumers.is_empty() || self.remaining().all(|it| it.knows_deposits)
     }
 
     pub(super) fn consumers(&self, stream: u64) -> Option<&Deposited> {
@@ -227,6 +227,8 @@ mod tests {
             let mut catalogue = Catalogue::default();
             catalogue.update(Vec::new(), &Runs::default(), vec![(1, item)], 1);
             assert_eq!(catalogue.takes_deposits(), is_ready);
+            catalogue.set_consumer(1, "C".into(), Some("{}".into()));
+            assert!(catalogue.takes_deposits());
         }
     }
 }

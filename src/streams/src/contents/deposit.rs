@@ -3,7 +3,6 @@
 use gnatsd_core::quote::Printable;
 
 use super::Contents;
-use crate::consumer::ConsumerId;
 use crate::files::ConsumerDefinition;
 use crate::format::{Progress, SEQUENCE_MAX};
 use crate::services::SharedDeposit;
@@ -21,12 +20,7 @@ impl Contents {
     /// Returns whether clients can still have deliveries whose sequences are used again.
     #[inline]
     pub(crate) fn has_restarted_consumers(&self) -> bool {
-        self.last_restarted.is_some()
-    }
-
-    /// Returns whether the stream has begun its sequences again since a consumer was created.
-    pub(crate) fn is_renumbered_for(&self, id: ConsumerId) -> bool {
-        Some(id) <= self.last_restarted && self.config.mirror.is_none()
+        self.has_restarted_consumers
     }
 
     /// Notes the definition of a consumer, or its deletion.
@@ -73,8 +67,13 @@ impl Contents {
         if config.is_named_feed() {
             progress.position.interrupt();
         }
-        let definition = ConsumerDefinition::new(old.created, config);
-        self.last_restarted = Some(self.add_consumer(definition, Some(progress)).await?);
-        Ok(())
+        self.has_restarted_consumers = true;
+        let definition = ConsumerDefinition {
+            is_renumbered: self.config.mirror.is_none(),
+            ..ConsumerDefinition::new(old.created, config)
+        };
+        self.add_consumer(definition, Some(progress))
+            .await
+            .map(drop)
     }
 }

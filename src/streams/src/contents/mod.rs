@@ -101,8 +101,7 @@ pub(crate) struct Contents {
     store: Store,
     consumers: Consumers,
     deposit: Option<SharedDeposit>,
-    /// The highest id of the consumers that come from the deposit.
-    last_restarted: Option<ConsumerId>,
+    has_restarted_consumers: bool,
     ids: Ids,
     lifetimes: Lifetimes,
     positions: Positions,
@@ -142,7 +141,7 @@ impl Contents {
             store: Store::new(services, directory),
             consumers: Consumers::default(),
             deposit: None,
-            last_restarted: None,
+            has_restarted_consumers: false,
             ids: Ids::default(),
             lifetimes: Lifetimes::default(),
             positions: Positions::default(),

@@ -33,6 +33,9 @@ pub(crate) struct ConsumerDefinition {
     /// The sequences that the owner of a named consumer has last skipped with a reset.
     #[serde(default, skip_serializing_if = "Range::is_empty")]
     pub(crate) skipped: Range<u64>,
+    /// Whether its stream in memory has begun its sequences again since the creation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_renumbered: bool,
 }
 
 /// Returns the version of the format that the settings of a stream need.
@@ -78,6 +81,7 @@ impl ConsumerDefinition {
             created,
             config,
             skipped: 0..0,
+            is_renumbered: false,
         }
     }
 

@@ -177,6 +177,7 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
                 return Ok(());
             };
             let definition = ConsumerDefinition {
+                is_renumbered: false,
                 created: entry.time.max(0),
                 config: consumer,
                 skipped: saved.skipped,

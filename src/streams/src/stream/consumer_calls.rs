@@ -180,7 +180,7 @@ impl ConsumerCalls<'_> {
             let goes_back =
                 (1..=old.floor()).contains(&config.opt_start_seq) && !config.is_start_stale();
             // With an unchecked position from before a restart, it would confirm new messages.
-            let may_skip = accepted.position.is_none() && self.contents.is_renumbered_for(id);
+            let may_skip = accepted.position.is_none() && old.definition().is_renumbered;
             if !accepted.is_start_binding && !goes_back && !may_skip && accepted.position != Some(0)
             {
                 config.start_at(old.floor() + 1);
@@ -288,7 +288,7 @@ impl ConsumerCalls<'_> {
         if !config.feeds_copy() {
             return Ok(continuity::Accepted::default());
         }
-        let result = continuity::check(self.contents, config, identity).await;
+        let result = continuity::check(self.account, self.contents, config, identity).await;
         let has_consumer = self.contents.consumers().find(&config.name).is_some();
         if result.is_err() && (config.feeds_local_copy() || !has_consumer) {
             let (consumers, _, context) = self.parts();
@@ -561,7 +561,8 @@ impl ConsumerCalls<'_> {
         mut sequence: u64,
         mut copy: Option<Box<ConsumerConfig>>,
     ) -> Result<(Value, String), Failure> {
-        let identity = continuity::check_named(self.contents, copy.as_deref_mut()).await?;
+        let identity =
+            continuity::check_named(self.account, self.contents, copy.as_deref_mut()).await?;
         if sequence > 0 && copy.is_some() {
             sequence = self.first_missed(id, sequence).await?.unwrap_or(0);
         }
@@ -606,7 +607,9 @@ impl ConsumerCalls<'_> {
             _ if self.consumer(id).has_dead_messages() => (true, "dead letters wait"),
             _ if sequence == 0 => (false, ""),
             DeliverPolicy::All => (false, ""),
-            DeliverPolicy::ByStartSequence if self.contents.is_renumbered_for(id) => (false, ""),
+            DeliverPolicy::ByStartSequence if self.consumer(id).definition().is_renumbered => {
+                (false, "")
+            }
             DeliverPolicy::ByStartSequence => (sequence < config.opt_start_seq, "below start seq"),
             DeliverPolicy::ByStartTime => {
                 let time = config.opt_start_time.unwrap_or_default().0;

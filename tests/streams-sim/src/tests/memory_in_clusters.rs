@@ -352,6 +352,9 @@ fn queue_keeps_the_jobs_that_a_copy_in_nats_server_skips() {
         trio.restart();
         assert_eq!(trio.names(), json!(["JS_MIRROR"]));
         (0..3).for_each(|_| trio.publish("job"));
+        let grown = json!({"retention": "workqueue", "storage": "memory", "num_replicas": 3});
+        trio.insist("STREAM.UPDATE.S", &stream_config("S", grown));
+        trio.0.advance(5 * SECOND);
         config["deliver_policy"] = json!("by_start_sequence");
         config["opt_start_seq"] = json!(3);
         assert_eq!(
@@ -361,4 +364,35 @@ fn queue_keeps_the_jobs_that_a_copy_in_nats_server_skips() {
         trio.0.advance(30 * SECOND);
         assert_eq!(trio.messages("S"), 3);
     });
+}
+
+#[test]
+fn source_in_nats_server_goes_back_unless_the_input_has_kept_its_messages() {
+    for (retention, position) in [("workqueue", 0), ("limits", 2)] {
+        let config = json!({"retention": "workqueue", "subjects": [], "sources": [{"name": "I"}]});
+        with_trio(8, config, |trio| {
+            let input = json!({"name": "I", "retention": retention, "placement": {"tags": ["n1"]}});
+            trio.insist("STREAM.CREATE.I", &input);
+            let mut config = json!({"durable_name": "", "deliver_subject": "to", "sourcing": true,
+                "direct": true, "ack_policy": "none", "flow_control": true, "idle_heartbeat": SECOND});
+            let first = trio
+                .request(consumer_request("S", "JS_SRC", config.clone()))
+                .unwrap();
+            trio.0.kill(0, false);
+            for _ in 0..3 {
+                trio.call(Message::new("I", "job")).unwrap();
+            }
+            trio.restart();
+            trio.0.advance(10 * SECOND);
+            config["deliver_policy"] = json!("by_start_sequence");
+            config["opt_start_seq"] = json!(3);
+            let identity = first.header("Nats-Stream-Identity").unwrap();
+            let request =
+                consumer_request("S", "JS_SRC", config).with("Nats-Stream-Identity", identity);
+            assert_eq!(
+                trio.call(request).unwrap()["delivered"]["stream_seq"],
+                position
+            );
+        });
+    }
 }

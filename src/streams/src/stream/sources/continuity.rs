@@ -10,9 +10,12 @@
 //! | nothing | a new copy, and any other one in nats-server |
 
 use super::lost_end::check_end;
-use crate::api::{self, ApiError, ConsumerConfig, Epochs, Retention, SECOND};
+use crate::api::{
+    self, ApiError, ConsumerConfig, Epochs, Retention, SECOND, Storage, StreamConfig,
+};
 use crate::contents::{Contents, Marks};
 use crate::interface::Nanos;
+use crate::services::Account;
 use crate::store::Fault;
 use crate::stream::failure::{Failure, refuse_if};
 
@@ -32,6 +35,7 @@ pub(crate) struct Accepted {
 
 /// Checks the request of a copy, and adds to it what the copy must name in its next one.
 pub(crate) async fn check(
+    account: &Account,
     contents: &mut Contents,
     config: &mut ConsumerConfig,
     identity: &[u8],
@@ -45,18 +49,18 @@ pub(crate) async fn check(
             check_end(contents, config, end.as_ref()).await?
         }
         (Some((_, is_mirror)), Some(known)) => {
-            let refusal = refusal(contents, config, is_mirror, known, copied).await?;
+            let refusal = refusal(account, contents, config, is_mirror, known, copied).await?;
             return Err(refusal.into());
         }
         (Some((time, is_mirror)), None) => check_time(contents, config, is_mirror, time).await?,
-        (None, _) if identity.is_empty() => warn_of_skip(contents, config).await?,
+        (None, _) if identity.is_empty() => warn_of_skip(account, contents, config).await?,
         (None, _) => {}
     }
     if config.sourcing {
         config.set_origin_history(&history, contents.created());
     }
     let accepted = match config.feeds_external_copy() || !identity.is_empty() {
-        true => check_identity(contents, config, identity).await?,
+        true => check_identity(account, contents, config, identity).await?,
         false => Accepted::default(),
     };
     Ok(Accepted {
@@ -68,13 +72,14 @@ pub(crate) async fn check(
 /// Works like [`check`] for the reset of a named consumer, and returns the identity. A nats-server
 /// describes no `copy`, and compares the identities itself.
 pub(crate) async fn check_named(
+    account: &Account,
     contents: &mut Contents,
     copy: Option<&mut ConsumerConfig>,
 ) -> Result<String, Failure> {
     if let Some(copy) = copy {
-        check(contents, copy, b"").await?;
+        check(account, contents, copy, b"").await?;
     }
-    let accepted = check_identity(contents, &mut ConsumerConfig::default(), b"").await?;
+    let accepted = check_identity(account, contents, &mut ConsumerConfig::default(), b"").await?;
     Ok(accepted.identity)
 }
 
@@ -92,11 +97,32 @@ enum Refill {
     Different,
 }
 
+/// Returns whether a stream has only one input, which may still have the lost messages. A restart
+/// in memory does not bring back what a queue has released, and an `external` input can be one.
+fn may_refill(account: &Account, config: &StreamConfig) -> bool {
+    match &config.sources[..] {
+        _ if !config.subjects.is_empty() => false,
+        [_] if config.storage == Storage::File => true,
+        [only] if only.external.is_some() => false,
+        [only] => account
+            .definitions()
+            .get(&only.name)
+            .is_none_or(|it| it.config.retention == Retention::Limits),
+        _ => config.mirror.is_some(),
+    }
+}
+
 /// Judges the sequences after `kept` and up to `position` by the last one that is in use.
-async fn refill(contents: &mut Contents, kept: u64, position: u64) -> Result<Refill, Fault> {
-    let config = contents.config().clone();
-    let has_one_input = config.subjects.is_empty() && config.origins().count() == 1;
-    let Some(time) = contents.rolled_back_at().filter(|_| has_one_input) else {
+async fn refill(
+    account: &Account,
+    contents: &mut Contents,
+    kept: u64,
+    position: u64,
+) -> Result<Refill, Fault> {
+    let Some(time) = contents
+        .rolled_back_at()
+        .filter(|_| may_refill(account, contents.config()))
+    else {
         return Ok(Refill::Different);
     };
     let last = position.min(contents.store().last());
@@ -167,6 +193,7 @@ async fn common_end(
 /// The copy must store the present epoch before it gets a message. Otherwise, a crash could leave
 /// it with the copies of one epoch and the name of another.
 async fn refusal(
+    account: &Account,
     contents: &mut Contents,
     config: &ConsumerConfig,
     is_mirror: bool,
@@ -194,7 +221,7 @@ async fn refusal(
         Some(_) => ApiError::origin_changed(next, contents.rollbacks().history()),
         None if next == position => ApiError::ORIGIN_REPLACED,
         None if !is_related => ApiError::ORIGIN_CREATED_ANEW,
-        None => match refill(contents, next, position).await? {
+        None => match refill(account, contents, next, position).await? {
             Refill::Same => ApiError::ORIGIN_REPLACED,
             Refill::Pending => ApiError::ORIGIN_CATCHES_UP,
             Refill::Different if next == 0 => ApiError::ORIGIN_CREATED_ANEW,
@@ -240,7 +267,11 @@ async fn check_time(
 }
 
 /// Logs a copy in nats-server that may be ahead of a rollback. Nothing can make it go back.
-async fn warn_of_skip(contents: &mut Contents, config: &ConsumerConfig) -> Result<(), Fault> {
+async fn warn_of_skip(
+    account: &Account,
+    contents: &mut Contents,
+    config: &ConsumerConfig,
+) -> Result<(), Fault> {
     let is_foreign = config.copied_time().is_none();
     let Some(time) = contents.rolled_back_at().filter(|_| is_foreign) else {
         return Ok(());
@@ -249,7 +280,7 @@ async fn warn_of_skip(contents: &mut Contents, config: &ConsumerConfig) -> Resul
     let position = position(config);
     let is_recent = contents.runtime().time_of_day() < time.saturating_add(RETURN_WITHIN);
     let may_be_ahead = position > kept && (is_recent || position > contents.store().last());
-    if may_be_ahead && refill(contents, kept, position).await? != Refill::Same {
+    if may_be_ahead && refill(account, contents, kept, position).await? != Refill::Same {
         log::warn!(
             "{} uses its sequences after {kept} again, and a mirror or source in nats-server goes \
              on after {position}. If it had come so far before the rescue, restore or restart, it \
@@ -265,6 +296,7 @@ async fn warn_of_skip(contents: &mut Contents, config: &ConsumerConfig) -> Resul
 /// Such a source takes the start of its consumer as its position if the identity has changed. After
 /// the error, it starts from the beginning.
 async fn check_identity(
+    account: &Account,
     contents: &mut Contents,
     config: &mut ConsumerConfig,
     known: &[u8],
@@ -304,7 +336,7 @@ async fn check_identity(
     let position = position(config);
     let is_foreign = config.copied_time().is_none();
     if position > kept {
-        match refill(contents, kept, position).await? {
+        match refill(account, contents, kept, position).await? {
             Refill::Same => {}
             Refill::Pending => return Err(ApiError::ORIGIN_CATCHES_UP.into()),
             Refill::Different if is_foreign => {
