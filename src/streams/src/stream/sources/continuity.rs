@@ -97,19 +97,16 @@ enum Refill {
     Different,
 }
 
-/// Returns whether a stream has only one input, which may still have the lost messages. A restart
-/// in memory does not bring back what a queue has released, and an `external` input can be one.
-fn may_refill(account: &Account, config: &StreamConfig) -> bool {
-    match &config.sources[..] {
-        _ if !config.subjects.is_empty() => false,
-        [_] if config.storage == Storage::File => true,
-        [only] if only.external.is_some() => false,
-        [only] => account
+/// Returns whether a source may have released the lost messages, so that its old ones are others.
+/// An `external` one counts only in memory, where each restart would risk a skip.
+fn may_read_queue(account: &Account, config: &StreamConfig) -> bool {
+    config.sources.iter().any(|source| match source.external {
+        Some(_) => config.storage == Storage::Memory,
+        None => account
             .definitions()
-            .get(&only.name)
-            .is_none_or(|it| it.config.retention == Retention::Limits),
-        _ => config.mirror.is_some(),
-    }
+            .get(&source.name)
+            .is_some_and(|it| it.config.retention != Retention::Limits),
+    })
 }
 
 /// Judges the sequences after `kept` and up to `position` by the last one that is in use.
@@ -119,16 +116,16 @@ async fn refill(
     kept: u64,
     position: u64,
 ) -> Result<Refill, Fault> {
-    let Some(time) = contents
-        .rolled_back_at()
-        .filter(|_| may_refill(account, contents.config()))
-    else {
+    let config = contents.config().clone();
+    let has_one_input = config.subjects.is_empty() && config.origins().count() == 1;
+    let Some(time) = contents.rolled_back_at().filter(|_| has_one_input) else {
         return Ok(Refill::Different);
     };
     let last = position.min(contents.store().last());
     if let Some(entry) = contents.search().entry(last).await?.filter(|_| last > kept) {
         let headers = contents.search().read(&entry).await?.headers;
-        if entry.time >= time && Marks::since_in(headers).is_none() {
+        let is_new = entry.time >= time && Marks::since_in(headers).is_none();
+        if is_new || may_read_queue(account, &config) {
             return Ok(Refill::Different);
         }
     }
