@@ -32,7 +32,7 @@ impl Contents {
         }
     }
 
-    /// Gives an empty stream the consumers of its deposit.
+    /// Creates the consumers that the catalogue has kept for this stream in memory, at its start.
     pub(crate) async fn restart_consumers(&mut self) -> Result<(), Fault> {
         let all = self.deposit().map(|it| it.borrow().wanted().clone());
         for (name, json) in all.unwrap_or_default() {

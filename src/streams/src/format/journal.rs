@@ -47,6 +47,7 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    /// Jump in the consumer sequence that marks an [interruption](Self::interrupt).
     const GAP: u64 = 1 << 40;
 
     /// Makes a receiver see a gap in the deliveries. After a rollback, the copy that reads a named

@@ -179,7 +179,7 @@ impl ConsumerCalls<'_> {
             // copies. The receiver skips the messages that it has, and confirms them.
             let goes_back =
                 (1..=old.floor()).contains(&config.opt_start_seq) && !config.is_start_stale();
-            // With an unchecked position from before a restart, it would confirm new messages.
+            // After a restart in memory, a nats-server would skip and confirm new messages.
             let may_skip = accepted.position.is_none() && old.definition().is_renumbered;
             if !accepted.is_start_binding && !goes_back && !may_skip && accepted.position != Some(0)
             {

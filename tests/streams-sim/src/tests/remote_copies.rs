@@ -174,6 +174,26 @@ fn source_keeps_its_position_only_if_the_origin_has_fetched_the_same_messages() 
 }
 
 #[test]
+fn source_goes_back_for_jobs_that_have_waited_for_the_restore_of_its_origin() {
+    let mut server = Server::default();
+    server.add_stream("I", json!({"retention": "workqueue"}));
+    let mut config = json!({"subjects": [], "sources": [{"name": "I"}]});
+    server.add_stream("S", config.clone());
+    let (_, identity) = ask(&mut server, 0, "");
+    let restore = rollbacks::back_up(&mut server, "S");
+    server.put("i.a", "copied");
+    server.advance(SECOND);
+    config["sources"] = json!([]);
+    server.api("STREAM.UPDATE.S", stream_config("S", config));
+    server.put("i.a", "waiting");
+    server.advance(SECOND);
+    restore(&mut server);
+    server.advance(SECOND);
+    assert_eq!(server.payloads("S"), ["waiting"]);
+    assert_eq!(ask(&mut server, 1, &identity).0, 0);
+}
+
+#[test]
 fn restored_interest_stream_waits_for_its_copy() {
     let mut server = with_stream(json!({"retention": "interest"}));
     let inbox = server.start_source("first", 1);
