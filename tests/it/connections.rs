@@ -131,17 +131,22 @@ fn x3_churn() {
         let _alone = heavy();
         let server = Server::start(driver);
         server.wait_log("Server is ready", LIMIT);
-        let fds = server.fd_count();
+        // These can include a file that the C library reads for a moment when a thread starts.
+        let at_start = process::descriptors(server.pid());
+        let fds = at_start.len();
+        let has_no_others = || process::descriptors(server.pid()).is_subset(&at_start);
         // This fills the list of closed connections, which has 10 000 entries.
         churn(server.address(), 10_500);
-        wait_until(LIMIT, "descriptors of the first churn closed", || {
-            server.fd_count() == fds
-        });
+        wait_until(
+            LIMIT,
+            "descriptors of the first churn closed",
+            has_no_others,
+        );
         let base = server.rss_bytes();
         let begin = Instant::now();
         churn(server.address(), 2000);
         let took = begin.elapsed();
-        let back = wait_until(LIMIT, "descriptors closed", || server.fd_count() == fds);
+        let back = wait_until(LIMIT, "descriptors closed", has_no_others);
         let allowed = base + (base / 20).max(SLACK_BYTES);
         wait_until(LIMIT, "memory at its base", || {
             server.rss_bytes() <= allowed

@@ -2,7 +2,9 @@
 //!
 //! All functions that read values panic if the process has ended.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -76,6 +78,16 @@ pub fn fd_count(pid: u32) -> usize {
     fs::read_dir(&path)
         .unwrap_or_else(|e| panic!("{path}: {e}"))
         .count()
+}
+
+/// Returns the open file descriptors of a process, each with its target.
+pub fn descriptors(pid: u32) -> BTreeSet<(PathBuf, PathBuf)> {
+    let path = format!("/proc/{pid}/fd");
+    let entries = fs::read_dir(&path).unwrap_or_else(|e| panic!("{path}: {e}"));
+    let paths = entries.filter_map(|it| Some(it.ok()?.path()));
+    paths
+        .filter_map(|it| fs::read_link(&it).ok().map(|target| (it, target)))
+        .collect()
 }
 
 /// Returns the TCP port that a process listens on, or `None` if it is not listening yet or has
