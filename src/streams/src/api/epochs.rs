@@ -72,6 +72,13 @@ impl Span {
     pub(crate) fn has(self, sequence: u64, time: Nanos) -> bool {
         sequence <= self.last && (self.start..=self.end).contains(&time)
     }
+
+    /// Extends the span to the messages of another one.
+    pub(crate) fn cover(&mut self, other: Self) {
+        self.start = self.start.min(other.start);
+        self.end = self.end.max(other.end);
+        self.last = self.last.max(other.last);
+    }
 }
 
 /// What tells an origin whether it has lost copied messages within its present epoch.
@@ -86,6 +93,16 @@ pub(crate) struct CopiedEnd {
 impl CopiedEnd {
     /// Most spans that an origin looks at.
     pub(crate) const SPANS_MAX: usize = 64;
+
+    /// Joins the oldest spans so that they take at most about a quarter of `max_payload`.
+    pub(crate) fn fit_into(mut self, max_payload: usize) -> Self {
+        let last = max_payload / 400;
+        while self.spans.len() > last + 1 {
+            let other = self.spans.remove(last + 1);
+            self.spans[last].cover(other);
+        }
+        self
+    }
 }
 
 impl ApiError {

@@ -561,6 +561,11 @@ impl ConsumerCalls<'_> {
         mut sequence: u64,
         mut copy: Option<Box<ConsumerConfig>>,
     ) -> Result<(Value, String), Failure> {
+        if let Some(copy) = &mut copy {
+            let config = self.consumer(id).config();
+            copy.filter_subject.clone_from(&config.filter_subject);
+            copy.filter_subjects.clone_from(&config.filter_subjects);
+        }
         let identity =
             continuity::check_named(self.account, self.contents, copy.as_deref_mut()).await?;
         if sequence > 0 && copy.is_some() {

@@ -78,53 +78,72 @@ fn source_goes_back_and_mirror_stops_until_the_newer_files_return() {
     }
 }
 
+/// Lets the origin of the source `T` go through random volumes and backups.
+fn check_history(seed: u64) {
+    let mut random = Random::new(seed);
+    let mut server = with_stream(json!({}));
+    let [is_named, has_restores, has_filter, has_deletions] = [1, 2, 4, 8].map(|it| seed & it > 0);
+    let filter = if has_filter { "s.a" } else { "" };
+    let mut source = json!({"name": "S", "filter_subject": filter});
+    if is_named {
+        let feed = json!({"ack_policy": "flow_control", "deliver_subject": "feed",
+            "filter_subject": filter});
+        server.add_consumer("S", "T", feed);
+        source = json!({"name": "S", "consumer": {"name": "T", "deliver_subject": "feed"}});
+    }
+    server.add_stream("T", json!({"sources": [source]}));
+    let mut numbers = 1..;
+    let mut publish = |server: &mut Server, count: usize| {
+        for number in numbers.by_ref().take(count) {
+            server.fill([number]);
+            if has_filter && number % 3 == 0 {
+                server.put("s.b", "other");
+            }
+        }
+    };
+    let mut volumes = Vec::new();
+    let mut backups = Vec::new();
+    // A copy remembers four abandoned epochs.
+    let mut restores = 0..if has_restores { 4 } else { 0 };
+    for round in 0..9 {
+        publish(&mut server, random.index(3) + usize::from(round == 0));
+        server.advance(15 * SECOND);
+        let copied = server.payloads("T");
+        let different = BTreeSet::from_iter(&copied);
+        let present = server.payloads("S");
+        let has_all = present
+            .iter()
+            .all(|it| different.contains(it) || it == "other");
+        assert!(
+            has_all && different.len() == copied.len(),
+            "history {seed}, round {round}: {copied:?} of {present:?}"
+        );
+        if has_deletions {
+            let last = server.api("STREAM.INFO.S", Value::Null)["state"]["last_seq"].take();
+            let body = json!({"seq": last}).to_string();
+            server.request(Message::new("$JS.API.STREAM.MSG.DELETE.S", body));
+        }
+        if random.index(2) == 0 {
+            server.restart();
+        }
+        let present = files_of(&server, "S");
+        without_copies(&mut server, &present, |server| {
+            publish(server, random.index(3));
+            volumes.push(files_of(server, "S"));
+            backups.push(back_up(server, "S"));
+            if random.index(3) == 0 && restores.next().is_some() {
+                backups[random.index(backups.len())](server);
+            } else {
+                start_with(server, &[("S", &volumes[random.index(volumes.len())])]);
+            }
+            publish(server, random.index(5));
+        });
+    }
+}
+
 #[test]
 fn source_gets_each_message_once_from_volumes_and_backups_in_any_order() {
-    for seed in 0..by_tier(24, 600) {
-        let mut random = Random::new(seed);
-        let mut server = with_stream(json!({}));
-        let mut source = json!({"name": "S"});
-        if seed % 2 == 0 {
-            let feed = json!({"ack_policy": "flow_control", "deliver_subject": "feed"});
-            server.add_consumer("S", "T", feed);
-            source["consumer"] = json!({"name": "T", "deliver_subject": "feed"});
-        }
-        server.add_stream("T", json!({"sources": [source]}));
-        server.fill([0]);
-        let mut numbers = 1..;
-        let mut volumes = Vec::new();
-        // The spans do not show the changes of epochs, which matters in longer histories.
-        let has_restores = seed % 4 > 1;
-        for round in 0..if has_restores { 4 } else { 7 } {
-            server.fill(numbers.by_ref().take(1 + random.index(2)));
-            server.advance(15 * SECOND);
-            let copied = server.payloads("T");
-            let different = BTreeSet::from_iter(&copied);
-            let has_all = server.payloads("S").iter().all(|it| different.contains(it));
-            assert!(
-                has_all && different.len() == copied.len(),
-                "seed {seed}: {copied:?}"
-            );
-            if random.index(2) == 0 {
-                server.restart();
-            }
-            let present = files_of(&server, "S");
-            without_copies(&mut server, &present, |server| {
-                // After further changes, a message that was never copied can lie within a span.
-                server.fill(
-                    numbers
-                        .by_ref()
-                        .take(random.index(3) * usize::from(round < 2)),
-                );
-                volumes.push(files_of(server, "S"));
-                start_with(server, &[("S", &volumes[random.index(volumes.len())])]);
-                if has_restores && random.index(3) == 0 {
-                    back_up(server, "S")(server);
-                }
-                server.fill(numbers.by_ref().take(random.index(5)));
-            });
-        }
-    }
+    (0..by_tier(32, 1100)).for_each(check_history);
 }
 
 #[test]

@@ -19,10 +19,12 @@ pub(super) struct Horizon {
     left: u64,
     /// How many sequences up to that one the origin has lost without knowing it.
     lost: u64,
+    /// The highest position that a loss has made the copy leave in the present epoch.
+    highest: u64,
 }
 
-fn keys(key: &str) -> [String; 3] {
-    ["newest", "left", "lost"].map(|name| format!("{key} {name}"))
+fn keys(key: &str) -> [String; 4] {
+    ["newest", "left", "lost", "highest"].map(|name| format!("{key} {name}"))
 }
 
 impl Horizon {
@@ -37,14 +39,23 @@ impl Horizon {
         self.newest = self.newest.max(time);
     }
 
-    /// Notes that the copy leaves a `position` for another history. Returns the highest such one.
-    pub(super) fn leave(&mut self, position: u64) -> u64 {
+    /// Notes that the copy leaves a `position` for another history.
+    pub(super) fn leave(&mut self, position: u64) {
         self.left = self.left.max(position);
         self.lost = 0;
-        self.left
     }
 
-    /// Notes that the reason for that is a loss of the messages after `kept`.
+    /// Returns the highest sequence that can be copied although it is beyond the position.
+    #[inline]
+    pub(super) fn highest(self) -> u64 {
+        self.highest
+    }
+
+    pub(super) fn set_highest(&mut self, sequence: u64) {
+        self.highest = sequence;
+    }
+
+    /// Notes that the copy has left its position because of a loss of the messages after `kept`.
     pub(super) fn note_loss(&mut self, kept: u64) {
         self.lost = self.left.saturating_sub(kept);
     }
@@ -70,12 +81,13 @@ impl Horizon {
     }
 
     /// Returns the stored form. It is relative to the `time` of the position, so it rarely changes.
-    pub(super) fn numbers(self, time: Nanos) -> [u64; 3] {
+    pub(super) fn numbers(self, time: Nanos) -> [u64; 4] {
         let excess = |newest: Nanos| newest.saturating_sub(time).max(0).cast_unsigned();
         [
             self.newest().map_or(0, |it| excess(it) + 1),
             self.left,
             self.lost,
+            self.highest,
         ]
     }
 
@@ -86,12 +98,13 @@ impl Horizon {
 
     /// Removes the entries of the source `key` from `stored`, and decodes them.
     pub(super) fn take(key: &str, time: Nanos, stored: &mut BTreeMap<String, u64>) -> Self {
-        let [excess, left, lost] = keys(key).map(|it| stored.remove(&it).unwrap_or(0));
+        let [excess, left, lost, highest] = keys(key).map(|it| stored.remove(&it).unwrap_or(0));
         let excess = excess.checked_sub(1).filter(|_| time > 0);
         Self {
             newest: excess.map_or(0, |it| time.saturating_add_unsigned(it)),
             left,
             lost: lost.min(left),
+            highest,
         }
     }
 }

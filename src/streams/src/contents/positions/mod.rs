@@ -76,9 +76,6 @@ impl Positions {
                 // Others may have used the origin and its consumer meanwhile.
                 *position.agreement() = Default::default();
                 position.set_unswept(None);
-                if !goes_on {
-                    position.spans.forget();
-                }
                 position
             });
             position.configure(start, inputs_max);
@@ -126,7 +123,8 @@ impl Positions {
         for position in &mut self.current {
             position.resume(&mut self.former);
         }
-        self.former.retain(|key, _| !key.starts_with(TABLE_START));
+        self.former
+            .retain(|key, _| !key.starts_with(TABLE_START) && !spans::is_key(key));
         self.written = None;
         self.count_state();
     }
@@ -154,7 +152,9 @@ impl Positions {
             all.extend(position.stored_details());
             all.extend(position.roots.stored(position.key()).filter(|it| it.1 > 0));
             all.extend(position.stored_table(None));
-            all.extend(position.stored_spans(None));
+            if !position.spans.is_unbroken() {
+                all.extend(position.stored_spans(None));
+            }
             all.extend(position.stored_horizon(None).filter(|it| it.1 > 0));
             // A nats-server would take its restored stream for a new one.
             if position.origin.epoch().is_some() {

@@ -1,17 +1,17 @@
-//! Which messages a copy has of an origin that has lost its end, or that a nats-server has restored
-//! or created anew.
+//! Which messages a copy has of an origin that may use its sequences again.
 //!
-//! Such an origin does not tell what it has kept. Its messages keep their times, and only one
-//! stream has the name at a time. A message is therefore copied if its time lies in a *span* that
-//! the copy has read without a break.
+//! An origin on an older volume does not know what it has lost, and a nats-server does not tell
+//! what it has restored. The messages keep their times, and only one stream has the name at a time.
+//! A message is therefore copied if its time lies in a *span* that the copy has read without a
+//! break.
 //!
-//! Nothing tells where the backup ends in a restored stream, so each pause between its older
-//! messages can hide those of a newer backup. The longest pauses are remembered.
+//! While the copy is away, the origin can lose messages that come back with another volume or
+//! backup. Each pause from such a time can hide them, so the longest pauses are remembered.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::api::Span;
+use crate::api::{MILLISECOND, SECOND, Span};
 use crate::interface::Nanos;
 
 /// Most spans for the older messages of one stream.
@@ -20,10 +20,16 @@ const SPANS_MAX: usize = 8;
 /// Most spans for all predecessors. They cover at least four streams after the first one.
 const EARLIER_MAX: usize = 4 * (SPANS_MAX + 1) + 1;
 
-/// The spans of one mirror or source. It has none until its origin is replaced.
+/// Shortest pause within which an origin can have been replaced.
+const PAUSE_MIN: Nanos = 10 * MILLISECOND;
+
+/// Age at which a pause counts half, so that old ones make room.
+const HALF_AGE: Nanos = 3600 * SECOND;
+
+/// The spans of one mirror or source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spans {
-    /// The time from which all messages were published to the present stream, or 0 for the first.
+    /// The start of the open span, which ends with the latest delivery.
     since: Nanos,
     /// The spans of the predecessors, and then those of the present stream before `since`.
     closed: Vec<Span>,
@@ -33,6 +39,11 @@ pub(super) struct Spans {
 
 fn keys(key: &str) -> impl Iterator<Item = String> {
     (0..).map(move |index| format!("{key} span {index}"))
+}
+
+/// Returns whether a stored key belongs to the spans of a source, whose own key has three words.
+pub(super) fn is_key(key: &str) -> bool {
+    key.split(' ').nth(3) == Some("span")
 }
 
 impl Spans {
@@ -57,10 +68,35 @@ impl Spans {
         self.since = ends.fold(now, Nanos::max);
     }
 
-    /// Lets all messages be copied again. An empty span replaces those in the journal.
-    pub(super) fn forget(&mut self) {
-        if !std::mem::take(self).closed.is_empty() {
-            self.close(0, 0, 0);
+    /// Returns whether there is only the open span.
+    pub(super) fn is_unbroken(&self) -> bool {
+        self.closed.is_empty()
+    }
+
+    /// Returns the time of the latest delivery from a predecessor of the present stream.
+    pub(super) fn earlier_end(&self) -> Option<Nanos> {
+        self.closed.iter().take(self.earlier).map(|it| it.end).max()
+    }
+
+    /// Lets the open span begin no later than at this time.
+    pub(super) fn reopen(&mut self, time: Nanos) {
+        self.since = self.since.min(time);
+    }
+
+    /// Returns whether the time between two messages can hide others.
+    #[inline]
+    pub(super) fn is_pause(from: Nanos, to: Nanos) -> bool {
+        to.saturating_sub(from) >= PAUSE_MIN
+    }
+
+    /// Notes that the message with this sequence and time is followed by one at the time `next`.
+    pub(super) fn note_pause(&mut self, last: u64, end: Nanos, next: Nanos) {
+        let start = std::mem::replace(&mut self.since, next);
+        if start <= end {
+            self.closed.push(Span { start, end, last });
+            // As a span of its own, the next message lets its pause compete with the others.
+            self.note_old(last, next);
+            self.since = self.closed.pop().map_or(0, |it| it.start);
         }
     }
 
@@ -84,32 +120,31 @@ impl Spans {
             end: time,
             last,
         });
-        let all = &self.closed;
-        let pauses = self.earlier + 1..all.len();
-        if pauses.len() >= SPANS_MAX
-            && let Some(index) = pauses.min_by_key(|it| all[*it].start.abs_diff(all[it - 1].end))
-        {
-            self.join(index);
+        while self.closed.len() > self.earlier + SPANS_MAX {
+            let weight = |index: &usize| {
+                let [before, after] = [self.closed[index - 1].end, self.closed[*index].start];
+                let age = time.abs_diff(after) / HALF_AGE.cast_unsigned();
+                after.abs_diff(before) / (age + 1)
+            };
+            let pauses = self.earlier + 1..self.closed.len();
+            self.join(pauses.min_by_key(weight).unwrap_or(self.earlier + 1));
         }
     }
 
     /// Joins a span with the one before it.
     fn join(&mut self, index: usize) {
         let other = self.closed.remove(index);
-        let span = &mut self.closed[index - 1];
-        span.start = span.start.min(other.start);
-        span.end = span.end.max(other.end);
-        span.last = span.last.max(other.last);
+        self.closed[index - 1].cover(other);
     }
 
     /// Returns the stored keys and numbers for the source `key`.
     pub(super) fn stored(&self, key: &str) -> impl Iterator<Item = (String, u64)> {
         let number = |time: Nanos| time.max(0).cast_unsigned();
         let [count, earlier] = [self.closed.len(), self.earlier].map(|it| it as u64);
-        let head = (count > 0).then_some([number(self.since), count, earlier]);
+        let head = [number(self.since), count, earlier];
         let rows = self.closed.iter();
         let rows = rows.map(move |it| [number(it.start), number(it.end), it.last]);
-        let numbers = head.into_iter().chain(rows).flatten();
+        let numbers = head.into_iter().chain(rows.flatten());
         numbers.zip(keys(key)).map(|(number, key)| (key, number))
     }
 

@@ -201,6 +201,9 @@ impl Sources {
             position.set_horizon(time.0);
             committer.demand_journal();
         }
+        // A nats-server 2.9 tells only when the consumer was created.
+        let now = Time::deserialize(info.get("ts").unwrap_or(&info["created"]));
+        position.note_return(now.unwrap_or_default().0);
         position.set_base(config.origin_base());
         if position.has_copies() {
             if is_news {

@@ -5,6 +5,7 @@
 
 use crate::api::{ApiError, ConsumerConfig, CopiedEnd, SECOND, Span};
 use crate::contents::Contents;
+use crate::format::Entry;
 use crate::store::{Fault, Store};
 use crate::stream::failure::{Failure, refuse_if};
 use crate::subjects::Filter;
@@ -22,20 +23,21 @@ pub(super) async fn check_end(
     let now = contents.runtime().time_of_day();
     let store = contents.search();
     let reached = end.sequence.min(store.last());
-    let kept = match store.entry(end.sequence).await? {
-        Some(entry) if spans.iter().any(|it| it.has(entry.sequence, entry.time)) => return Ok(()),
-        // A newer volume has followed an older one.
-        Some(entry) if entry.time <= newest => last_copied(spans, store).await?,
-        _ => {
-            let newer = store.sequence_at(newest.saturating_add(1)).await?;
-            let filter = Filter::new(config.filters());
-            let newer = store.next_within(newer..=reached, &filter).await?;
-            // A message from the future only shows that the clock has been set back.
-            let newer =
-                newer.filter(|it| newest < it.time && it.time <= now.saturating_add(SECOND));
-            newer.map_or(reached, |it| it.sequence - 1)
-        }
-    };
+    let is_copied = |it: &Entry| spans.iter().any(|span| span.has(it.sequence, it.time));
+    if store
+        .entry(end.sequence)
+        .await?
+        .is_some_and(|it| is_copied(&it))
+    {
+        return Ok(());
+    }
+    let filter = Filter::new(config.filters());
+    let next = last_copied(spans, store).await?.saturating_add(1);
+    let other = store.next_within(next..=reached, &filter).await?;
+    // A message from the future only shows that the clock has been set back.
+    let latest = newest.max(now.saturating_add(SECOND));
+    let other = other.filter(|it| !is_copied(it) && it.time <= latest);
+    let kept = other.map_or(reached, |it| it.sequence - 1);
     let history = contents.rollbacks().history();
     let error = match contents.directory() {
         _ if contents.config().mirror.is_some() && kept == reached => ApiError::ORIGIN_CATCHES_UP,

@@ -39,6 +39,8 @@ pub(crate) struct SourcePosition {
     /// Without `time`, that of the stream's last message at the first request. This is not stored.
     stream_time: Option<Nanos>,
     horizon: Horizon,
+    /// The time of the origin when the copy has last returned to it. This is not stored.
+    returned_at: Nanos,
     /// The stream that `sequence` belongs to.
     pub(super) origin: Origin,
     /// When the origin was created or last restored, if it has told that. This is not stored.
@@ -82,7 +84,7 @@ impl SourcePosition {
                 .is_some_and(|it| it.decide(self.sequence))
         {
             self.move_to(0);
-            self.spans.forget();
+            self.spans = Spans::default();
             self.set_unswept(None);
             self.is_reset = true;
         }
@@ -142,6 +144,10 @@ impl SourcePosition {
     /// Sets the position to the end of a mirror.
     pub(crate) fn follow_mirror(&mut self, last: u64, time: Nanos) {
         let is_delivered = last <= self.sequence && self.has_horizon();
+        if last > self.sequence {
+            self.cover_unknown_time();
+            self.spans.reopen(time);
+        }
         self.set_last(last, time);
         if !is_delivered {
             self.horizon = Horizon::default();
@@ -175,6 +181,8 @@ impl SourcePosition {
 
     /// Prepares a request to the origin. The stream has last stored a message at `last_time`.
     pub(crate) fn prepare(&mut self, is_mirror: bool, last_time: Nanos) {
+        // Deliveries can overtake the answer.
+        self.returned_at = Nanos::MAX;
         if self.time == 0 && self.sequence > 0 {
             self.stream_time.get_or_insert(last_time);
         }
@@ -185,13 +193,15 @@ impl SourcePosition {
         }
     }
 
-    /// Returns the last copied sequence of each known epoch.
+    /// Returns the highest copied sequence of each known epoch. After a loss within an epoch, only
+    /// the spans tell which of its messages that stands for.
     pub(crate) fn copied_epochs(&self) -> Epochs {
         let Origin::CreatedAt(present) = self.origin else {
             return self.branches.copied(0);
         };
-        let mut all = self.branches.copied(self.sequence);
-        all.0.push((present, self.sequence));
+        let highest = self.sequence.max(self.horizon.highest());
+        let mut all = self.branches.copied(highest);
+        all.0.push((present, highest));
         all
     }
 
@@ -210,7 +220,13 @@ impl SourcePosition {
     pub(crate) fn enter(&mut self, history: &Epochs, sequence: u64) -> bool {
         let origin = history.present().map_or(Origin::Unknown, Origin::CreatedAt);
         let is_news = (origin, sequence) != (self.origin, self.sequence);
+        if sequence != self.sequence && self.has_horizon() {
+            self.spans.close(self.span_last(), self.latest(), 0);
+        }
         self.branches = Branches::new(&self.copied_epochs(), history);
+        if self.origin.epoch().is_some() && origin != self.origin {
+            self.horizon.set_highest(0);
+        }
         self.origin = origin;
         self.base = None;
         self.roots.follow(history);
@@ -260,11 +276,11 @@ impl SourcePosition {
     /// Notes that the stream has the message of a delivery.
     #[inline]
     pub(crate) fn note_passed(&mut self, sequence: u64, time: Nanos) {
+        if self.changes_spans(time) {
+            self.note_in_spans(sequence, time);
+        }
         self.set_last(sequence, time);
         self.origin.note_seen(time);
-        if self.spans.is_old(time) {
-            self.spans.note_old(sequence, time);
-        }
     }
 
     /// Notes that a delivery is copied.
@@ -278,6 +294,7 @@ impl SourcePosition {
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.
     pub(super) fn recover_copy(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
+        self.cover_unknown_time();
         self.advance(sequence, time);
         self.horizon.reach(sequence);
         if self.has_horizon() {

@@ -156,7 +156,6 @@ impl SourcePosition {
     ) {
         self.agreement = Agreement::take(&self.key, stored);
         self.roots = Roots::take(&self.key, stored);
-        self.spans = Spans::take(&self.key, stored);
         self.horizon = Horizon::take(&self.key, self.time, stored);
         let lead = stored.remove(&lead_key(&self.key));
         self.lead = lead.map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
@@ -181,6 +180,7 @@ impl SourcePosition {
         let lengths = numbers.next().unwrap_or(0);
         self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
         self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
+        self.spans = Spans::take(&self.key, stored);
         self.resume_notes(stored);
     }
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::SourcePosition;
 use crate::api::{CopiedEnd, MILLISECOND, Span};
 use crate::contents::positions::origin::Origin;
+use crate::contents::positions::spans::Spans;
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 
@@ -56,7 +57,7 @@ impl SourcePosition {
     }
 
     /// Returns the highest time that a copied message of any history can have.
-    fn latest(&self) -> Nanos {
+    pub(super) fn latest(&self) -> Nanos {
         let newest = self.horizon.newest().unwrap_or(0);
         self.time.max(self.seen_at()).max(newest)
     }
@@ -150,9 +151,10 @@ impl SourcePosition {
             end if self.spans.is_old(end) => self.latest(),
             end => end,
         };
-        // A change of the epoch may have moved the position back already.
-        self.spans
-            .close(self.horizon.leave(self.sequence), end, now);
+        self.spans.close(self.span_last(), end, now);
+        self.horizon.leave(self.sequence);
+        self.horizon
+            .set_highest(self.horizon.highest().max(self.sequence));
         let highest = self.spans().iter().map(|it| it.last).max();
         self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
     }
@@ -160,7 +162,9 @@ impl SourcePosition {
     /// Returns whether a delivery lies in an earlier span, and then counts it as copied.
     #[inline]
     pub(crate) fn passes_earlier(&mut self, sequence: u64, time: Nanos) -> bool {
-        let is_copied = self.spans.has_earlier(sequence, time);
+        // A span can cover a pause, so the epochs decide wherever they can.
+        let is_copied = self.spans.has_earlier(sequence, time)
+            && (self.origin.epoch().is_none() || sequence <= self.horizon.highest());
         if is_copied {
             self.set_last(sequence, time);
         }
@@ -171,6 +175,52 @@ impl SourcePosition {
     /// the origin or the horizon of a first copy, or a span.
     #[inline]
     pub(crate) fn needs_journal_for(&self, time: Nanos) -> bool {
-        !self.has_copies() || !self.has_horizon() || self.spans.is_old(time)
+        !self.has_copies() || !self.has_horizon() || self.changes_spans(time)
+    }
+
+    /// Notes that the copy reads again since this time of the origin.
+    pub(crate) fn note_return(&mut self, time: Nanos) {
+        self.returned_at = time;
+    }
+
+    /// Returns whether a delivery with this time may do more than extend the open span.
+    #[inline]
+    pub(super) fn changes_spans(&self, time: Nanos) -> bool {
+        self.spans.is_old(time.min(self.time))
+            || (self.time < self.returned_at && Spans::is_pause(self.time, time))
+    }
+
+    /// Adds a delivery to the spans, before it becomes the position.
+    #[cold]
+    pub(super) fn note_in_spans(&mut self, sequence: u64, time: Nanos) {
+        if !self.spans.is_old(time) {
+            if self.has_horizon() && Spans::is_pause(self.latest(), time) {
+                self.spans.note_pause(self.span_last(), self.latest(), time);
+            }
+        } else if self.spans.is_old(self.time) {
+            self.spans.note_old(sequence, time);
+        } else if self.time < self.returned_at {
+            // The origin has returned to an earlier history, which is copied up to the position.
+            self.spans.close(self.sequence, self.latest(), 0);
+            self.spans.note_old(sequence, time);
+        } else {
+            // The clock of the origin has gone back.
+            self.spans.reopen(time);
+        }
+    }
+
+    /// Lets the spans cover the next message, whose time a crash has kept from the journal.
+    pub(super) fn cover_unknown_time(&mut self) {
+        if self.spans.is_old(self.time) {
+            self.spans.reopen(self.exact_time());
+        }
+    }
+
+    /// Returns the last sequence of the open span. In the store of an older server, that span can
+    /// have messages of abandoned epochs.
+    pub(super) fn span_last(&self) -> u64 {
+        let epochs = self.spans.is_unbroken().then(|| self.copied_epochs());
+        let all = epochs.into_iter().flat_map(|it| it.0);
+        all.map(|it| it.1).fold(self.sequence, u64::max)
     }
 }

@@ -519,7 +519,7 @@ impl SourceReader {
             self.confirmation = Confirmation::Unknown;
         }
         let token = runtime.random_name(12);
-        let (subject, mut config) = self.request(position, &token, runtime);
+        let (subject, mut config) = self.request(position, &token, account);
         self.name_owner(&mut config, owner, account);
         let has_found_consumer = std::mem::take(&mut self.has_found_consumer);
         if has_found_consumer && config.is_start_stale() {

@@ -97,7 +97,7 @@ impl SourceReader {
         let api = self.source.external.as_ref().map_or("", |it| &it.api);
         let reset = Reset {
             subject: subjects::consumer_reset(api, &self.source.name, name),
-            body: json!(self.request(position, "", account.runtime()).1),
+            body: json!(self.request(position, "", account).1),
             stage: Stage::Asked,
             successor: None,
         };

@@ -145,8 +145,9 @@ impl SourceReader {
         &self,
         position: &SourcePosition,
         token: &str,
-        runtime: &Runtime,
+        account: &Account,
     ) -> (String, ConsumerConfig) {
+        let runtime = account.runtime();
         let source = &self.source;
         let (subject, mut config) = self.plain_request(&self.consumer, token);
         config.sourcing = self.confirmation != Confirmation::Acknowledgements;
@@ -180,7 +181,7 @@ impl SourceReader {
             config.set_origin_created(time);
             config.set_copied_epochs(&position.copied_epochs());
             if let Some(end) = position.copied_end() {
-                config.set_copied_end(&end);
+                config.set_copied_end(&end.fit_into(account.services().options().max_payload));
             }
         }
         (subject, config)
