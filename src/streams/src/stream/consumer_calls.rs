@@ -288,7 +288,7 @@ impl ConsumerCalls<'_> {
         if !config.feeds_copy() {
             return Ok(continuity::Accepted::default());
         }
-        let result = continuity::check(self.account, self.contents, config, identity).await;
+        let result = continuity::check(self.account, self.contents, config, identity, 0).await;
         let has_consumer = self.contents.consumers().find(&config.name).is_some();
         if result.is_err() && (config.feeds_local_copy() || !has_consumer) {
             let (consumers, _, context) = self.parts();
@@ -561,13 +561,15 @@ impl ConsumerCalls<'_> {
         mut sequence: u64,
         mut copy: Option<Box<ConsumerConfig>>,
     ) -> Result<(Value, String), Failure> {
+        let floor = self.consumer(id).floor();
         if let Some(copy) = &mut copy {
             let config = self.consumer(id).config();
             copy.filter_subject.clone_from(&config.filter_subject);
             copy.filter_subjects.clone_from(&config.filter_subjects);
         }
         let identity =
-            continuity::check_named(self.account, self.contents, copy.as_deref_mut()).await?;
+            continuity::check_named(self.account, self.contents, copy.as_deref_mut(), floor)
+                .await?;
         if sequence > 0 && copy.is_some() {
             sequence = self.first_missed(id, sequence).await?.unwrap_or(0);
         }

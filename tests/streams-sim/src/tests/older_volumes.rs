@@ -320,3 +320,26 @@ fn refill_repeats_nothing_after_a_deleted_message_or_an_input_before_the_start()
     put_in_turn(&mut server, &[("s.a", "5")]);
     expect_copies(&mut server, &["2", "4", "5"], &["2", "4", "5"]);
 }
+
+#[test]
+fn message_that_a_named_consumer_has_left_out_is_no_loss() {
+    let mut server = with_stream(json!({}));
+    put_in_turn(&mut server, &[("s.a", "1"), ("s.b", "2"), ("s.a", "3")]);
+    let set_filter = |server: &mut Server, filter: &str| {
+        for name in ["T", "M"] {
+            let feed = json!({"ack_policy": "flow_control", "deliver_subject": name,
+                "filter_subject": filter});
+            server.add_consumer("S", name, feed);
+        }
+    };
+    let origin = |name| json!({"name": "S", "consumer": {"name": name, "deliver_subject": name}});
+    set_filter(&mut server, "s.a");
+    server.add_stream("T", json!({"sources": [origin("T")]}));
+    server.add_stream("M", json!({"mirror": origin("M")}));
+    expect_copies(&mut server, &["1", "3"], &["1", "3"]);
+    set_filter(&mut server, "s.*");
+    server.api("STREAM.MSG.DELETE.S", json!({"seq": 3}));
+    server.restart();
+    server.fill([4]);
+    expect_copies(&mut server, &["1", "3", "4"], &["1", "3", "4"]);
+}

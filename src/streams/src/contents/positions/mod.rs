@@ -123,8 +123,7 @@ impl Positions {
         for position in &mut self.current {
             position.resume(&mut self.former);
         }
-        self.former
-            .retain(|key, _| !key.starts_with(TABLE_START) && !spans::is_key(key));
+        self.former.retain(|key, _| !key.starts_with(TABLE_START));
         self.written = None;
         self.count_state();
     }

@@ -37,13 +37,8 @@ pub(super) struct Spans {
     earlier: usize,
 }
 
-fn keys(key: &str) -> impl Iterator<Item = String> {
+fn keys(key: String) -> impl Iterator<Item = String> {
     (0..).map(move |index| format!("{key} span {index}"))
-}
-
-/// Returns whether a stored key belongs to the spans of a source, whose own key has three words.
-pub(super) fn is_key(key: &str) -> bool {
-    key.split(' ').nth(3) == Some("span")
 }
 
 impl Spans {
@@ -71,11 +66,6 @@ impl Spans {
     /// Returns whether there is only the open span.
     pub(super) fn is_unbroken(&self) -> bool {
         self.closed.is_empty()
-    }
-
-    /// Returns the time of the latest delivery from a predecessor of the present stream.
-    pub(super) fn earlier_end(&self) -> Option<Nanos> {
-        self.closed.iter().take(self.earlier).map(|it| it.end).max()
     }
 
     /// Lets the open span begin no later than at this time.
@@ -138,7 +128,7 @@ impl Spans {
     }
 
     /// Returns the stored keys and numbers for the source `key`.
-    pub(super) fn stored(&self, key: &str) -> impl Iterator<Item = (String, u64)> {
+    pub(super) fn stored(&self, key: String) -> impl Iterator<Item = (String, u64)> {
         let number = |time: Nanos| time.max(0).cast_unsigned();
         let [count, earlier] = [self.closed.len(), self.earlier].map(|it| it as u64);
         let head = [number(self.since), count, earlier];
@@ -149,15 +139,15 @@ impl Spans {
     }
 
     /// Removes the entries of the source `key` from `stored`, and decodes them.
-    pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
+    pub(super) fn take(key: String, stored: &mut BTreeMap<String, u64>) -> Option<Self> {
         let numbers = Vec::from_iter(keys(key).map_while(|it| stored.remove(&it)));
-        let ([[since, count @ (1..), earlier], rows @ ..], _) = numbers.as_chunks() else {
-            return Self::default();
+        let ([[since, count, earlier], rows @ ..], _) = numbers.as_chunks() else {
+            return None;
         };
         let rows = rows
             .iter()
             .take((*count as usize).min(EARLIER_MAX + SPANS_MAX));
-        Self {
+        Some(Self {
             since: since.cast_signed(),
             earlier: (*earlier as usize).min(EARLIER_MAX),
             closed: Vec::from_iter(rows.map(|&[start, end, last]| Span {
@@ -165,7 +155,7 @@ impl Spans {
                 end: end.cast_signed(),
                 last,
             })),
-        }
+        })
     }
 }
 
@@ -184,7 +174,7 @@ mod tests {
                 assert!(spans.is_old(time));
                 spans.note_old(1, time);
                 copied.push(time);
-                journal.extend(spans.stored("O"));
+                journal.extend(spans.stored("O".into()));
             }
             let all = spans.all(1, base + 599);
             let has = |time: &Nanos| all.iter().any(|it| it.has(1, *time));
@@ -194,7 +184,10 @@ mod tests {
                     .iter()
                     .any(has)
             );
-            assert_eq!(Spans::take("O", &mut journal.clone()), spans);
+            assert_eq!(
+                Spans::take("O".into(), &mut journal.clone()).unwrap(),
+                spans
+            );
         }
     }
 }

@@ -33,12 +33,14 @@ pub(crate) struct Accepted {
     pub(crate) position: Option<u64>,
 }
 
-/// Checks the request of a copy, and adds to it what the copy must name in its next one.
+/// Checks the request of a copy, and adds to it what the copy must name in its next one. The
+/// `floor` is that of a named consumer, or 0.
 pub(crate) async fn check(
     account: &Account,
     contents: &mut Contents,
     config: &mut ConsumerConfig,
     identity: &[u8],
+    floor: u64,
 ) -> Result<Accepted, Failure> {
     let history = contents.rollbacks().history();
     let known = config.origin_created();
@@ -46,7 +48,7 @@ pub(crate) async fn check(
     let end = config.take_copied_end();
     match (config.origin_seen(), known) {
         (Some(_), _) if known == history.present() => {
-            check_end(contents, config, end.as_ref()).await?
+            check_end(contents, config, end.as_ref(), floor).await?
         }
         (Some((_, is_mirror)), Some(known)) => {
             let refusal = refusal(account, contents, config, is_mirror, known, copied).await?;
@@ -75,9 +77,10 @@ pub(crate) async fn check_named(
     account: &Account,
     contents: &mut Contents,
     copy: Option<&mut ConsumerConfig>,
+    floor: u64,
 ) -> Result<String, Failure> {
     if let Some(copy) = copy {
-        check(account, contents, copy, b"").await?;
+        check(account, contents, copy, b"", floor).await?;
     }
     let accepted = check_identity(account, contents, &mut ConsumerConfig::default(), b"").await?;
     Ok(accepted.identity)

@@ -12,10 +12,13 @@ use crate::subjects::Filter;
 
 /// Refuses a copy whose position stands for other messages, and names a lower one. The next request
 /// checks that position again.
+///
+/// Up to its `floor`, a named consumer has left out only what the copy is not meant to get.
 pub(super) async fn check_end(
     contents: &mut Contents,
     config: &ConsumerConfig,
     end: Option<&CopiedEnd>,
+    floor: u64,
 ) -> Result<(), Failure> {
     let Some(end) = end else { return Ok(()) };
     let spans = &end.spans[..end.spans.len().min(CopiedEnd::SPANS_MAX)];
@@ -32,7 +35,10 @@ pub(super) async fn check_end(
         return Ok(());
     }
     let filter = Filter::new(config.filters());
-    let next = last_copied(spans, store).await?.saturating_add(1);
+    let next = last_copied(spans, store)
+        .await?
+        .max(floor)
+        .saturating_add(1);
     let other = store.next_within(next..=reached, &filter).await?;
     // A message from the future only shows that the clock has been set back.
     let latest = newest.max(now.saturating_add(SECOND));

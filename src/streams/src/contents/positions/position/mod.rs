@@ -220,7 +220,7 @@ impl SourcePosition {
     pub(crate) fn enter(&mut self, history: &Epochs, sequence: u64) -> bool {
         let origin = history.present().map_or(Origin::Unknown, Origin::CreatedAt);
         let is_news = (origin, sequence) != (self.origin, self.sequence);
-        if sequence != self.sequence && self.has_horizon() {
+        if sequence != self.sequence && self.may_break_span() {
             self.spans.close(self.span_last(), self.latest(), 0);
         }
         self.branches = Branches::new(&self.copied_epochs(), history);

@@ -20,11 +20,15 @@ use crate::format::Batch;
 /// Start of the keys of the stored tables. No name of a stream has this character.
 pub(in crate::contents::positions) const TABLE_START: char = '*';
 
+/// Returns what stands for the key of a source in its tables, because that key can be very long.
+fn table_name(key: &str) -> String {
+    format!("{TABLE_START}{}", short_hash(key))
+}
+
 /// Returns the function that gives the key for each index in the table of a source.
 fn table_keys(key: &str) -> impl Fn(usize) -> String + use<> {
-    // The key of a source can be very long.
-    let name = short_hash(key);
-    move |index| format!("{TABLE_START}{name} {index}")
+    let name = table_name(key);
+    move |index| format!("{name} {index}")
 }
 
 fn lead_key(key: &str) -> String {
@@ -86,7 +90,7 @@ impl SourcePosition {
     ) -> impl Iterator<Item = (String, u64)> {
         let are_new = old.is_none_or(|it| it.spans != self.spans);
         are_new
-            .then(|| self.spans.stored(&self.key))
+            .then(|| self.spans.stored(table_name(&self.key)))
             .into_iter()
             .flatten()
     }
@@ -180,8 +184,15 @@ impl SourcePosition {
         let lengths = numbers.next().unwrap_or(0);
         self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
         self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
-        self.spans = Spans::take(&self.key, stored);
         self.resume_notes(stored);
+        // An older server has used the long key, and has stored no highest position.
+        let [spans, older] =
+            [table_name(&self.key), self.key.clone()].map(|it| Spans::take(it, stored));
+        let is_older = spans.is_none() && older.is_some();
+        self.spans = spans.or(older).unwrap_or_default();
+        if is_older {
+            self.horizon.set_highest(self.highest_in_spans());
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::SourcePosition;
 use crate::api::{CopiedEnd, MILLISECOND, Span};
+use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::origin::Origin;
 use crate::contents::positions::spans::Spans;
 use crate::format::SEQUENCE_MAX;
@@ -15,6 +16,9 @@ pub(super) const LEAD_STEP: Nanos = 100 * MILLISECOND;
 
 /// Largest such difference that is stored, which is about 70 years.
 pub(super) const LEAD_MAX: Nanos = (1 << 61) - 1;
+
+/// Number of sources from which a stream notes no pauses.
+const SOURCES_MAX: usize = 256;
 
 impl SourcePosition {
     /// Returns how far the clock of the origin was ahead when it was last read.
@@ -155,8 +159,17 @@ impl SourcePosition {
         self.horizon.leave(self.sequence);
         self.horizon
             .set_highest(self.horizon.highest().max(self.sequence));
-        let highest = self.spans().iter().map(|it| it.last).max();
-        self.jump_to(place.min(highest.unwrap_or(0)).min(SEQUENCE_MAX / 2));
+        self.jump_to(place.min(self.highest_in_spans()).min(SEQUENCE_MAX / 2));
+    }
+
+    pub(super) fn highest_in_spans(&self) -> u64 {
+        self.spans().iter().map(|it| it.last).max().unwrap_or(0)
+    }
+
+    /// Returns whether a span may end without a loss. With very many sources, the journal and each
+    /// backup would grow too much.
+    pub(super) fn may_break_span(&self) -> bool {
+        self.has_horizon() && self.inputs_max > INPUTS_MAX / SOURCES_MAX
     }
 
     /// Returns whether a delivery lies in an earlier span, and then counts it as copied.
@@ -194,7 +207,7 @@ impl SourcePosition {
     #[cold]
     pub(super) fn note_in_spans(&mut self, sequence: u64, time: Nanos) {
         if !self.spans.is_old(time) {
-            if self.has_horizon() && Spans::is_pause(self.latest(), time) {
+            if self.may_break_span() && Spans::is_pause(self.latest(), time) {
                 self.spans.note_pause(self.span_last(), self.latest(), time);
             }
         } else if self.spans.is_old(self.time) {
