@@ -508,6 +508,7 @@ impl Contents {
         damaged: &mut Vec<u64>,
     ) -> Result<(), Fault> {
         let mut headers = Vec::new();
+        let mut digest = 0;
         let may_be_run = is_after_mark && self.lifetimes.schedules.has_repeating();
         if may_be_run
             || entry
@@ -515,7 +516,12 @@ impl Contents {
                 .has(Flags::ID | Flags::TIMED | Flags::REMOVES | Flags::COPIED)
         {
             match self.store.read(entry).await {
-                Ok(record) => headers.extend_from_slice(record.headers),
+                Ok(record) => {
+                    headers.extend_from_slice(record.headers);
+                    if is_after_mark && entry.flags.has(Flags::COPIED) {
+                        digest = super::digest(&record);
+                    }
+                }
                 Err(Fault::Damaged(sequence)) => damaged.push(sequence),
                 Err(fault) => return Err(fault),
             }
@@ -536,11 +542,12 @@ impl Contents {
             if entry.flags.has(Flags::COPIED) && self.config.mirror.is_some() {
                 self.positions
                     .get(0)
-                    .note_copied(entry.sequence, entry.time, &headers);
+                    .note_copied(entry.sequence, entry.time, &headers, || digest);
             } else if entry.flags.has(Flags::COPIED)
                 && let Some((key, sequence)) = PublishHeaders::parse(&headers).origin()
             {
-                self.positions.advance(&key, sequence, entry.time, &headers);
+                self.positions
+                    .advance(&key, sequence, entry.time, &headers, digest);
             }
             if entry.flags.has(Flags::COPIED)
                 && self.config.mirror.is_none()

@@ -303,7 +303,7 @@ fn lost_content_under_another_sequence_is_no_repeat() {
 }
 
 #[test]
-fn refill_repeats_nothing_after_a_deleted_message_or_an_input_before_the_start() {
+fn refill_repeats_nothing_after_a_deleted_message_but_brings_a_source_an_unknown_input() {
     let mut server = with_stream(json!({}));
     server.add_stream("B", json!({}));
     server.add_stream("O", json!({"sources": [{"name": "S"}, {"name": "B"}]}));
@@ -318,7 +318,7 @@ fn refill_repeats_nothing_after_a_deleted_message_or_an_input_before_the_start()
     start_with(&mut server, &[("O", &empty)]);
     server.advance(SECOND);
     put_in_turn(&mut server, &[("s.a", "5")]);
-    expect_copies(&mut server, &["2", "4", "5"], &["2", "4", "5"]);
+    expect_copies(&mut server, &["2", "4", "1", "5"], &["2", "4", "5"]);
 }
 
 #[test]
@@ -342,4 +342,52 @@ fn message_that_a_named_consumer_has_left_out_is_no_loss() {
     server.restart();
     server.fill([4]);
     expect_copies(&mut server, &["1", "3", "4"], &["1", "3", "4"]);
+}
+
+#[test]
+fn source_without_its_copies_tells_new_messages_of_an_input_from_repeats() {
+    for case in 0..64 {
+        let [
+            is_input_older,
+            is_empty,
+            is_queue,
+            is_named,
+            is_longer,
+            is_killed,
+        ] = [1, 2, 4, 8, 16, 32].map(|it| case & it > 0);
+        let mut server = with_stream(json!({}));
+        server.use_account("B");
+        let input = json!({"name": "S", "external": {"api": "A.API", "deliver": "out"}});
+        let retention = if is_queue { "workqueue" } else { "limits" };
+        server.add_stream("O", json!({"sources": [input], "retention": retention}));
+        let mut source = json!({"name": "O"});
+        if is_named {
+            let feed = json!({"ack_policy": "flow_control", "deliver_subject": "feed"});
+            server.add_consumer("O", "T", feed);
+            source["consumer"] = json!({"name": "T", "deliver_subject": "feed"});
+        }
+        // With this limit, the source keeps too few copies for a comparison.
+        server.add_stream("T", json!({"sources": [source], "max_msgs": 1}));
+        server.use_account("A");
+        server.fill((!is_empty).then_some(0));
+        server.advance(SECOND);
+        let [mut input, origin] = ["S", "O"].map(|it| files_of(&server, it));
+        server.fill(1..=4);
+        server.advance(SECOND);
+        if !is_killed {
+            server.restart();
+        }
+        if !is_input_older {
+            input = files_of(&server, "S");
+        }
+        start_with(&mut server, &[("S", &input), ("O", &origin)]);
+        server.use_account("A");
+        let last = if is_longer { 10 } else { 6 };
+        server.fill(5..=last);
+        server.advance(30 * SECOND);
+        server.use_account("B");
+        let count = server.api("STREAM.INFO.T", Value::Null)["state"]["last_seq"].take();
+        assert_eq!(count, last + u64::from(!is_empty), "case {case}");
+        assert_eq!(server.payloads("T"), [last.to_string()], "case {case}");
+    }
 }

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 
 use super::marks::{Marks, Place};
 use crate::api::{PublishHeaders, SECOND};
+use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::nats_field;
 
@@ -25,6 +26,35 @@ struct Input {
     last: u64,
     /// Time of the last message in the origin.
     time: Nanos,
+    /// The [`digest`] of the last message, unless an older server has copied it.
+    digest: Option<u32>,
+}
+
+impl Input {
+    /// Returns the upper half of the stored digest. It is wrong if an older server has changed
+    /// the row.
+    fn seal(self) -> u64 {
+        (self.id ^ self.last) & 0xff_ffff | 1 << 24
+    }
+}
+
+/// What has become of the last copied message of an input, when the origin fetches again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Kept,
+    /// The input has later messages, but none in that place.
+    Removed,
+    /// The input has another message in that place, or ends before it.
+    Changed,
+}
+
+/// Returns a checksum of the payload of a copy, and of the subject in its `Nats-Stream-Source`.
+pub(crate) fn digest(copy: &Record) -> u32 {
+    let source = nats_field(copy.headers, "Stream-Source").unwrap_or_default();
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(source.rsplit(|it| *it == b' ').next().unwrap_or_default());
+    hasher.update(copy.payload);
+    hasher.finalize()
 }
 
 /// Returns the place of a delivery. The `salt` of the origin stands for a plain epoch.
@@ -63,12 +93,13 @@ impl Inputs {
     }
 
     /// Notes a copied message. Beyond `most` inputs, a new one can only replace an idle one.
-    pub(super) fn note(&mut self, place: Place, most: usize) {
+    pub(super) fn note(&mut self, place: Place, digest: u32, most: usize) {
         let input = Input {
             id: place.id,
             first: place.sequence,
             last: place.sequence,
             time: place.time,
+            digest: Some(digest),
         };
         match self.find(input.id) {
             Ok(index) if self.0[index].last < input.last => {
@@ -97,6 +128,20 @@ impl Inputs {
                 .sequence
                 .cmp(&place.sequence.max(run.first).min(run.last)),
         )
+    }
+
+    /// Returns the id of a known input, and its verdict if the message in this place settles that.
+    pub(super) fn judge(&self, place: Place, copy: &Record) -> Option<(u64, Option<Verdict>)> {
+        let run = self.0[self.find(place.id).ok()?];
+        let verdict = match (place.sequence.cmp(&run.last), run.digest) {
+            // An upgrade restarts the streams in memory, and must not double their messages.
+            (_, None) => Some(Verdict::Kept),
+            (Ordering::Less, _) => None,
+            (Ordering::Equal, Some(known)) if known == digest(copy) => Some(Verdict::Kept),
+            (Ordering::Equal, _) => Some(Verdict::Changed),
+            (Ordering::Greater, _) => Some(Verdict::Removed),
+        };
+        Some((run.id, verdict))
     }
 
     /// Returns whether a message was copied before the origin's present epoch, which has this
@@ -128,6 +173,19 @@ impl Inputs {
         self.0.iter().map(row)
     }
 
+    /// Returns the stored digest of each row.
+    pub(super) fn digests(&self) -> impl Iterator<Item = u64> {
+        let number = |run: &Input| run.digest.map_or(0, |it| run.seal() << 32 | u64::from(it));
+        self.0.iter().map(number)
+    }
+
+    /// Reads the numbers of [`digests`](Self::digests).
+    pub(super) fn take_digests(&mut self, numbers: impl Iterator<Item = u64>) {
+        for (run, number) in self.0.iter_mut().zip(numbers) {
+            run.digest = (number >> 32 == run.seal()).then_some(number as u32);
+        }
+    }
+
     pub(super) fn from_rows(mut rows: Vec<[u64; 4]>) -> Self {
         rows.sort_unstable();
         let input = |[id, first, last, time]: [u64; 4]| Input {
@@ -135,6 +193,7 @@ impl Inputs {
             first,
             last,
             time: time.cast_signed(),
+            digest: None,
         };
         Self(rows.into_iter().map(input).collect())
     }
@@ -165,6 +224,7 @@ mod tests {
                     time,
                     sequence: 1,
                 },
+                0,
                 2,
             );
         }
@@ -175,7 +235,7 @@ mod tests {
     fn repeat_has_a_copied_sequence_of_an_unchanged_input() {
         let mut inputs = Inputs::default();
         for source in ["A 7 > > a", "B 1 > > b", "B 2 > > b", "C 2 > > c"] {
-            inputs.note(place(&headers(source, ""), 50, 0).unwrap(), 2);
+            inputs.note(place(&headers(source, ""), 50, 0).unwrap(), 0, 2);
         }
         let inputs = Inputs::from_rows(inputs.rows().collect());
         for (source, since, epoch, is_repeat) in [

@@ -13,6 +13,7 @@ mod spans;
 
 use std::collections::BTreeMap;
 
+pub(crate) use self::inputs::{Verdict, digest};
 pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
@@ -136,9 +137,16 @@ impl Positions {
     }
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.
-    pub(crate) fn advance(&mut self, key: &str, sequence: u64, time: Nanos, headers: &[u8]) {
+    pub(crate) fn advance(
+        &mut self,
+        key: &str,
+        sequence: u64,
+        time: Nanos,
+        headers: &[u8],
+        digest: u32,
+    ) {
         match self.current.iter_mut().find(|it| it.key() == key) {
-            Some(position) => position.recover_copy(sequence, time, headers),
+            Some(position) => position.recover_copy(sequence, time, headers, digest),
             None => drop(self.former.insert(key.to_owned(), sequence)),
         }
     }
@@ -227,9 +235,9 @@ mod tests {
             let input = sequence % 47;
             let headers = format!("NATS/1.0\r\nNats-Stream-Source: S{input} {sequence}\r\n\r\n");
             let position = positions.get(sequence as usize % 3);
-            position.note_copied(sequence, sequence.cast_signed(), headers.as_bytes());
+            position.note_copied(sequence, sequence.cast_signed(), headers.as_bytes(), || 0);
             let changes = entries(|batch| positions.take_changes(batch));
-            assert!(sequence <= 3 * 47 || changes.len() <= 14, "{changes:?}");
+            assert!(sequence <= 3 * 47 || changes.len() <= 15, "{changes:?}");
             journal.extend(changes);
             assert_eq!(journal, entries(|batch| positions.write_all(batch)));
         }

@@ -7,6 +7,7 @@
 mod answers;
 pub(super) mod continuity;
 mod lost_end;
+mod preview;
 mod reader;
 mod refetched;
 mod resets;
@@ -27,7 +28,7 @@ use super::publish::{Buffers, Intake};
 use crate::api::source_keys::source_key;
 use crate::api::{ApiError, SourceInfo};
 use crate::commit::{Committer, Gate};
-use crate::contents::{Contents, Marks, SourcePosition};
+use crate::contents::{Contents, Marks, SourcePosition, digest};
 use crate::format::{Record, SEQUENCE_MAX};
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
@@ -273,7 +274,7 @@ impl Sources {
         if let Some(successor) = successor.filter(|it| it.must_compare(sequence, copied)) {
             self.compare_successor(index, successor, (sequence, time), contents, committer);
             return None;
-        } else if self.trial.is_some() {
+        } else if self.trial.is_some() || reader.preview().is_running() {
             return Some((sequence, time));
         }
         let position = contents.positions().get(index);
@@ -315,15 +316,18 @@ impl Sources {
             message.payload,
         );
         let mut unmarked = Vec::new();
-        if marks != Marks::default() && !has_room_for_marks(&record, &self.account, contents) {
+        let is_unmarked =
+            marks != Marks::default() && !has_room_for_marks(&record, &self.account, contents);
+        if is_unmarked {
             record.headers = reader.headers(message, sequence, Marks::default(), &mut unmarked);
         }
         if reader.is_mirror() {
             record.sequence = sequence;
             record.time = time;
         }
-        let is_doubted =
-            self.trial.is_some() || contents.positions().get(index).lost().contains(&sequence);
+        let is_doubted = self.trial.is_some()
+            || reader.preview().is_running()
+            || contents.positions().get(index).lost().contains(&sequence);
         if is_doubted {
             let check = self.passes_doubted(
                 index,
@@ -347,10 +351,10 @@ impl Sources {
         let position = contents.positions().get(index);
         reader.note_copied(message, position, committer);
         // Only the journal has the input of an unmarked copy.
-        if position.raise_lead(lead) || position.needs_journal_for(time) || !unmarked.is_empty() {
+        if position.raise_lead(lead) || position.needs_journal_for(time) || is_unmarked {
             committer.demand_journal();
         }
-        position.note_copied(sequence, time, message.headers);
+        position.note_copied(sequence, time, message.headers, || digest(&record));
         Ok(())
     }
 }

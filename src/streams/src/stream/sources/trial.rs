@@ -9,15 +9,15 @@ use std::cmp::Ordering;
 use super::refetched::{Match, has_lasting_input};
 use super::{Sources, position};
 use crate::commit::Committer;
-use crate::contents::{Contents, Origin};
+use crate::contents::{Contents, Origin, Verdict};
 use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::store::Fault;
 
 impl Sources {
-    /// Handles a delivery with a lost sequence or during a trial. Returns `false` if its `record`
-    /// must be stored.
+    /// Handles a delivery with a lost sequence, or during a preview or trial. Returns `false` if
+    /// its `record` must be stored.
     #[cold]
     pub(super) async fn passes_doubted(
         &mut self,
@@ -28,11 +28,26 @@ impl Sources {
         contents: &mut Contents,
         committer: &mut Committer,
     ) -> Result<bool, Fault> {
+        let reader = &mut self.readers[index];
+        if reader.preview().is_running() {
+            let input =
+                position(&mut self.trial, contents, index).judge_input(message.headers, record);
+            reader
+                .preview()
+                .note(input, time, self.account.runtime().now());
+            if !reader.preview().is_running() {
+                reader.stop(&self.account);
+            }
+            return Ok(true);
+        }
         let result = self
-            .is_refetched(index, message, sequence, record, contents)
+            .is_refetched(index, message, (sequence, time), record, contents)
             .await;
         let reader = &mut self.readers[index];
         let is_refetched = result.inspect_err(|_| reader.stop(&self.account))?;
+        if reader.preview().is_running() {
+            return Ok(true);
+        }
         let is_trial = self.trial.is_some();
         let position = position(&mut self.trial, contents, index);
         if is_refetched {
@@ -48,7 +63,8 @@ impl Sources {
         Ok(is_trial || is_refetched)
     }
 
-    /// Returns whether an origin that has lost its end has fetched a copied message again.
+    /// Returns whether an origin that has lost its end has fetched a copied message again. The
+    /// result is void if this has begun a [preview](super::preview).
     ///
     /// After one delivery counts as new, all later ones from the same source of the origin do, too.
     /// Otherwise an old value of a key could be stored after the latest one.
@@ -56,7 +72,7 @@ impl Sources {
         &mut self,
         index: usize,
         message: Message<'_>,
-        sequence: u64,
+        (sequence, time): (u64, Nanos),
         record: &Record<'_>,
         contents: &mut Contents,
     ) -> Result<bool, Fault> {
@@ -69,24 +85,37 @@ impl Sources {
         let reader = &mut self.readers[index];
         let source = reader.source();
         let has_start = source.opt_start_seq > 0 || source.opt_start_time.is_some();
-        let is_before_start =
-            place.map_or(has_start && position.may_get_repeats(), Ordering::is_lt);
+        // The first messages of an input can also be new. Only a mirror would have to stop at them.
+        let is_before_start = place.map_or(
+            has_start && reader.is_mirror() && position.may_get_repeats(),
+            Ordering::is_lt,
+        );
+        let input = position.judge_input(message.headers, record);
         let may_be_restored = matches!(position.origin(), Origin::SeenAt(_));
         let is_lasting = !may_be_restored && has_lasting_input(message.headers, lost.start);
         // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
-        let may_guess = place.is_some()
-            || is_before_start
-            || !(position.may_get_repeats() || reader.is_mirror());
+        let may_guess =
+            place.is_some() || is_before_start || !(position.knows_inputs() || reader.is_mirror());
         let recent = self.recent.get_or_insert_default();
-        match recent.find(record, lost.start, contents).await? {
+        let doubted = match recent.find(record, lost.start, contents).await? {
             // The hashes of a mirror include the place.
             Match::Unique(_) if reader.is_mirror() => return Ok(true),
-            Match::Unique(copied) if is_lasting || copied == sequence => {}
+            Match::Unique(copied) if is_lasting || copied == sequence => None,
             _ if !(is_lasting && may_guess) => return Ok(false),
             // The origin may have removed it before the copy came there.
-            Match::Gap if source.filters().is_empty() => {}
+            Match::Gap if source.filters().is_empty() => input,
             Match::Missing | Match::Gap if !is_before_start => return Ok(false),
-            _ => {}
+            _ => input,
+        };
+        if let Some((id, _)) = doubted {
+            reader
+                .preview()
+                .note(input, time, self.account.runtime().now());
+            match reader.preview().verdict(id) {
+                Some(Verdict::Kept) => {}
+                Some(Verdict::Removed) if is_before_start => {}
+                _ => return Ok(false),
+            }
         }
         if reader.note_guess() {
             log::warn!(

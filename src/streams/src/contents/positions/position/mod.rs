@@ -9,13 +9,14 @@ use super::agreement::Agreement;
 use super::branches::Branches;
 use super::doubt::Doubt;
 use super::horizon::Horizon;
-use super::inputs::{self, Inputs};
+use super::inputs::{self, Inputs, Verdict};
 use super::marks::{Marks, Place};
 use super::origin::Origin;
 use super::roots::Roots;
 use super::spans::Spans;
 use crate::api::source_keys::GoConsumer;
 use crate::api::{Epochs, SECOND};
+use crate::format::Record;
 use crate::interface::Nanos;
 
 /// Time after the start of an epoch within which a delivery of the previous one can still be
@@ -48,6 +49,8 @@ pub(crate) struct SourcePosition {
     pub(super) roots: Roots,
     branches: Branches,
     inputs: Inputs,
+    /// See [`knows_inputs`](Self::knows_inputs).
+    knows_inputs: bool,
     /// Most inputs that are remembered.
     inputs_max: usize,
     go_consumer: Option<GoConsumer>,
@@ -285,15 +288,22 @@ impl SourcePosition {
 
     /// Notes that a delivery is copied.
     #[inline]
-    pub(crate) fn note_copied(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
+    pub(crate) fn note_copied(
+        &mut self,
+        sequence: u64,
+        time: Nanos,
+        headers: &[u8],
+        digest: impl FnOnce() -> u32,
+    ) {
         self.note_passed(sequence, time);
+        self.knows_inputs = true;
         if let Some(place) = self.place(headers, time) {
-            self.inputs.note(place, self.inputs_max);
+            self.inputs.note(place, digest(), self.inputs_max);
         }
     }
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.
-    pub(super) fn recover_copy(&mut self, sequence: u64, time: Nanos, headers: &[u8]) {
+    pub(super) fn recover_copy(&mut self, sequence: u64, time: Nanos, headers: &[u8], digest: u32) {
         self.cover_unknown_time();
         self.advance(sequence, time);
         self.horizon.reach(sequence);
@@ -301,7 +311,7 @@ impl SourcePosition {
             self.horizon.extend(self.time.saturating_add(LEAD_STEP));
         }
         if let Some(place) = Place::marked_in(headers) {
-            self.inputs.note(place, self.inputs_max);
+            self.inputs.note(place, digest, self.inputs_max);
         }
     }
 
@@ -314,6 +324,20 @@ impl SourcePosition {
     /// Returns whether the origin has sources, from which it may fetch lost messages again.
     pub(crate) fn may_get_repeats(&self) -> bool {
         !self.inputs.is_empty()
+    }
+
+    /// Returns whether an unknown input is a new one. That is not so right after an import.
+    pub(crate) fn knows_inputs(&self) -> bool {
+        self.knows_inputs || self.may_get_repeats()
+    }
+
+    /// Calls [`Inputs::judge`] for a delivery with these `headers`.
+    pub(crate) fn judge_input(
+        &self,
+        headers: &[u8],
+        copy: &Record,
+    ) -> Option<(u64, Option<Verdict>)> {
+        self.inputs.judge(self.place(headers, 0)?, copy)
     }
 
     /// Lets no further delivery count as a repeat.

@@ -106,12 +106,15 @@ impl SourcePosition {
         all.into_iter().flatten()
     }
 
-    /// Returns a number with the counts of the epochs and inputs, and then their rows.
+    /// Returns a number with the counts of the epochs and inputs, their rows, the digests of the
+    /// inputs, and whether the inputs are known.
     fn table(&self) -> impl Iterator<Item = u64> {
         let lengths = (self.branches.rows().count() << 16 | self.inputs.rows().count()) as u64;
         once(lengths)
             .chain(self.branches.rows().flatten())
             .chain(self.inputs.rows().flatten())
+            .chain(self.inputs.digests())
+            .chain([u64::from(self.knows_inputs)])
     }
 
     /// Returns the keys and numbers of the epochs, and those of the inputs that differ from `old`.
@@ -184,6 +187,8 @@ impl SourcePosition {
         let lengths = numbers.next().unwrap_or(0);
         self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
         self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
+        self.inputs.take_digests(&mut numbers);
+        self.knows_inputs = numbers.next() == Some(1);
         self.resume_notes(stored);
         // An older server has used the long key, and has stored no highest position.
         let [spans, older] =
@@ -207,7 +212,12 @@ mod tests {
         let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
         position.configure(0, 1);
         position.enter(&Epochs(vec![(10, 0)]), 0);
-        position.note_copied(7, 20, b"NATS/1.0\r\nNats-Stream-Source: A 3 > > a\r\n\r\n");
+        position.note_copied(
+            7,
+            20,
+            b"NATS/1.0\r\nNats-Stream-Source: A 3 > > a\r\n\r\n",
+            || 0,
+        );
         position.enter(&Epochs(vec![(10, 4), (30, 0)]), 4);
         let mut journal = BTreeMap::from_iter(position.stored_table(None));
         for has_inputs in [true, false] {

@@ -59,10 +59,17 @@ impl SourceReader {
             .is_none_or(|last| protocol::number(last) == Some(attempt.consumer_sequence))
         {
             let stalled = protocol::nats_field(message.headers, "Consumer-Stalled");
-            attempt.answer_flow(stalled.unwrap_or(message.reply), gate);
+            attempt.answer_flow(
+                stalled.unwrap_or(message.reply),
+                self.preview.is_running(),
+                gate,
+            );
             // A busy origin may have refused the last confirmation.
             if attempt.consumer_sequence > 0 {
                 self.confirmed = 0;
+            }
+            if self.preview.note_heartbeat(account.runtime().now()) {
+                self.stop(account);
             }
             return None;
         }
