@@ -391,3 +391,38 @@ fn source_without_its_copies_tells_new_messages_of_an_input_from_repeats() {
         assert_eq!(server.payloads("T"), [last.to_string()], "case {case}");
     }
 }
+
+#[test]
+fn refill_is_passed_if_the_last_copied_message_is_removed_or_out_of_reach() {
+    for max_ack_pending in [2, 100] {
+        let mut server = with_relay();
+        let feed = json!({"ack_policy": "flow_control", "deliver_subject": "feed",
+            "max_ack_pending": max_ack_pending});
+        server.add_consumer("O", "T", feed);
+        let empty = files_of(&server, "O");
+        let source = json!({"name": "O", "consumer": {"name": "T", "deliver_subject": "feed"}});
+        server.add_stream("T", json!({"sources": [source]}));
+        server.fill(1..=6);
+        server.advance(10 * SECOND);
+        server.api("STREAM.PURGE.T", Value::Null);
+        server.api("STREAM.MSG.DELETE.S", json!({"seq": 6}));
+        start_with(&mut server, &[("O", &empty)]);
+        server.fill([7]);
+        server.advance(30 * SECOND);
+        assert_eq!(server.payloads("T"), ["7"]);
+    }
+}
+
+#[test]
+fn busy_input_that_begins_again_is_copied_at_once() {
+    let mut server = with_relay();
+    server.add_stream("T", json!({"sources": [{"name": "O"}]}));
+    let [input, origin] = ["S", "O"].map(|it| files_of(&server, it));
+    server.fill(0..2000);
+    server.advance(SECOND);
+    server.api("STREAM.PURGE.T", Value::Null);
+    start_with(&mut server, &[("S", &input), ("O", &origin)]);
+    server.fill(2000..3000);
+    server.advance(SECOND);
+    assert_eq!(server.payloads("T").len(), 1000);
+}

@@ -5,6 +5,7 @@
 //! input.
 
 use std::cmp::Ordering;
+use std::iter::zip;
 
 use super::marks::{Marks, Place};
 use crate::api::{PublishHeaders, SECOND};
@@ -26,25 +27,26 @@ struct Input {
     last: u64,
     /// Time of the last message in the origin.
     time: Nanos,
-    /// The [`digest`] of the last message, unless an older server has copied it.
-    digest: Option<u32>,
+    /// The [`digest`] of the first and of the last message, unless an older server has copied it.
+    digests: [Option<u32>; 2],
 }
 
 impl Input {
-    /// Returns the upper half of the stored digest. It is wrong if an older server has changed
-    /// the row.
-    fn seal(self) -> u64 {
-        (self.id ^ self.last) & 0xff_ffff | 1 << 24
+    /// Returns the upper halves of the stored digests. They are wrong if an older server has
+    /// changed the row.
+    fn seals(self) -> [u64; 2] {
+        [self.first, self.last].map(|it| (self.id ^ it) & 0xff_ffff | 1 << 24)
     }
 }
 
-/// What has become of the last copied message of an input, when the origin fetches again.
+/// What a message that the origin fetches after a loss shows of its input.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
+    /// The last copied place is still to come.
+    Open,
+    /// That place has the copied message, or nothing to compare.
     Kept,
-    /// The input has later messages, but none in that place.
-    Removed,
-    /// The input has another message in that place, or ends before it.
+    /// A copied place has another message.
     Changed,
 }
 
@@ -99,12 +101,17 @@ impl Inputs {
             first: place.sequence,
             last: place.sequence,
             time: place.time,
-            digest: Some(digest),
+            digests: [Some(digest); 2],
         };
         match self.find(input.id) {
             Ok(index) if self.0[index].last < input.last => {
                 let first = self.0[index].first;
-                self.0[index] = Input { first, ..input };
+                let digests = [self.0[index].digests[0], Some(digest)];
+                self.0[index] = Input {
+                    first,
+                    digests,
+                    ..input
+                };
             }
             Ok(index) => self.0[index] = input,
             Err(index) if self.0.len() < most => self.0.insert(index, input),
@@ -130,16 +137,18 @@ impl Inputs {
         )
     }
 
-    /// Returns the id of a known input, and its verdict if the message in this place settles that.
-    pub(super) fn judge(&self, place: Place, copy: &Record) -> Option<(u64, Option<Verdict>)> {
+    /// Returns the id of a known input, and what the `copy` of the message in a place shows of it.
+    pub(super) fn judge(&self, place: Place, copy: &Record) -> Option<(u64, Verdict)> {
         let run = self.0[self.find(place.id).ok()?];
-        let verdict = match (place.sequence.cmp(&run.last), run.digest) {
-            // An upgrade restarts the streams in memory, and must not double their messages.
-            (_, None) => Some(Verdict::Kept),
-            (Ordering::Less, _) => None,
-            (Ordering::Equal, Some(known)) if known == digest(copy) => Some(Verdict::Kept),
-            (Ordering::Equal, _) => Some(Verdict::Changed),
-            (Ordering::Greater, _) => Some(Verdict::Removed),
+        let differs = |(sequence, known): (u64, Option<u32>)| {
+            sequence == place.sequence && known.is_some_and(|it| it != digest(copy))
+        };
+        let verdict = if zip([run.first, run.last], run.digests).any(differs) {
+            Verdict::Changed
+        } else if place.sequence < run.last {
+            Verdict::Open
+        } else {
+            Verdict::Kept
         };
         Some((run.id, verdict))
     }
@@ -173,16 +182,17 @@ impl Inputs {
         self.0.iter().map(row)
     }
 
-    /// Returns the stored digest of each row.
+    /// Returns the stored digests of all rows.
     pub(super) fn digests(&self) -> impl Iterator<Item = u64> {
-        let number = |run: &Input| run.digest.map_or(0, |it| run.seal() << 32 | u64::from(it));
-        self.0.iter().map(number)
+        let all = self.0.iter().flat_map(|it| zip(it.seals(), it.digests));
+        all.map(|(seal, digest)| digest.map_or(0, |it| seal << 32 | u64::from(it)))
     }
 
     /// Reads the numbers of [`digests`](Self::digests).
-    pub(super) fn take_digests(&mut self, numbers: impl Iterator<Item = u64>) {
-        for (run, number) in self.0.iter_mut().zip(numbers) {
-            run.digest = (number >> 32 == run.seal()).then_some(number as u32);
+    pub(super) fn take_digests(&mut self, numbers: &mut impl Iterator<Item = u64>) {
+        for run in &mut self.0 {
+            let take = |seal| Some(numbers.next().filter(|it| it >> 32 == seal)? as u32);
+            run.digests = run.seals().map(take);
         }
     }
 
@@ -193,7 +203,7 @@ impl Inputs {
             first,
             last,
             time: time.cast_signed(),
-            digest: None,
+            digests: [None; 2],
         };
         Self(rows.into_iter().map(input).collect())
     }

@@ -19,8 +19,8 @@ const MESSAGES_MAX: u64 = 1 << 16;
 /// Approximate limit for their size.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// Time without a repeat after which an origin counts as done with them.
-pub(super) const PAUSE_MAX: Nanos = 10 * SECOND;
+/// Time without a repeat after which the hashes are dropped.
+const PAUSE_MAX: Nanos = 10 * SECOND;
 
 /// Returns whether the input of a delivery has probably outlasted the loss of the sequences from
 /// `first` on. An origin without any old message is usually in memory. Otherwise, only an

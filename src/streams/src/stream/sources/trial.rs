@@ -9,11 +9,15 @@ use std::cmp::Ordering;
 use super::refetched::{Match, has_lasting_input};
 use super::{Sources, position};
 use crate::commit::Committer;
-use crate::contents::{Contents, Origin, Verdict};
+use crate::contents::{Contents, Origin};
 use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::store::Fault;
+
+fn size(message: Message) -> usize {
+    message.subject.len() + message.reply.len() + message.headers.len() + message.payload.len()
+}
 
 impl Sources {
     /// Handles a delivery with a lost sequence, or during a preview or trial. Returns `false` if
@@ -32,16 +36,18 @@ impl Sources {
         if reader.preview().is_running() {
             let input =
                 position(&mut self.trial, contents, index).judge_input(message.headers, record);
-            reader
-                .preview()
-                .note(input, time, self.account.runtime().now());
+            if let Some(input) = input {
+                reader
+                    .preview()
+                    .note(input, sequence, size(message), self.account.runtime().now());
+            }
             if !reader.preview().is_running() {
                 reader.stop(&self.account);
             }
             return Ok(true);
         }
         let result = self
-            .is_refetched(index, message, (sequence, time), record, contents)
+            .is_refetched(index, message, sequence, record, contents)
             .await;
         let reader = &mut self.readers[index];
         let is_refetched = result.inspect_err(|_| reader.stop(&self.account))?;
@@ -72,7 +78,7 @@ impl Sources {
         &mut self,
         index: usize,
         message: Message<'_>,
-        (sequence, time): (u64, Nanos),
+        sequence: u64,
         record: &Record<'_>,
         contents: &mut Contents,
     ) -> Result<bool, Fault> {
@@ -107,14 +113,11 @@ impl Sources {
             Match::Missing | Match::Gap if !is_before_start => return Ok(false),
             _ => input,
         };
-        if let Some((id, _)) = doubted {
-            reader
-                .preview()
-                .note(input, time, self.account.runtime().now());
-            match reader.preview().verdict(id) {
-                Some(Verdict::Kept) => {}
-                Some(Verdict::Removed) if is_before_start => {}
-                _ => return Ok(false),
+        if let Some(input) = doubted {
+            let preview = reader.preview();
+            preview.note(input, sequence, size(message), self.account.runtime().now());
+            if preview.is_repeat(input.0, sequence) != Some(true) {
+                return Ok(false);
             }
         }
         if reader.note_guess() {

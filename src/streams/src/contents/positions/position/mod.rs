@@ -332,11 +332,7 @@ impl SourcePosition {
     }
 
     /// Calls [`Inputs::judge`] for a delivery with these `headers`.
-    pub(crate) fn judge_input(
-        &self,
-        headers: &[u8],
-        copy: &Record,
-    ) -> Option<(u64, Option<Verdict>)> {
+    pub(crate) fn judge_input(&self, headers: &[u8], copy: &Record) -> Option<(u64, Verdict)> {
         self.inputs.judge(self.place(headers, 0)?, copy)
     }
 

@@ -24,6 +24,10 @@ impl SourceReader {
         if self.takes_while_stalled(message, account, gate) {
             return None;
         }
+        if self.preview.expires(account.runtime().now(), self.lag) {
+            self.stop(account);
+            return None;
+        }
         self.note_heard(account.runtime().now());
         self.is_hurried = false;
         self.error
@@ -67,9 +71,6 @@ impl SourceReader {
             // A busy origin may have refused the last confirmation.
             if attempt.consumer_sequence > 0 {
                 self.confirmed = 0;
-            }
-            if self.preview.note_heartbeat(account.runtime().now()) {
-                self.stop(account);
             }
             return None;
         }
