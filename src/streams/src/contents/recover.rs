@@ -519,7 +519,7 @@ impl Contents {
                 Ok(record) => {
                     headers.extend_from_slice(record.headers);
                     if is_after_mark && entry.flags.has(Flags::COPIED) {
-                        digest = super::digest(&record);
+                        digest = super::digest(record.payload);
                     }
                 }
                 Err(Fault::Damaged(sequence)) => damaged.push(sequence),

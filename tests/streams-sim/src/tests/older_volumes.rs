@@ -345,16 +345,10 @@ fn message_that_a_named_consumer_has_left_out_is_no_loss() {
 }
 
 #[test]
-fn source_without_its_copies_tells_new_messages_of_an_input_from_repeats() {
-    for case in 0..64 {
-        let [
-            is_input_older,
-            is_empty,
-            is_queue,
-            is_named,
-            is_longer,
-            is_killed,
-        ] = [1, 2, 4, 8, 16, 32].map(|it| case & it > 0);
+fn source_without_its_copies_tells_an_emptied_input_from_an_intact_one() {
+    for case in 0..32 {
+        let [is_input_older, is_queue, is_named, is_longer, is_killed] =
+            [1, 2, 4, 8, 16].map(|it| case & it > 0);
         let mut server = with_stream(json!({}));
         server.use_account("B");
         let input = json!({"name": "S", "external": {"api": "A.API", "deliver": "out"}});
@@ -369,7 +363,6 @@ fn source_without_its_copies_tells_new_messages_of_an_input_from_repeats() {
         // With this limit, the source keeps too few copies for a comparison.
         server.add_stream("T", json!({"sources": [source], "max_msgs": 1}));
         server.use_account("A");
-        server.fill((!is_empty).then_some(0));
         server.advance(SECOND);
         let [mut input, origin] = ["S", "O"].map(|it| files_of(&server, it));
         server.fill(1..=4);
@@ -387,7 +380,7 @@ fn source_without_its_copies_tells_new_messages_of_an_input_from_repeats() {
         server.advance(30 * SECOND);
         server.use_account("B");
         let count = server.api("STREAM.INFO.T", Value::Null)["state"]["last_seq"].take();
-        assert_eq!(count, last + u64::from(!is_empty), "case {case}");
+        assert_eq!(count, last, "case {case}");
         assert_eq!(server.payloads("T"), [last.to_string()], "case {case}");
     }
 }
@@ -414,15 +407,13 @@ fn refill_is_passed_if_the_last_copied_message_is_removed_or_out_of_reach() {
 }
 
 #[test]
-fn busy_input_that_begins_again_is_copied_at_once() {
+fn first_messages_of_an_input_are_no_repeats() {
     let mut server = with_relay();
     server.add_stream("T", json!({"sources": [{"name": "O"}]}));
-    let [input, origin] = ["S", "O"].map(|it| files_of(&server, it));
-    server.fill(0..2000);
-    server.advance(SECOND);
+    let empty = files_of(&server, "O");
+    put_in_turn(&mut server, &[("o.a", "1"), ("o.a", "2")]);
     server.api("STREAM.PURGE.T", Value::Null);
-    start_with(&mut server, &[("S", &input), ("O", &origin)]);
-    server.fill(2000..3000);
-    server.advance(SECOND);
-    assert_eq!(server.payloads("T").len(), 1000);
+    start_with(&mut server, &[("O", &empty)]);
+    put_in_turn(&mut server, &[("s.a", "3")]);
+    assert_eq!(server.payloads("T"), ["3"]);
 }

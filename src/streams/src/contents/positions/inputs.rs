@@ -5,11 +5,9 @@
 //! input.
 
 use std::cmp::Ordering;
-use std::iter::zip;
 
 use super::marks::{Marks, Place};
 use crate::api::{PublishHeaders, SECOND};
-use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::nats_field;
 
@@ -27,36 +25,22 @@ struct Input {
     last: u64,
     /// Time of the last message in the origin.
     time: Nanos,
-    /// The [`digest`] of the first and of the last message, unless an older server has copied it.
-    digests: [Option<u32>; 2],
+    /// The [`digest`] of the first message, unless an older server has copied it.
+    digest: Option<u32>,
 }
 
 impl Input {
-    /// Returns the upper halves of the stored digests. They are wrong if an older server has
-    /// changed the row.
-    fn seals(self) -> [u64; 2] {
-        [self.first, self.last].map(|it| (self.id ^ it) & 0xff_ffff | 1 << 24)
+    /// Returns the upper half of the stored digest. It is wrong if an older server has changed the
+    /// row.
+    fn seal(self) -> u64 {
+        (self.id ^ self.first) & 0xff_ffff | 1 << 24
     }
 }
 
-/// What a message that the origin fetches after a loss shows of its input.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The last copied place is still to come.
-    Open,
-    /// That place has the copied message, or nothing to compare.
-    Kept,
-    /// A copied place has another message.
-    Changed,
-}
-
-/// Returns a checksum of the payload of a copy, and of the subject in its `Nats-Stream-Source`.
-pub(crate) fn digest(copy: &Record) -> u32 {
-    let source = nats_field(copy.headers, "Stream-Source").unwrap_or_default();
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(source.rsplit(|it| *it == b' ').next().unwrap_or_default());
-    hasher.update(copy.payload);
-    hasher.finalize()
+/// Returns a checksum of the payload of a copy. A transform can change its subject, and an upgrade
+/// of the origin its headers.
+pub(crate) fn digest(payload: &[u8]) -> u32 {
+    crc32fast::hash(payload)
 }
 
 /// Returns the place of a delivery. The `salt` of the origin stands for a plain epoch.
@@ -95,36 +79,38 @@ impl Inputs {
     }
 
     /// Notes a copied message. Beyond `most` inputs, a new one can only replace an idle one.
-    pub(super) fn note(&mut self, place: Place, digest: u32, most: usize) {
-        let input = Input {
+    pub(super) fn note(&mut self, place: Place, digest: impl FnOnce() -> u32, most: usize) {
+        let new_run = || Input {
             id: place.id,
             first: place.sequence,
             last: place.sequence,
             time: place.time,
-            digests: [Some(digest); 2],
+            digest: Some(digest()),
         };
-        match self.find(input.id) {
-            Ok(index) if self.0[index].last < input.last => {
-                let first = self.0[index].first;
-                let digests = [self.0[index].digests[0], Some(digest)];
-                self.0[index] = Input {
-                    first,
-                    digests,
-                    ..input
-                };
+        match self.find(place.id) {
+            Ok(index) if self.0[index].last < place.sequence => {
+                self.0[index].last = place.sequence;
+                self.0[index].time = place.time;
             }
-            Ok(index) => self.0[index] = input,
-            Err(index) if self.0.len() < most => self.0.insert(index, input),
+            Ok(index) => self.0[index] = new_run(),
+            Err(index) if self.0.len() < most => self.0.insert(index, new_run()),
             Err(_) => {
                 let oldest = self.0.iter_mut().min_by_key(|it| it.time);
                 if let Some(idle) =
-                    oldest.filter(|it| it.time < input.time.saturating_sub(IDLE_AFTER))
+                    oldest.filter(|it| it.time < place.time.saturating_sub(IDLE_AFTER))
                 {
-                    *idle = input;
+                    *idle = new_run();
                     self.0.sort_by_key(|it| it.id);
                 }
             }
         }
+    }
+
+    /// Returns whether a place is the first copied one of its input, and had another `payload`.
+    pub(super) fn begins_again(&self, place: Place, payload: &[u8]) -> bool {
+        self.find(place.id).map(|it| self.0[it]).is_ok_and(|run| {
+            run.first == place.sequence && run.digest.is_some_and(|it| it != digest(payload))
+        })
     }
 
     /// Compares a place with the copied run of its input, if the input is known.
@@ -135,22 +121,6 @@ impl Inputs {
                 .sequence
                 .cmp(&place.sequence.max(run.first).min(run.last)),
         )
-    }
-
-    /// Returns the id of a known input, and what the `copy` of the message in a place shows of it.
-    pub(super) fn judge(&self, place: Place, copy: &Record) -> Option<(u64, Verdict)> {
-        let run = self.0[self.find(place.id).ok()?];
-        let differs = |(sequence, known): (u64, Option<u32>)| {
-            sequence == place.sequence && known.is_some_and(|it| it != digest(copy))
-        };
-        let verdict = if zip([run.first, run.last], run.digests).any(differs) {
-            Verdict::Changed
-        } else if place.sequence < run.last {
-            Verdict::Open
-        } else {
-            Verdict::Kept
-        };
-        Some((run.id, verdict))
     }
 
     /// Returns whether a message was copied before the origin's present epoch, which has this
@@ -182,17 +152,16 @@ impl Inputs {
         self.0.iter().map(row)
     }
 
-    /// Returns the stored digests of all rows.
+    /// Returns the stored digest of each row.
     pub(super) fn digests(&self) -> impl Iterator<Item = u64> {
-        let all = self.0.iter().flat_map(|it| zip(it.seals(), it.digests));
-        all.map(|(seal, digest)| digest.map_or(0, |it| seal << 32 | u64::from(it)))
+        let number = |run: &Input| run.digest.map_or(0, |it| run.seal() << 32 | u64::from(it));
+        self.0.iter().map(number)
     }
 
     /// Reads the numbers of [`digests`](Self::digests).
-    pub(super) fn take_digests(&mut self, numbers: &mut impl Iterator<Item = u64>) {
-        for run in &mut self.0 {
-            let take = |seal| Some(numbers.next().filter(|it| it >> 32 == seal)? as u32);
-            run.digests = run.seals().map(take);
+    pub(super) fn take_digests(&mut self, numbers: impl Iterator<Item = u64>) {
+        for (run, number) in self.0.iter_mut().zip(numbers) {
+            run.digest = (number >> 32 == run.seal()).then_some(number as u32);
         }
     }
 
@@ -203,7 +172,7 @@ impl Inputs {
             first,
             last,
             time: time.cast_signed(),
-            digests: [None; 2],
+            digest: None,
         };
         Self(rows.into_iter().map(input).collect())
     }
@@ -234,7 +203,7 @@ mod tests {
                     time,
                     sequence: 1,
                 },
-                0,
+                || 0,
                 2,
             );
         }
@@ -245,7 +214,7 @@ mod tests {
     fn repeat_has_a_copied_sequence_of_an_unchanged_input() {
         let mut inputs = Inputs::default();
         for source in ["A 7 > > a", "B 1 > > b", "B 2 > > b", "C 2 > > c"] {
-            inputs.note(place(&headers(source, ""), 50, 0).unwrap(), 0, 2);
+            inputs.note(place(&headers(source, ""), 50, 0).unwrap(), || 0, 2);
         }
         let inputs = Inputs::from_rows(inputs.rows().collect());
         for (source, since, epoch, is_repeat) in [

@@ -13,7 +13,7 @@ mod spans;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::inputs::{Verdict, digest};
+pub(crate) use self::inputs::digest;
 pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
@@ -237,7 +237,7 @@ mod tests {
             let position = positions.get(sequence as usize % 3);
             position.note_copied(sequence, sequence.cast_signed(), headers.as_bytes(), || 0);
             let changes = entries(|batch| positions.take_changes(batch));
-            assert!(sequence <= 3 * 47 || changes.len() <= 15, "{changes:?}");
+            assert!(sequence <= 3 * 47 || changes.len() <= 14, "{changes:?}");
             journal.extend(changes);
             assert_eq!(journal, entries(|batch| positions.write_all(batch)));
         }

@@ -7,7 +7,6 @@
 mod answers;
 pub(super) mod continuity;
 mod lost_end;
-mod preview;
 mod reader;
 mod refetched;
 mod resets;
@@ -274,7 +273,7 @@ impl Sources {
         if let Some(successor) = successor.filter(|it| it.must_compare(sequence, copied)) {
             self.compare_successor(index, successor, (sequence, time), contents, committer);
             return None;
-        } else if self.trial.is_some() || reader.preview().is_running() {
+        } else if self.trial.is_some() {
             return Some((sequence, time));
         }
         let position = contents.positions().get(index);
@@ -325,9 +324,8 @@ impl Sources {
             record.sequence = sequence;
             record.time = time;
         }
-        let is_doubted = self.trial.is_some()
-            || reader.preview().is_running()
-            || contents.positions().get(index).lost().contains(&sequence);
+        let is_doubted =
+            self.trial.is_some() || contents.positions().get(index).lost().contains(&sequence);
         if is_doubted {
             let check = self.passes_doubted(
                 index,
@@ -354,7 +352,7 @@ impl Sources {
         if position.raise_lead(lead) || position.needs_journal_for(time) || is_unmarked {
             committer.demand_journal();
         }
-        position.note_copied(sequence, time, message.headers, || digest(&record));
+        position.note_copied(sequence, time, message.headers, || digest(message.payload));
         Ok(())
     }
 }

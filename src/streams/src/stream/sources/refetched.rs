@@ -42,7 +42,8 @@ fn describe(record: &Record, is_mirror: bool) -> [u64; 3] {
     let fields = PublishHeaders::parse(record.headers);
     let content = (record.subject, fields.id, record.payload);
     if is_mirror {
-        return [0, hash((fields.source, content)), record.sequence];
+        // The rest of that field depends on the version of the origin.
+        return [0, hash((fields.origin_parts(), content)), record.sequence];
     }
     let (key, sequence) = fields.origin_parts().unwrap_or_default();
     [hash(key), hash((key, content)), sequence]
@@ -151,5 +152,28 @@ impl Recent {
         if let Some(lowest) = &mut self.complete_from {
             lowest.entry(source).or_insert(sequence);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hash_of_a_mirror_has_the_place_but_not_the_identity_of_the_input() {
+        let [old, new, other] = ["I 1 > > a", "I 1 > > a hkxEXkRW", "I 2 > > a"].map(|source| {
+            let headers = format!("NATS/1.0\r\nNats-Stream-Source: {source}\r\n\r\n");
+            let record = Record {
+                sequence: 1,
+                time: 1,
+                flags: Default::default(),
+                subject: b"a",
+                headers: headers.as_bytes(),
+                payload: b"x",
+            };
+            describe(&record, true)
+        });
+        assert_eq!(old, new);
+        assert_ne!(old, other);
     }
 }

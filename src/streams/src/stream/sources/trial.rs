@@ -15,13 +15,9 @@ use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::store::Fault;
 
-fn size(message: Message) -> usize {
-    message.subject.len() + message.reply.len() + message.headers.len() + message.payload.len()
-}
-
 impl Sources {
-    /// Handles a delivery with a lost sequence, or during a preview or trial. Returns `false` if
-    /// its `record` must be stored.
+    /// Handles a delivery with a lost sequence or during a trial. Returns `false` if its `record`
+    /// must be stored.
     #[cold]
     pub(super) async fn passes_doubted(
         &mut self,
@@ -32,28 +28,11 @@ impl Sources {
         contents: &mut Contents,
         committer: &mut Committer,
     ) -> Result<bool, Fault> {
-        let reader = &mut self.readers[index];
-        if reader.preview().is_running() {
-            let input =
-                position(&mut self.trial, contents, index).judge_input(message.headers, record);
-            if let Some(input) = input {
-                reader
-                    .preview()
-                    .note(input, sequence, size(message), self.account.runtime().now());
-            }
-            if !reader.preview().is_running() {
-                reader.stop(&self.account);
-            }
-            return Ok(true);
-        }
         let result = self
             .is_refetched(index, message, sequence, record, contents)
             .await;
         let reader = &mut self.readers[index];
         let is_refetched = result.inspect_err(|_| reader.stop(&self.account))?;
-        if reader.preview().is_running() {
-            return Ok(true);
-        }
         let is_trial = self.trial.is_some();
         let position = position(&mut self.trial, contents, index);
         if is_refetched {
@@ -69,8 +48,7 @@ impl Sources {
         Ok(is_trial || is_refetched)
     }
 
-    /// Returns whether an origin that has lost its end has fetched a copied message again. The
-    /// result is void if this has begun a [preview](super::preview).
+    /// Returns whether an origin that has lost its end has fetched a copied message again.
     ///
     /// After one delivery counts as new, all later ones from the same source of the origin do, too.
     /// Otherwise an old value of a key could be stored after the latest one.
@@ -91,34 +69,27 @@ impl Sources {
         let reader = &mut self.readers[index];
         let source = reader.source();
         let has_start = source.opt_start_seq > 0 || source.opt_start_time.is_some();
-        // The first messages of an input can also be new. Only a mirror would have to stop at them.
+        // The messages of an unknown input can also be new. Only a mirror would stop at them.
         let is_before_start = place.map_or(
             has_start && reader.is_mirror() && position.may_get_repeats(),
             Ordering::is_lt,
         );
-        let input = position.judge_input(message.headers, record);
+        let is_new_input = position.shows_new_input(message.headers, message.payload);
         let may_be_restored = matches!(position.origin(), Origin::SeenAt(_));
         let is_lasting = !may_be_restored && has_lasting_input(message.headers, lost.start);
         // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
         let may_guess =
             place.is_some() || is_before_start || !(position.knows_inputs() || reader.is_mirror());
         let recent = self.recent.get_or_insert_default();
-        let doubted = match recent.find(record, lost.start, contents).await? {
+        match recent.find(record, lost.start, contents).await? {
             // The hashes of a mirror include the place.
             Match::Unique(_) if reader.is_mirror() => return Ok(true),
-            Match::Unique(copied) if is_lasting || copied == sequence => None,
-            _ if !(is_lasting && may_guess) => return Ok(false),
+            Match::Unique(copied) if is_lasting || copied == sequence => {}
+            _ if is_new_input || !(is_lasting && may_guess) => return Ok(false),
             // The origin may have removed it before the copy came there.
-            Match::Gap if source.filters().is_empty() => input,
+            Match::Gap if source.filters().is_empty() => {}
             Match::Missing | Match::Gap if !is_before_start => return Ok(false),
-            _ => input,
-        };
-        if let Some(input) = doubted {
-            let preview = reader.preview();
-            preview.note(input, sequence, size(message), self.account.runtime().now());
-            if preview.is_repeat(input.0, sequence) != Some(true) {
-                return Ok(false);
-            }
+            _ => {}
         }
         if reader.note_guess() {
             log::warn!(

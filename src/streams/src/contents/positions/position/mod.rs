@@ -9,14 +9,13 @@ use super::agreement::Agreement;
 use super::branches::Branches;
 use super::doubt::Doubt;
 use super::horizon::Horizon;
-use super::inputs::{self, Inputs, Verdict};
+use super::inputs::{self, Inputs};
 use super::marks::{Marks, Place};
 use super::origin::Origin;
 use super::roots::Roots;
 use super::spans::Spans;
 use crate::api::source_keys::GoConsumer;
 use crate::api::{Epochs, SECOND};
-use crate::format::Record;
 use crate::interface::Nanos;
 
 /// Time after the start of an epoch within which a delivery of the previous one can still be
@@ -298,7 +297,7 @@ impl SourcePosition {
         self.note_passed(sequence, time);
         self.knows_inputs = true;
         if let Some(place) = self.place(headers, time) {
-            self.inputs.note(place, digest(), self.inputs_max);
+            self.inputs.note(place, digest, self.inputs_max);
         }
     }
 
@@ -311,7 +310,7 @@ impl SourcePosition {
             self.horizon.extend(self.time.saturating_add(LEAD_STEP));
         }
         if let Some(place) = Place::marked_in(headers) {
-            self.inputs.note(place, digest, self.inputs_max);
+            self.inputs.note(place, || digest, self.inputs_max);
         }
     }
 
@@ -331,9 +330,10 @@ impl SourcePosition {
         self.knows_inputs || self.may_get_repeats()
     }
 
-    /// Calls [`Inputs::judge`] for a delivery with these `headers`.
-    pub(crate) fn judge_input(&self, headers: &[u8], copy: &Record) -> Option<(u64, Verdict)> {
-        self.inputs.judge(self.place(headers, 0)?, copy)
+    /// Returns whether a delivery shows that its input has given the copied places to new messages.
+    pub(crate) fn shows_new_input(&self, headers: &[u8], payload: &[u8]) -> bool {
+        self.place(headers, 0)
+            .is_some_and(|it| self.inputs.begins_again(it, payload))
     }
 
     /// Lets no further delivery count as a repeat.

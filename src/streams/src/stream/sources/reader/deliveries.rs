@@ -24,10 +24,6 @@ impl SourceReader {
         if self.takes_while_stalled(message, account, gate) {
             return None;
         }
-        if self.preview.expires(account.runtime().now(), self.lag) {
-            self.stop(account);
-            return None;
-        }
         self.note_heard(account.runtime().now());
         self.is_hurried = false;
         self.error
@@ -63,11 +59,7 @@ impl SourceReader {
             .is_none_or(|last| protocol::number(last) == Some(attempt.consumer_sequence))
         {
             let stalled = protocol::nats_field(message.headers, "Consumer-Stalled");
-            attempt.answer_flow(
-                stalled.unwrap_or(message.reply),
-                self.preview.is_running(),
-                gate,
-            );
+            attempt.answer_flow(stalled.unwrap_or(message.reply), gate);
             // A busy origin may have refused the last confirmation.
             if attempt.consumer_sequence > 0 {
                 self.confirmed = 0;

@@ -22,7 +22,6 @@ use self::acks::Probe;
 pub(super) use self::inquiry::Inquiry;
 pub(super) use self::named::Successor;
 use self::sweep::Sweep;
-use super::preview::Preview;
 use crate::api::source_keys::source_key;
 use crate::api::{
     self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform, Time,
@@ -159,7 +158,6 @@ pub(super) struct SourceReader {
     has_failed_trial: bool,
     /// Whether a delivery has passed without proof since the last change of the origin.
     has_guessed: bool,
-    preview: Preview,
     /// When an attempt may [stall] again, if the consumer needs that.
     stalls_from: Option<Nanos>,
     /// Whether the origin has refused the lifetime of a consumer as too long.
@@ -227,21 +225,20 @@ impl Attempt {
         .publish(gate.events());
     }
 
-    /// Answers a request for flow control. The answer waits for the commit, so further deliveries
-    /// follow the pace of the disk. It confirms all so far, unless the reader `is_previewing`.
-    fn answer_flow(&self, subject: &[u8], is_previewing: bool, gate: &mut Gate) {
+    /// Answers a request for flow control. The answer waits for the commit, so it confirms all
+    /// deliveries so far, and further ones follow the pace of the disk.
+    fn answer_flow(&self, subject: &[u8], gate: &mut Gate) {
         if subjects::is_flow_control(subject) && api::is_valid_literal(subject) {
             // Only a delivery shows that the sequences are still those of the same history.
-            let count = if is_previewing {
-                0
+            let last = if self.consumer_sequence > 0 {
+                self.stream_sequence
             } else {
-                self.consumer_sequence
+                0
             };
-            let last = if count > 0 { self.stream_sequence } else { 0 };
             Message {
                 subject,
                 headers: Headers::copy(&mut Vec::new(), b"", &[])
-                    .number("Last-Consumer", count)
+                    .number("Last-Consumer", self.consumer_sequence)
                     .number("Last-Stream", last)
                     .end(),
                 ..Message::default()
@@ -309,11 +306,6 @@ impl SourceReader {
         !std::mem::replace(&mut self.has_guessed, true)
     }
 
-    #[inline]
-    pub(super) fn preview(&mut self) -> &mut Preview {
-        &mut self.preview
-    }
-
     pub(super) fn is_mirror(&self) -> bool {
         self.is_mirror
     }
@@ -358,7 +350,6 @@ impl SourceReader {
         if let Some(attempt) = self.attempt.take() {
             attempt.end(account);
         }
-        self.preview.interrupt();
         self.due = 0;
     }
 
@@ -397,7 +388,6 @@ impl SourceReader {
         self.consumer.clear();
         self.inquiry = None;
         self.has_guessed = false;
-        self.preview = Preview::default();
         // No delivery may overtake the answer that names the origin.
         self.note_outage();
     }

@@ -46,7 +46,7 @@ impl SourceReader {
             number != count + 1
         } else {
             let subject = nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
-            attempt.answer_flow(subject, false, gate);
+            attempt.answer_flow(subject, gate);
             !subject.is_empty()
         };
         if is_over {

@@ -132,7 +132,7 @@ impl SourceReader {
             }
             (Stage::Running, _) if message.headers.starts_with(b"NATS/1.0 100") => {
                 let flow = nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply);
-                sweep.attempt.answer_flow(flow, false, gate);
+                sweep.attempt.answer_flow(flow, gate);
                 flow.is_empty()
             }
             _ => false,
