@@ -137,4 +137,12 @@ mod tests {
             assert_eq!(Epochs::parse(text), None, "{text}");
         }
     }
+
+    #[test]
+    fn spans_for_a_small_payload_still_cover_all_copies() {
+        let span = |start, end, last| Span { start, end, last };
+        let spans = vec![span(8, 9, 3), span(4, 5, 2), span(0, 1, 7)];
+        let end = CopiedEnd { sequence: 3, spans }.fit_into(512);
+        assert_eq!(end.spans, [span(8, 9, 3), span(0, 5, 7)]);
+    }
 }

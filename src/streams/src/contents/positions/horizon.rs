@@ -45,7 +45,7 @@ impl Horizon {
         self.lost = 0;
     }
 
-    /// Returns the highest sequence that can be copied although it is beyond the position.
+    /// Returns the sequence up to which the copy may already have messages beyond its position.
     #[inline]
     pub(super) fn highest(self) -> u64 {
         self.highest

@@ -37,8 +37,8 @@ impl Input {
     }
 }
 
-/// Returns a checksum of the payload of a copy. A transform can change its subject, and an upgrade
-/// of the origin its headers.
+/// Returns a checksum of a payload. It leaves out the subject and the headers, which can differ
+/// when an origin fetches the same message again.
 pub(crate) fn digest(payload: &[u8]) -> u32 {
     crc32fast::hash(payload)
 }

@@ -190,4 +190,17 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn recent_pause_displaces_a_longer_one_from_weeks_ago() {
+        let mut spans = Spans::default();
+        for time in (0..10).map(|it| it * 1000 * SECOND) {
+            spans.note_pause(1, time, time + 900 * SECOND);
+        }
+        let now = 500 * HALF_AGE;
+        spans.note_pause(1, now, now + 60 * SECOND);
+        let all = spans.all(2, now + 60 * SECOND);
+        assert_eq!(all.len(), SPANS_MAX);
+        assert!(!all.iter().any(|it| it.has(1, now + SECOND)));
+    }
 }

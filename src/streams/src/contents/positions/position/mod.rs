@@ -325,7 +325,7 @@ impl SourcePosition {
         !self.inputs.is_empty()
     }
 
-    /// Returns whether an unknown input is a new one. That is not so right after an import.
+    /// Returns whether the inputs of the copies have been noted. After an import, they are not.
     pub(crate) fn knows_inputs(&self) -> bool {
         self.knows_inputs || self.may_get_repeats()
     }

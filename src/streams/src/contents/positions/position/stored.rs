@@ -204,7 +204,7 @@ impl SourcePosition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Epochs;
+    use crate::api::{Epochs, SECOND};
     use crate::contents::Origin;
 
     #[test]
@@ -227,6 +227,18 @@ mod tests {
             assert_eq!(resumed.may_get_repeats(), has_inputs);
             position.forget_inputs();
             journal.extend(position.stored_table(None));
+        }
+    }
+
+    #[test]
+    fn stream_with_very_many_sources_stores_no_pauses() {
+        for (sources, spans) in [(255, 2), (256, 1)] {
+            let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
+            position.configure(0, INPUTS_MAX.div_ceil(sources));
+            position.note_return(3 * SECOND);
+            position.note_passed(1, SECOND);
+            position.note_passed(2, 2 * SECOND);
+            assert_eq!(position.stored_spans(None).count(), 3 * spans);
         }
     }
 }
