@@ -33,6 +33,13 @@ impl Site {
         request.map(|it| self.request = it).is_some()
     }
 
+    fn expect_short_waits(&mut self) {
+        for _request in 0..3 {
+            assert!(!self.asks_within(1));
+            assert!(self.asks_within(2));
+        }
+    }
+
     fn config(&self) -> Value {
         self.request.json()["config"].take()
     }
@@ -160,13 +167,31 @@ fn source_waits_as_long_as_that_of_nats_server() {
 }
 
 #[test]
-fn new_connections_end_only_one_silent_attempt() {
-    let mut site = Site::new();
-    for is_first in [true, false] {
-        assert!(!site.asks_within(5));
-        site.server.note_connection();
-        assert_eq!(site.asks_within(0), is_first);
+fn request_that_a_starting_cluster_drops_is_soon_repeated() {
+    // A status has no JSON body.
+    for answer in [
+        Value::Null,
+        json!({"error": {"code": 503, "err_code": 10008, "description": "unavailable"}}),
+    ] {
+        let mut site = Site::new();
+        site.answer(&answer);
+        assert!(site.asks_within(1));
+        site.expect_short_waits();
+        assert!(!site.asks_within(28));
+        assert!(site.asks_within(2));
     }
+}
+
+#[test]
+fn new_connections_shorten_the_waits_only_once() {
+    let mut site = Site::new();
+    assert!(!site.asks_within(5));
+    site.server.note_connection();
+    assert!(site.asks_within(0));
+    site.expect_short_waits();
+    assert!(!site.asks_within(5));
+    site.server.note_connection();
+    assert!(!site.asks_within(24));
     site.answer(&json!({"error": {"err_code": 10059}}));
     site.server.note_connection();
     assert!(site.asks_within(0));

@@ -26,6 +26,7 @@ impl SourceReader {
         }
         self.note_heard(account.runtime().now());
         self.is_hurried = false;
+        self.short_waits = 0;
         self.error
             .take_if(|error| *error == ApiError::ORIGIN_SILENT);
         if self.has_old_origin() {

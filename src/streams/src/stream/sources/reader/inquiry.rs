@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::SourceReader;
-use crate::api::{ApiError, DeliverPolicy, SECOND, Time, subjects};
+use crate::api::{DeliverPolicy, SECOND, Time, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
@@ -56,7 +56,7 @@ impl SourceReader {
         let mut last = self.inquiry.take();
         let may_be_denied = matches!(last, Some(Inquiry::State | Inquiry::Rewind(_)));
         if self.attempt.is_some() && !may_be_denied {
-            self.error = Some(ApiError::ORIGIN_SILENT);
+            self.note_timeout();
             self.note_outage();
             last = None;
         }
@@ -109,7 +109,7 @@ impl SourceReader {
         let denied_at = runtime.now() + SECOND + 2 * self.round_trip;
         match inquiry {
             Inquiry::State | Inquiry::Rewind(_) => self.due = denied_at,
-            _ => self.wait_from(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT),
+            _ => self.await_answer(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT),
         }
         self.inquiry = Some(inquiry);
     }

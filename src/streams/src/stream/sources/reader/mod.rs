@@ -14,6 +14,7 @@ mod rewrite;
 mod samples;
 mod stall;
 mod sweep;
+mod waits;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -22,6 +23,7 @@ use self::acks::Probe;
 pub(super) use self::inquiry::Inquiry;
 pub(super) use self::named::Successor;
 use self::sweep::Sweep;
+use self::waits::{EXTERNAL_ANSWER_TIMEOUT, EXTERNAL_SILENCE_MAX, RETRY_DELAY_MIN, SILENCE_MAX};
 use crate::api::source_keys::source_key;
 use crate::api::{
     self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform, Time,
@@ -33,19 +35,6 @@ use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{Headers, Message};
 use crate::links::{Address, Purpose};
 use crate::services::Account;
-
-/// Time without an answer, message or heartbeat after which the consumer counts as gone.
-const SILENCE_MAX: Nanos = 3 * SECOND;
-
-/// Longest wait for a message or heartbeat of an external origin, as in nats-server. On a slow
-/// connection, these wait behind the deliveries of other consumers.
-const EXTERNAL_SILENCE_MAX: Nanos = 10 * SECOND;
-
-/// Longest wait for the answer of an external origin, as in nats-server.
-const EXTERNAL_ANSWER_TIMEOUT: Nanos = 30 * SECOND;
-
-/// Delay before the first new attempt. It doubles up to [`SILENCE_MAX`].
-const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
 
 /// Time for which an origin waits for an acknowledgement, as the sources of nats-server set it.
 const ACK_WAIT: Nanos = 22 * 3600 * SECOND;
@@ -140,6 +129,8 @@ pub(super) struct SourceReader {
     retry_delay: Nanos,
     /// Whether a wait has been cut short since the last delivery, heartbeat or error.
     is_hurried: bool,
+    /// Number of timeouts after which the reader waits the whole time for an answer again.
+    short_waits: u8,
     /// Whether a copy on another server has the usual name of the consumer.
     has_rival: bool,
     /// Whether the origin is an older gnatsd that has the consumer of nats-server.
@@ -392,42 +383,6 @@ impl SourceReader {
         self.note_outage();
     }
 
-    fn retry(&mut self, error: Option<ApiError>, account: &Account) {
-        self.stop(account);
-        self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, SILENCE_MAX);
-        self.due = account.runtime().now() + self.retry_delay;
-        self.is_hurried = false;
-        // A full copy starts again at short intervals, which leave no time for a restore.
-        self.is_compared &= self.retry_delay < SILENCE_MAX;
-        self.inquiry = None;
-        self.error = error;
-    }
-
-    /// Shortens the wait for an external origin, because a new connection may lead to it.
-    pub(super) fn hurry(&mut self) {
-        match &self.attempt {
-            _ if !self.is_external() => {}
-            None => {
-                self.due = 0;
-                self.retry_delay = RETRY_DELAY_MIN;
-            }
-            // Connections to other servers must not end every attempt on a slow one.
-            Some(_) if self.is_hurried => {}
-            Some(attempt) => {
-                // An old interest stream drops its messages until it has a consumer again.
-                let is_urgent = self.has_old_origin() && self.reads_work_queue == Some(false);
-                let missed_heartbeat = SECOND * 5 / 4 + 2 * self.round_trip;
-                let wait = if is_urgent {
-                    missed_heartbeat
-                } else {
-                    SILENCE_MAX
-                };
-                self.due = attempt.active_at + wait.min(SILENCE_MAX);
-                self.is_hurried = true;
-            }
-        }
-    }
-
     /// Tells the origin a new position as soon as the copies up to it are committed. A nats-server
     /// ignores this, and waits for the answer to its flow control.
     pub(super) fn confirm(&mut self, position: &SourcePosition, gate: &mut Gate) {
@@ -552,7 +507,7 @@ impl SourceReader {
         if self.confirmation == Confirmation::Acknowledgements {
             self.follow_consumer(&previous, position, account, gate);
         }
-        self.wait_from(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
+        self.await_answer(runtime.now(), EXTERNAL_ANSWER_TIMEOUT);
     }
 
     /// Cleans up after the `previous` consumer with acknowledgements.
@@ -581,16 +536,6 @@ impl SourceReader {
             self.has_rewound = false;
             self.is_compared = false;
         }
-    }
-
-    /// Starts a wait for the origin. An external one has the time `external`.
-    fn wait_from(&mut self, now: Nanos, external: Nanos) {
-        self.due = now
-            + if self.source.external.is_some() {
-                external
-            } else {
-                SILENCE_MAX
-            };
     }
 
     /// Reports an origin that ends before the last copy, and cannot tell whether it is the same.
@@ -661,6 +606,12 @@ impl SourceReader {
         self.inquiry = None;
         if error.is_none() {
             self.note_outage();
+        }
+        if error
+            .as_ref()
+            .is_none_or(|it| it.err_code == ApiError::TEMPORARILY_UNAVAILABLE.err_code)
+        {
+            self.expect_election();
         }
         match error {
             Some(error)

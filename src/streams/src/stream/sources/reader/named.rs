@@ -89,9 +89,12 @@ impl SourceReader {
     /// Ends the last attempt, and asks the origin to deliver the unconfirmed messages again.
     pub(super) fn reset(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) {
         let mut timeout = RESET_TIMEOUT;
-        if self.attempt.is_some() && self.error.replace(ApiError::ORIGIN_SILENT).is_some() {
-            // On a slow connection, the answer waits behind deliveries.
-            timeout = super::EXTERNAL_ANSWER_TIMEOUT;
+        if self.attempt.is_some() {
+            if self.error.is_some() {
+                // On a slow connection, the answer waits behind deliveries.
+                timeout = super::EXTERNAL_ANSWER_TIMEOUT;
+            }
+            self.note_timeout();
         }
         let [name, _] = self.source.named_consumer().unwrap_or_default();
         let api = self.source.external.as_ref().map_or("", |it| &it.api);
@@ -104,7 +107,7 @@ impl SourceReader {
         let attempt = self.begin_attempt(account);
         attempt.reset = Some(Box::new(reset));
         attempt.send_reset(0, Stage::Asked, gate);
-        self.wait_from(account.runtime().now(), timeout);
+        self.await_answer(account.runtime().now(), timeout);
     }
 
     /// Handles an answer that tells nothing new of the origin, and returns whether it is one.
