@@ -176,4 +176,11 @@ impl<'a> PublishHeaders<'a> {
         }
         Some(([name, &rules[..end]], sequence))
     }
+
+    /// Returns the subject that the message has in the stream that it was copied from.
+    pub(crate) fn original_subject(&self) -> Option<&'a [u8]> {
+        let ([_, rules], _) = self.origin_parts()?;
+        let rest = self.source.splitn(3, |byte| *byte == b' ').nth(2)?;
+        rest.get(rules.len()..)?.split(|byte| *byte == b' ').next()
+    }
 }

@@ -343,6 +343,54 @@ fn chain_tells_a_refill_from_equal_new_messages_through_a_mirror() {
     }
 }
 
+/// Restarts the member of `S` and `M` in the chain `S`, `M`, `T`, with and without the end of `S`.
+fn check_chain_with_older_input(max_msgs: i64) {
+    with_trio(6, json!({"storage": "file"}), |trio| {
+        let middle = json!({"name": "M", "sources": [{"name": "S"}], "storage": "memory",
+            "placement": {"tags": ["n0"]}});
+        trio.insist("STREAM.CREATE.M", &middle);
+        let end = json!({"name": "T", "sources": [{"name": "M"}], "max_msgs": max_msgs,
+            "placement": {"tags": ["n1"]}});
+        trio.insist("STREAM.CREATE.T", &end);
+        let mut total = 0;
+        let mut publish = |trio: &mut Trio, texts: &[&str]| {
+            texts.iter().for_each(|it| trio.publish(it));
+            trio.0.advance(8 * SECOND);
+            total += texts.len();
+            let info = trio.insist("STREAM.INFO.T", &Value::Null);
+            assert_eq!(info["state"]["last_seq"], total, "{texts:?}");
+        };
+        publish(trio, &["on", "off", "on", "off"]);
+        let older = trio.files();
+        publish(trio, &["on", "off", "on"]);
+        for texts in [["off", "off"], ["on", "new"]] {
+            trio.0.kill(0, true);
+            let disk = SimulatedDisk::new(1);
+            let mut all = trio.disk().files();
+            all.retain(|path, _| !path.contains("/A.S."));
+            all.iter()
+                .chain(&older)
+                .for_each(|(path, it)| disk.put(path, it));
+            trio.0.machines[0].replace_disk(disk);
+            trio.0.start(0);
+            trio.names();
+            publish(trio, &texts);
+            trio.restart();
+            publish(trio, &["off"]);
+        }
+    });
+}
+
+#[test]
+fn chain_skips_no_new_message_of_an_older_input_whose_content_recurs() {
+    check_chain_with_older_input(-1);
+}
+
+#[test]
+fn chain_skips_no_new_message_of_an_older_input_whose_copies_are_removed() {
+    check_chain_with_older_input(1);
+}
+
 #[test]
 fn queue_keeps_the_jobs_that_a_copy_in_nats_server_skips() {
     with_trio(7, json!({"retention": "workqueue"}), |trio| {

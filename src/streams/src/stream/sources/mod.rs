@@ -7,6 +7,7 @@
 mod answers;
 pub(super) mod continuity;
 mod lost_end;
+mod prints;
 mod reader;
 mod refetched;
 mod resets;
@@ -19,6 +20,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use self::prints::{Print, Prints};
 use self::reader::SourceReader;
 use self::refetched::Recent;
 use super::checks::check_size;
@@ -123,6 +125,7 @@ pub(super) struct Sources {
     trial: Option<SourcePosition>,
     /// The hashes of the last messages while an origin fetches lost ones.
     recent: Option<Box<Recent>>,
+    prints: Prints,
 }
 
 impl Sources {
@@ -133,6 +136,7 @@ impl Sources {
             readers: Vec::new(),
             trial: None,
             recent: None,
+            prints: Prints::default(),
         }
     }
 
@@ -191,6 +195,9 @@ impl Sources {
         }
         self.recent
             .take_if(|it| it.has_expired(self.account.runtime().now()));
+        if self.recent.is_none() {
+            self.prints.end_search();
+        }
         let mut starts = 0;
         for (index, reader) in self.readers.iter_mut().enumerate() {
             if reader.due() > self.account.runtime().now() || starts == STARTS_MAX {
@@ -288,6 +295,26 @@ impl Sources {
         Some((sequence, time))
     }
 
+    /// Moves the position to a copied delivery.
+    #[inline]
+    fn note_copied(
+        &mut self,
+        index: usize,
+        message: Message,
+        (sequence, time): (u64, Nanos),
+        contents: &mut Contents,
+    ) {
+        let position = contents.positions().get(index);
+        let digest = || digest(message.payload);
+        if let Some(place) = position.note_copied(sequence, time, message.headers, digest) {
+            let print = Print::new(self.readers[index].key(), place, message);
+            self.prints.add(print, || {
+                let allowance = self.account.allowance(contents.config().storage);
+                allowance.map_or(u64::MAX, |it| it.slack(self.account.streams().len()))
+            });
+        }
+    }
+
     /// Handles a message from the consumer of a reader.
     pub(super) async fn copy(
         &mut self,
@@ -352,7 +379,7 @@ impl Sources {
         if position.raise_lead(lead) || position.needs_journal_for(time) || is_unmarked {
             committer.demand_journal();
         }
-        position.note_copied(sequence, time, message.headers, || digest(message.payload));
+        self.note_copied(index, message, (sequence, time), contents);
         Ok(())
     }
 }

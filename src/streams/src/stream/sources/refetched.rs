@@ -13,8 +13,8 @@ use crate::format::Record;
 use crate::interface::Nanos;
 use crate::store::Fault;
 
-/// Most messages that are read at once.
-const MESSAGES_MAX: u64 = 1 << 16;
+/// Most messages that are compared.
+pub(super) const MESSAGES_MAX: u64 = 1 << 16;
 
 /// Approximate limit for their size.
 const BYTES_MAX: u64 = 256 << 20;

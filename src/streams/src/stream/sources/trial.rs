@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use super::prints::Print;
 use super::refetched::{Match, has_lasting_input};
 use super::{Sources, position};
 use crate::commit::Committer;
@@ -81,6 +82,16 @@ impl Sources {
         let may_guess =
             place.is_some() || is_before_start || !(position.knows_inputs() || reader.is_mirror());
         let recent = self.recent.get_or_insert_default();
+        recent.keep(self.account.runtime().now());
+        if let Some(place) = position.input_place(message.headers) {
+            self.account.runtime().pace(self.prints.work()).await;
+            if self
+                .prints
+                .contradict(Print::new(reader.key(), place, message))
+            {
+                return Ok(false);
+            }
+        }
         match recent.find(record, lost.start, contents).await? {
             // The hashes of a mirror include the place.
             Match::Unique(_) if reader.is_mirror() => return Ok(true),

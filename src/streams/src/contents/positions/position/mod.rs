@@ -285,7 +285,7 @@ impl SourcePosition {
         self.origin.note_seen(time);
     }
 
-    /// Notes that a delivery is copied.
+    /// Notes that a delivery is copied, and returns its [`input_place`](Self::input_place).
     #[inline]
     pub(crate) fn note_copied(
         &mut self,
@@ -293,12 +293,17 @@ impl SourcePosition {
         time: Nanos,
         headers: &[u8],
         digest: impl FnOnce() -> u32,
-    ) {
+    ) -> Option<[u64; 2]> {
         self.note_passed(sequence, time);
         self.knows_inputs = true;
-        if let Some(place) = self.place(headers, time) {
-            self.inputs.note(place, digest, self.inputs_max);
-        }
+        let place = self.place(headers, time)?;
+        self.inputs.note(place, digest, self.inputs_max);
+        Some([place.id, place.sequence])
+    }
+
+    /// Returns the id of the input that a delivery comes from, and its sequence there.
+    pub(crate) fn input_place(&self, headers: &[u8]) -> Option<[u64; 2]> {
+        self.place(headers, 0).map(|it| [it.id, it.sequence])
     }
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.

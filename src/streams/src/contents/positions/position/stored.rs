@@ -231,6 +231,18 @@ mod tests {
     }
 
     #[test]
+    fn spans_under_the_long_key_of_an_older_server_are_read() {
+        let mut spans = Spans::default();
+        spans.close(7, SECOND, 2 * SECOND);
+        let mut journal = BTreeMap::from_iter(spans.stored("O".into()));
+        let mut position = SourcePosition::new("O".into(), 0, 0, Origin::CreatedAt(1));
+        position.resume(&mut journal);
+        assert_eq!(journal, BTreeMap::new());
+        assert!(position.passes_earlier(7, SECOND));
+        assert!(!position.passes_earlier(7, SECOND + 1));
+    }
+
+    #[test]
     fn stream_with_very_many_sources_stores_no_pauses() {
         for (sources, spans) in [(255, 2), (256, 1)] {
             let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
