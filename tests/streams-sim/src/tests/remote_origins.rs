@@ -34,8 +34,8 @@ impl Site {
     }
 
     fn expect_short_waits(&mut self) {
-        for _request in 0..3 {
-            assert!(!self.asks_within(1));
+        for seconds in [3, 6, 12] {
+            assert!(!self.asks_within(seconds - 2));
             assert!(self.asks_within(2));
         }
     }
@@ -180,6 +180,15 @@ fn request_that_a_starting_cluster_drops_is_soon_repeated() {
         assert!(!site.asks_within(28));
         assert!(site.asks_within(2));
     }
+}
+
+#[test]
+fn answer_ends_the_short_waits() {
+    let mut site = Site::new();
+    site.answer(&Value::Null);
+    assert!(site.asks_within(1));
+    site.ignore_sourcing(&json!({"config": {}}));
+    assert!(!site.asks_within(25));
 }
 
 #[test]
@@ -431,7 +440,7 @@ fn other_message_in_place_of_the_witness_is_an_error() {
     for time in [99, 100] {
         let mut site = Site::with_overdue_probe();
         site.deliver("$JS.ACK.S.C.1.9.9.99.0@s.a", "after a gap");
-        assert!(site.asks_within(2));
+        assert!(site.asks_within(1));
         site.answer(&json!({"error": {"err_code": 10090}}));
         site.refuse_sample();
         assert!(site.asks_within(2));

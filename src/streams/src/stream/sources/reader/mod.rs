@@ -562,7 +562,11 @@ impl SourceReader {
     pub(super) fn note_answered(&mut self, answer: &Value, account: &Account) {
         let now = account.runtime().now();
         self.note_lifetime(answer);
-        self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
+        // The status that nobody answers can come from this server.
+        if answer.is_object() {
+            self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
+            self.short_waits = 0;
+        }
         // nats-server 2.9 tells its time only as that of a new consumer.
         if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
             let asked_at = account.runtime().time_of_day() - self.round_trip;

@@ -18,8 +18,8 @@ pub(super) const EXTERNAL_ANSWER_TIMEOUT: Nanos = 30 * SECOND;
 /// Delay before the first new attempt. It doubles up to [`SILENCE_MAX`].
 pub(super) const RETRY_DELAY_MIN: Nanos = 100 * MILLISECOND;
 
-/// Number of requests after an outage that wait only for about [`SILENCE_MAX`]. A cluster that has
-/// just started drops requests until it has a leader. On a slow connection, a later one succeeds.
+/// Number of short waits after an outage, which double from [`SILENCE_MAX`] on. A cluster that has
+/// just started drops requests until it has a leader.
 const SHORT_WAITS: u8 = 3;
 
 impl SourceReader {
@@ -87,7 +87,9 @@ impl SourceReader {
     pub(super) fn await_answer(&mut self, now: Nanos, timeout: Nanos) {
         let wait = match self.short_waits {
             0 => timeout,
-            _ => timeout.min(SILENCE_MAX + 2 * self.round_trip),
+            left => {
+                timeout.min((SILENCE_MAX << SHORT_WAITS.saturating_sub(left)) + 2 * self.round_trip)
+            }
         };
         self.wait_from(now, wait);
     }
