@@ -163,12 +163,15 @@ impl<'a> PublishHeaders<'a> {
         let rules = &self.source[name.len() + 1 + digits.len()..];
         let mut end = words.next().map_or(0, |filters| 1 + filters.len());
         let mut open = 0;
+        let mut length = end;
         for (index, word) in words.enumerate() {
             let count = |pair: &[u8]| word.windows(2).filter(|it| *it == pair).count();
-            open = (open + count(b"{{")).saturating_sub(count(b"}}"));
-            // If the braces stay open, the last word is the subject.
-            if open == 0 || index == 0 || end + 1 + word.len() < rules.len() {
-                end += 1 + word.len();
+            let closed = count(b"}}");
+            open = (open + count(b"{{")).saturating_sub(closed);
+            length += 1 + word.len();
+            // The braces can stay open, because nats-server cuts a destination at its first blank.
+            if open == 0 || index == 0 || (closed > 0 && length < rules.len()) {
+                end = length;
             }
             if open == 0 {
                 break;

@@ -1,5 +1,7 @@
 //! The names under which the journal has the progress of a mirror or source.
 
+use std::collections::BTreeMap;
+
 use super::names::short_hash;
 use super::{Source, StreamConfig};
 
@@ -20,6 +22,38 @@ pub(crate) fn source_key(source: &Source) -> String {
         "{key} {}",
         source.identity().splitn(3, ' ').last().unwrap_or_default()
     )
+}
+
+/// The keys of the sources with a blank in a destination. A nats-server stores only the part before
+/// that blank. A part that several sources share tells the position of none.
+pub(crate) struct CutKeys(BTreeMap<String, Option<String>>);
+
+impl CutKeys {
+    pub(crate) fn new(config: &StreamConfig) -> Self {
+        let mut all = BTreeMap::new();
+        for key in config.sources.iter().map(source_key) {
+            if let Some((end, _)) = key.match_indices(' ').nth(2) {
+                all.entry(key[..end].to_owned())
+                    .and_modify(|it| *it = None)
+                    .or_insert(Some(key));
+            }
+        }
+        Self(all)
+    }
+
+    /// Returns the key that a stored one stands for.
+    pub(crate) fn whole(&self, key: String) -> String {
+        self.0.get(&key).cloned().flatten().unwrap_or(key)
+    }
+
+    /// Moves values to their whole keys. One that is there already is newer, and stays.
+    pub(crate) fn complete<T>(&self, values: &mut BTreeMap<String, T>) {
+        for (cut, whole) in &self.0 {
+            if let Some((value, whole)) = values.remove(cut).zip(whole.clone()) {
+                values.entry(whole).or_insert(value);
+            }
+        }
+    }
 }
 
 /// Returns the keys for the *doubt* of an imported source, whose last copies nats-server has

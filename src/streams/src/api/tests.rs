@@ -270,6 +270,7 @@ fn key_of_a_source_ends_with_its_destinations() {
         ("O 7 > > a", "O > >"),
         ("O 7 > > a YpauIvls", "O > >"),
         ("O 7 * {{ wildcard(1) }} a", "O * {{ wildcard(1) }}"),
+        ("O 7 * k.{{ a hkxEXkRW", "O * k.{{"),
     ] {
         let headers = format!("NATS/1.0\r\nNats-Stream-Source: {field}\r\n\r\n");
         assert_eq!(
@@ -277,4 +278,18 @@ fn key_of_a_source_ends_with_its_destinations() {
             Some((key.to_owned(), 7))
         );
     }
+}
+
+#[test]
+fn key_that_nats_server_has_cut_stands_for_its_only_source() {
+    let source =
+        |name, dest| json!({"name": name, "subject_transforms": [{"src": "*.*", "dest": dest}]});
+    let [first, second] = ["{{ wildcard(1) }}", "{{ wildcard(2) }}"];
+    let sources = [source("A", first), source("B", first), source("B", second)];
+    let config = serde_json::from_value(json!({ "sources": sources })).unwrap();
+    let mut positions = ["A *.* {{", "B *.* {{"]
+        .map(|key| (key.to_owned(), 7))
+        .into();
+    source_keys::CutKeys::new(&config).complete(&mut positions);
+    assert_eq!(positions, [(format!("A *.* {first}"), 7)].into());
 }

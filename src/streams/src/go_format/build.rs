@@ -5,6 +5,7 @@ use std::io;
 
 use super::content::{Content, Sink};
 use crate::api::PublishHeaders;
+use crate::api::source_keys::CutKeys;
 use crate::files::{Builder, Directory, StreamDefinition};
 use crate::format::{Record, Version};
 use crate::interface::{Disk, Nanos};
@@ -89,7 +90,7 @@ pub(super) fn build(
             &saved.deaths,
         );
     }
-    content.correct_positions(builder.sources());
+    content.correct_positions(&CutKeys::new(&definition.config), builder.sources());
     builder.add_lost(&content.lost);
     let unused = definition.config.first_seq.saturating_sub(1);
     let last = if content.last_sequence == 0 {

@@ -9,7 +9,7 @@ use std::iter::zip;
 
 use super::content::Content;
 use super::index::StoredSource;
-use crate::api::source_keys::{doubt_keys, origin_keys, source_key, time_keys};
+use crate::api::source_keys::{CutKeys, doubt_keys, origin_keys, source_key, time_keys};
 use crate::api::{PublishHeaders, StreamConfig, Time};
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
@@ -54,6 +54,7 @@ impl LastCopy {
 /// The last copies of all sources.
 pub(super) struct LastCopies<'a> {
     config: &'a StreamConfig,
+    cut_keys: CutKeys,
     /// The copies by the keys of their sources.
     found: BTreeMap<String, LastCopy>,
     /// Sequence of the last record.
@@ -69,6 +70,7 @@ impl<'a> LastCopies<'a> {
         let keys = config.sources.iter().map(source_key);
         Self {
             config,
+            cut_keys: CutKeys::new(config),
             found: keys.map(|key| (key, LastCopy::default())).collect(),
             last: config.first_seq.saturating_sub(1),
             unseen: 0,
@@ -94,6 +96,7 @@ impl<'a> LastCopies<'a> {
         let Some((key, position)) = PublishHeaders::parse(record.headers).origin() else {
             return;
         };
+        let key = self.cut_keys.whole(key);
         // The copies of nats-server 2.9 name only their origin.
         let is_meant = |own: &str| own == key || own.split(' ').next() == Some(&key);
         let first = self.found.range_mut(key.clone()..).next();
@@ -114,6 +117,8 @@ impl<'a> LastCopies<'a> {
         self.skip_to(content.last_sequence, content.last_time);
         let has_first_message = content.copied.overlaps(1..2);
         let end = self.unseen_end.min(content.last_time.saturating_add(1));
+        let mut stored = stored.clone();
+        self.cut_keys.complete(&mut stored);
         let positions = stored.iter().map(|(key, it)| (key.clone(), it.position));
         content.sources.extend(positions);
         for source in &self.config.sources {

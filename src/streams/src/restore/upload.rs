@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
+use crate::api::source_keys::CutKeys;
 use crate::api::{
     self, ApiError, PublishHeaders, Storage, StreamConfig, StreamEvent, StreamInfo, subjects,
 };
@@ -256,7 +257,7 @@ impl Restore {
         }
         // A stream in files has got all this from its journal.
         if self.config.storage == Storage::Memory {
-            content.correct_positions(&mut sources);
+            content.correct_positions(&CutKeys::new(&self.config), &mut sources);
             contents
                 .receipts()
                 .resume(&mut sources, contents.runtime().now());

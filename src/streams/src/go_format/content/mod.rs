@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::logged::ConsumerLog;
 use super::input::{Input, ensure, invalid, signed};
 use super::raft::GoGroup;
+use crate::api::source_keys::CutKeys;
 use crate::api::{
     AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, SECOND, StreamConfig,
     is_valid_name,
@@ -242,7 +243,8 @@ impl State {
 impl Content {
     /// Corrects the positions that the messages tell. The last copies of a source may have been
     /// removed, or it may have gone back.
-    pub(crate) fn correct_positions(&self, positions: &mut BTreeMap<String, u64>) {
+    pub(crate) fn correct_positions(&self, keys: &CutKeys, positions: &mut BTreeMap<String, u64>) {
+        keys.complete(positions);
         for (key, sequence) in &self.sources {
             let known = positions.entry(key.clone()).or_default();
             if self.has_current_sources || sequence > known {
