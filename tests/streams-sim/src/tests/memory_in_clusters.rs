@@ -82,6 +82,24 @@ impl Trio<'_> {
         self.insist(&format!("STREAM.INFO.{stream}"), &Value::Null)["state"]["messages"].take()
     }
 
+    /// Lets `T` on another member copy `S` through `M`, which is in memory.
+    fn add_chain(&mut self, max_msgs: i64) {
+        let middle = json!({"name": "M", "sources": [{"name": "S"}], "storage": "memory",
+            "placement": {"tags": ["n0"]}});
+        self.insist("STREAM.CREATE.M", &middle);
+        let end = json!({"name": "T", "sources": [{"name": "M"}], "max_msgs": max_msgs,
+            "placement": {"tags": ["n1"]}});
+        self.insist("STREAM.CREATE.T", &end);
+    }
+
+    /// Publishes messages, and checks that `T` has stored `total` ones so far.
+    fn feed_chain(&mut self, texts: &[&str], total: u64) {
+        texts.iter().for_each(|it| self.publish(it));
+        self.0.advance(8 * SECOND);
+        let info = self.insist("STREAM.INFO.T", &Value::Null);
+        assert_eq!(info["state"]["last_seq"], total, "{texts:?}");
+    }
+
     fn disk(&self) -> &SimulatedDisk {
         self.0.machines[0].disk()
     }
@@ -343,27 +361,24 @@ fn chain_tells_a_refill_from_equal_new_messages_through_a_mirror() {
     }
 }
 
-/// Restarts the member of `S` and `M` in the chain `S`, `M`, `T`, with and without the end of `S`.
-fn check_chain_with_older_input(max_msgs: i64) {
+#[test]
+fn chain_gets_a_known_content_again_from_an_emptied_input() {
+    with_trio(6, json!({}), |trio| {
+        trio.add_chain(-1);
+        trio.feed_chain(&["boot", "a", "b"], 3);
+        trio.restart();
+        trio.feed_chain(&["boot", "b", "a"], 6);
+    });
+}
+
+#[test]
+fn chain_without_its_copies_skips_no_new_message_of_an_older_input() {
     with_trio(6, json!({"storage": "file"}), |trio| {
-        let middle = json!({"name": "M", "sources": [{"name": "S"}], "storage": "memory",
-            "placement": {"tags": ["n0"]}});
-        trio.insist("STREAM.CREATE.M", &middle);
-        let end = json!({"name": "T", "sources": [{"name": "M"}], "max_msgs": max_msgs,
-            "placement": {"tags": ["n1"]}});
-        trio.insist("STREAM.CREATE.T", &end);
-        let mut total = 0;
-        let mut publish = |trio: &mut Trio, texts: &[&str]| {
-            texts.iter().for_each(|it| trio.publish(it));
-            trio.0.advance(8 * SECOND);
-            total += texts.len();
-            let info = trio.insist("STREAM.INFO.T", &Value::Null);
-            assert_eq!(info["state"]["last_seq"], total, "{texts:?}");
-        };
-        publish(trio, &["on", "off", "on", "off"]);
+        trio.add_chain(1);
+        trio.feed_chain(&["1", "2"], 2);
         let older = trio.files();
-        publish(trio, &["on", "off", "on"]);
-        for texts in [["off", "off"], ["on", "new"]] {
+        trio.feed_chain(&["3", "4", "5"], 5);
+        for (texts, total) in [(["6", "7"], 7), (["8", "9"], 10)] {
             trio.0.kill(0, true);
             let disk = SimulatedDisk::new(1);
             let mut all = trio.disk().files();
@@ -374,21 +389,11 @@ fn check_chain_with_older_input(max_msgs: i64) {
             trio.0.machines[0].replace_disk(disk);
             trio.0.start(0);
             trio.names();
-            publish(trio, &texts);
+            trio.feed_chain(&texts, total);
             trio.restart();
-            publish(trio, &["off"]);
+            trio.feed_chain(&["tick"], total + 1);
         }
     });
-}
-
-#[test]
-fn chain_skips_no_new_message_of_an_older_input_whose_content_recurs() {
-    check_chain_with_older_input(-1);
-}
-
-#[test]
-fn chain_skips_no_new_message_of_an_older_input_whose_copies_are_removed() {
-    check_chain_with_older_input(1);
 }
 
 #[test]

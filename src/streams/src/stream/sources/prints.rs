@@ -1,9 +1,9 @@
 //! The *prints*: hashes of the content that each recently copied place of an input has had.
 //!
-//! They show that an input uses its places again, even if the copies are removed or their content
-//! recurs. They are only in memory, because storing them would slow down each copy of a copy.
+//! They show that an input uses its places again, even if the copies are removed. They are only in
+//! memory, because storing them would slow down each copy of a copy.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ahash::RandomState;
 
@@ -36,11 +36,15 @@ impl Print {
     }
 }
 
-/// The prints in the order for a search.
+/// The prints in the order for a search, and what that has found so far.
 struct Index {
     /// The newest print of a place comes first.
     by_place: Vec<Print>,
     contents: Vec<u64>,
+    /// For each content, how often it has come again in an old place of its own.
+    repeats: BTreeMap<u64, usize>,
+    /// For each input that has shown it, whether its oldest prints are still in their places.
+    is_aligned: BTreeMap<(usize, u64), bool>,
 }
 
 impl Index {
@@ -49,7 +53,12 @@ impl Index {
         by_place.sort_by_key(|it| it.place);
         let mut contents = Vec::from_iter(prints.iter().map(|it| it.content));
         contents.sort_unstable();
-        Self { by_place, contents }
+        Self {
+            by_place,
+            contents,
+            repeats: BTreeMap::new(),
+            is_aligned: BTreeMap::new(),
+        }
     }
 }
 
@@ -83,19 +92,34 @@ impl Prints {
         4 * self.queue.len() * usize::from(self.index.is_none())
     }
 
-    /// Returns whether the place of a delivery has had another message. A content that was copied
-    /// exactly once has only moved, because an input can itself fill again in another order.
-    pub(super) fn contradict(&mut self, print: Print) -> bool {
-        let Index { by_place, contents } =
-            self.index.get_or_insert_with(|| Index::new(&self.queue));
-        let copies = || {
-            contents.partition_point(|it| *it <= print.content)
-                - contents.partition_point(|it| *it < print.content)
+    /// Returns whether a delivery is a new message in a copied place. Its `input` is named by the
+    /// index of the reader and an id.
+    ///
+    /// If the origin `was_empty`, as after each restart in memory, the input may have filled again,
+    /// too, in another order. Then a content counts only if no copy of it is still expected, and if
+    /// a unique one in its old place has shown that no message from before the prints can follow.
+    pub(super) fn contradict(
+        &mut self,
+        input: (usize, u64),
+        print: Print,
+        was_empty: bool,
+    ) -> bool {
+        let index = self.index.get_or_insert_with(|| Index::new(&self.queue));
+        let old = index
+            .by_place
+            .get(index.by_place.partition_point(|it| it.place < print.place));
+        let Some(old) = old.filter(|it| it.place == print.place) else {
+            return false;
         };
-        by_place
-            .get(by_place.partition_point(|it| it.place < print.place))
-            .is_some_and(|it| it.place == print.place && it.content != print.content)
-            && copies() != 1
+        let is_same = old.content == print.content;
+        let copies = index.contents.partition_point(|it| *it <= print.content)
+            - index.contents.partition_point(|it| *it < print.content);
+        let repeats = index.repeats.entry(print.content).or_default();
+        *repeats += usize::from(is_same);
+        if !was_empty || (is_same && copies > 1) {
+            return !is_same;
+        }
+        *index.is_aligned.entry(input).or_insert(is_same) && !is_same && copies == *repeats
     }
 }
 
@@ -103,24 +127,46 @@ impl Prints {
 mod tests {
     use super::*;
 
+    /// Returns a print for each letter, in the places from 0 on. A blank has none.
+    fn prints_of(text: &str) -> impl Iterator<Item = Print> {
+        let letters = (0..).zip(text.bytes()).filter(|it| it.1 != b' ');
+        letters.map(|(place, it)| Print {
+            place,
+            content: it.into(),
+        })
+    }
+
     #[test]
     fn newest_prints_that_fit_are_kept() {
         for (room, length) in [(1500, 64), (u64::MAX, MESSAGES_MAX)] {
             let mut prints = Prints::default();
             (0..=length).for_each(|place| prints.add(Print { place, content: 0 }, || room));
-            let found = [0, 1, length].map(|place| prints.contradict(Print { place, content: 1 }));
-            assert_eq!(found, [false, true, true]);
+            let is_kept = |place| prints.contradict((0, 0), Print { place, content: 1 }, false);
+            assert_eq!([0, 1, length].map(is_kept), [false, true, true]);
         }
     }
 
     #[test]
-    fn newest_content_of_a_place_counts_unless_a_unique_one_has_moved() {
-        let mut prints = Prints::default();
-        for (place, content) in [(1, 7), (2, 7), (3, 8), (4, 9), (1, 9)] {
-            prints.add(Print { place, content }, || u64::MAX);
+    fn new_message_is_found_but_no_other_order() {
+        for (copied, fetched, was_empty, first_new) in [
+            ("abcd", "abxy", true, Some(2)),
+            (" bcd", "abxy", true, Some(2)),
+            ("abcd,  xy", "abxy", false, None),
+            ("abab", "  bb", false, Some(2)),
+            ("abcd", "abay", true, Some(2)),
+            ("abcb", "abbc", true, None),
+            ("  cd", "cdab", true, None),
+            ("  ttc", "cttab", true, None),
+            ("  cde", "ceadb", true, None),
+        ] {
+            let mut prints = Prints::default();
+            copied
+                .split(',')
+                .flat_map(prints_of)
+                .for_each(|it| prints.add(it, || u64::MAX));
+            let found = prints_of(fetched).find(|it| prints.contradict((0, 0), *it, was_empty));
+            assert_eq!(found.map(|it| it.place), first_new, "{copied} {fetched}");
         }
-        let found = [6, 7, 8, 9].map(|content| prints.contradict(Print { place: 1, content }));
-        assert_eq!(found, [true, true, false, false]);
     }
 
     #[test]
@@ -137,7 +183,7 @@ mod tests {
         prints.add(print("I 1 > > a"), || u64::MAX);
         let all = ["I 1 > >", "I 1 > > a hkxEXkRW", "I 1 > > b"];
         assert_eq!(
-            all.map(|it| prints.contradict(print(it))),
+            all.map(|it| prints.contradict((0, 0), print(it), false)),
             [false, false, true]
         );
     }

@@ -10,7 +10,7 @@ use super::prints::Print;
 use super::refetched::{Match, has_lasting_input};
 use super::{Sources, position};
 use crate::commit::Committer;
-use crate::contents::{Contents, Origin};
+use crate::contents::{Contents, Marks, Origin};
 use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
@@ -75,7 +75,7 @@ impl Sources {
             has_start && reader.is_mirror() && position.may_get_repeats(),
             Ordering::is_lt,
         );
-        let is_new_input = position.shows_new_input(message.headers, message.payload);
+        let mut is_new_input = position.shows_new_input(message.headers, message.payload);
         let may_be_restored = matches!(position.origin(), Origin::SeenAt(_));
         let is_lasting = !may_be_restored && has_lasting_input(message.headers, lost.start);
         // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
@@ -85,17 +85,21 @@ impl Sources {
         recent.keep(self.account.runtime().now());
         if let Some(place) = position.input_place(message.headers) {
             self.account.runtime().pace(self.prints.work()).await;
-            if self
-                .prints
-                .contradict(Print::new(reader.key(), place, message))
-            {
-                return Ok(false);
+            let print = Print::new(reader.key(), place, message);
+            let was_empty = lost.start == 1;
+            match self.prints.contradict((index, place[0]), print, was_empty) {
+                // Only then have the prints ruled out that the content has moved.
+                true if was_empty => return Ok(false),
+                is_changed => is_new_input |= is_changed,
             }
         }
+        // A copy from before a new epoch of the input is that of another message.
+        let born = Marks::epoch_in(message.headers).filter(|_| !may_guess);
+        let born = born.map_or(0, |it| it.cast_signed().saturating_sub(position.lead()));
         match recent.find(record, lost.start, contents).await? {
             // The hashes of a mirror include the place.
-            Match::Unique(_) if reader.is_mirror() => return Ok(true),
-            Match::Unique(copied) if is_lasting || copied == sequence => {}
+            Match::Unique(..) if reader.is_mirror() => return Ok(true),
+            Match::Unique(copied, time) if born <= time && (is_lasting || copied == sequence) => {}
             _ if is_new_input || !(is_lasting && may_guess) => return Ok(false),
             // The origin may have removed it before the copy came there.
             Match::Gap if source.filters().is_empty() => {}
