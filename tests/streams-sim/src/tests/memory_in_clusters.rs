@@ -389,6 +389,7 @@ fn chain_without_its_copies_skips_no_new_message_of_an_older_input() {
             trio.0.machines[0].replace_disk(disk);
             trio.0.start(0);
             trio.names();
+            trio.0.advance(25 * SECOND);
             trio.feed_chain(&texts, total);
             trio.restart();
             trio.feed_chain(&["tick"], total + 1);

@@ -417,3 +417,22 @@ fn first_messages_of_an_input_are_no_repeats() {
     put_in_turn(&mut server, &[("s.a", "3")]);
     assert_eq!(server.payloads("T"), ["3"]);
 }
+
+#[test]
+fn refill_from_a_restored_input_repeats_nothing() {
+    let mut server = with_relay();
+    server.add_stream("T", json!({"sources": [{"name": "O"}], "max_msgs": 1}));
+    let empty = files_of(&server, "O");
+    server.advance(SECOND);
+    put_in_turn(&mut server, &[("s.a", "1"), ("s.a", "2")]);
+    back_up(&mut server, "S")(&mut server);
+    for count in [3, 4] {
+        start_with(&mut server, &[("O", &empty)]);
+        server.fill([count]);
+        server.advance(5 * SECOND);
+        assert_eq!(
+            server.api("STREAM.INFO.T", Value::Null)["state"]["last_seq"],
+            count
+        );
+    }
+}

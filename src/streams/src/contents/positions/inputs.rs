@@ -106,6 +106,18 @@ impl Inputs {
         }
     }
 
+    /// Returns the [`place`] under which a delivery may have been copied before. After a loss, the
+    /// origin can mark an epoch that was plain, which has then begun before the last plain copy.
+    pub(super) fn former_place(&self, headers: &[u8], salt: u64) -> Option<Place> {
+        let own = place(headers, 0, salt)?;
+        let plain = || {
+            let epoch = Marks::epoch_in(headers).filter(|_| self.find(own.id).is_err())?;
+            let plain = place_in(headers, 0, || salt)?;
+            (epoch < self.0[self.find(plain.id).ok()?].time.cast_unsigned()).then_some(plain)
+        };
+        plain().or(Some(own))
+    }
+
     /// Returns whether a place is the first copied one of its input, and had another `payload`.
     pub(super) fn begins_again(&self, place: Place, payload: &[u8]) -> bool {
         self.find(place.id).map(|it| self.0[it]).is_ok_and(|run| {

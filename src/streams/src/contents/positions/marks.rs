@@ -60,7 +60,7 @@ impl Marks {
     /// The starts of the lines of all marks.
     pub(crate) const LINES: [&str; 3] = ["Nats-Origin-Epoch:", "Nats-Origin-Since:", "Nats-Input:"];
 
-    pub(crate) fn epoch_in(headers: &[u8]) -> Option<u64> {
+    pub(super) fn epoch_in(headers: &[u8]) -> Option<u64> {
         nats_field(headers, "Origin-Epoch").and_then(number)
     }
 

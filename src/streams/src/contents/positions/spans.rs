@@ -96,6 +96,11 @@ impl Spans {
         time < self.since
     }
 
+    /// Returns the time of the last message from a predecessor of the present stream.
+    pub(super) fn earlier_end(&self) -> Option<Nanos> {
+        self.closed.iter().take(self.earlier).map(|it| it.end).max()
+    }
+
     /// Returns whether a message was copied from a predecessor of the present stream.
     #[inline]
     pub(super) fn has_earlier(&self, sequence: u64, time: Nanos) -> bool {

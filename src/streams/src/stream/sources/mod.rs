@@ -195,9 +195,10 @@ impl Sources {
         }
         self.recent
             .take_if(|it| it.has_expired(self.account.runtime().now()));
-        if self.recent.is_none() {
-            self.prints.end_search();
-        }
+        self.prints.end_refills_if(|| {
+            (0..self.readers.len())
+                .all(|it| position(&mut self.trial, contents, it).lost().is_empty())
+        });
         let mut starts = 0;
         for (index, reader) in self.readers.iter_mut().enumerate() {
             if reader.due() > self.account.runtime().now() || starts == STARTS_MAX {

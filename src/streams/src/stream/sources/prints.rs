@@ -36,15 +36,11 @@ impl Print {
     }
 }
 
-/// The prints in the order for a search, and what that has found so far.
+/// The prints in the order for a search.
 struct Index {
     /// The newest print of a place comes first.
     by_place: Vec<Print>,
     contents: Vec<u64>,
-    /// For each content, how often it has come again in an old place of its own.
-    repeats: BTreeMap<u64, usize>,
-    /// For each input that has shown it, whether its oldest prints are still in their places.
-    is_aligned: BTreeMap<(usize, u64), bool>,
 }
 
 impl Index {
@@ -53,13 +49,38 @@ impl Index {
         by_place.sort_by_key(|it| it.place);
         let mut contents = Vec::from_iter(prints.iter().map(|it| it.content));
         contents.sort_unstable();
-        Self {
-            by_place,
-            contents,
-            repeats: BTreeMap::new(),
-            is_aligned: BTreeMap::new(),
-        }
+        Self { by_place, contents }
     }
+
+    fn content_at(&self, place: u64) -> Option<u64> {
+        let next = self
+            .by_place
+            .get(self.by_place.partition_point(|it| it.place < place))?;
+        (next.place == place).then_some(next.content)
+    }
+
+    fn count(&self, content: u64) -> usize {
+        self.contents.partition_point(|it| *it <= content)
+            - self.contents.partition_point(|it| *it < content)
+    }
+}
+
+/// What the deliveries of one origin have shown since its loss.
+#[derive(Default)]
+struct Refill {
+    /// For each content, how often it has come again in an old place of its own.
+    repeats: BTreeMap<u64, usize>,
+    /// For each input that has shown it, whether its oldest prints are still in their places.
+    is_aligned: BTreeMap<u64, bool>,
+}
+
+/// Why a delivery seems to be a new message in a copied place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    /// No print has its content, but an older copy may.
+    Unknown,
+    /// All copies of its content have come again already.
+    Surplus,
 }
 
 /// The prints of the last copies of a stream.
@@ -67,6 +88,8 @@ impl Index {
 pub(super) struct Prints {
     queue: VecDeque<Print>,
     index: Option<Index>,
+    /// The refills by the hashes of their sources' keys.
+    refills: BTreeMap<u64, Refill>,
 }
 
 impl Prints {
@@ -82,9 +105,18 @@ impl Prints {
         self.queue.push_back(print);
     }
 
-    /// Frees the index, so that the next search also sees the newer prints.
-    pub(super) fn end_search(&mut self) {
+    /// Notes that the origin of the source `key` has lost its end.
+    pub(super) fn begin_refill(&mut self, key: &str) {
         self.index = None;
+        self.refills.remove(&HASHER.hash_one(key));
+    }
+
+    /// Frees all but the prints if the refills `are_over`.
+    pub(super) fn end_refills_if(&mut self, are_over: impl FnOnce() -> bool) {
+        if (self.index.is_some() || !self.refills.is_empty()) && are_over() {
+            self.index = None;
+            self.refills.clear();
+        }
     }
 
     /// Returns the work that the next search needs for its index.
@@ -92,34 +124,33 @@ impl Prints {
         4 * self.queue.len() * usize::from(self.index.is_none())
     }
 
-    /// Returns whether a delivery is a new message in a copied place. Its `input` is named by the
-    /// index of the reader and an id.
+    /// Compares a delivery from the source `key` and the `input` with the print of its place.
     ///
-    /// If the origin `was_empty`, as after each restart in memory, the input may have filled again,
-    /// too, in another order. Then a content counts only if no copy of it is still expected, and if
-    /// a unique one in its old place has shown that no message from before the prints can follow.
-    pub(super) fn contradict(
+    /// The input may have filled again, too, in another order, so no content counts that is still
+    /// expected. If the origin `was_empty`, as after each restart in memory, messages from before
+    /// the prints can have moved as well. A unique content must then first have kept its place.
+    pub(super) fn compare(
         &mut self,
-        input: (usize, u64),
+        (key, input): (&str, u64),
         print: Print,
         was_empty: bool,
-    ) -> bool {
+    ) -> Option<Change> {
         let index = self.index.get_or_insert_with(|| Index::new(&self.queue));
-        let old = index
-            .by_place
-            .get(index.by_place.partition_point(|it| it.place < print.place));
-        let Some(old) = old.filter(|it| it.place == print.place) else {
-            return false;
-        };
-        let is_same = old.content == print.content;
-        let copies = index.contents.partition_point(|it| *it <= print.content)
-            - index.contents.partition_point(|it| *it < print.content);
-        let repeats = index.repeats.entry(print.content).or_default();
-        *repeats += usize::from(is_same);
-        if !was_empty || (is_same && copies > 1) {
-            return !is_same;
+        let is_same = index.content_at(print.place)? == print.content;
+        let copies = index.count(print.content);
+        let refill = self.refills.entry(HASHER.hash_one(key)).or_default();
+        if is_same {
+            *refill.repeats.entry(print.content).or_default() += 1;
+            if copies == 1 {
+                refill.is_aligned.entry(input).or_insert(true);
+            }
+            return None;
         }
-        *index.is_aligned.entry(input).or_insert(is_same) && !is_same && copies == *repeats
+        match copies {
+            _ if !*refill.is_aligned.entry(input).or_insert(!was_empty) => None,
+            0 => Some(Change::Unknown),
+            _ => (refill.repeats.get(&print.content) == Some(&copies)).then_some(Change::Surplus),
+        }
     }
 }
 
@@ -141,7 +172,11 @@ mod tests {
         for (room, length) in [(1500, 64), (u64::MAX, MESSAGES_MAX)] {
             let mut prints = Prints::default();
             (0..=length).for_each(|place| prints.add(Print { place, content: 0 }, || room));
-            let is_kept = |place| prints.contradict((0, 0), Print { place, content: 1 }, false);
+            let is_kept = |place| {
+                prints
+                    .compare(("O", 0), Print { place, content: 1 }, false)
+                    .is_some()
+            };
             assert_eq!([0, 1, length].map(is_kept), [false, true, true]);
         }
     }
@@ -152,7 +187,8 @@ mod tests {
             ("abcd", "abxy", true, Some(2)),
             (" bcd", "abxy", true, Some(2)),
             ("abcd,  xy", "abxy", false, None),
-            ("abab", "  bb", false, Some(2)),
+            ("abab", "  ba", false, None),
+            ("abab", "  xy", false, Some(2)),
             ("abcd", "abay", true, Some(2)),
             ("abcb", "abbc", true, None),
             ("  cd", "cdab", true, None),
@@ -164,7 +200,8 @@ mod tests {
                 .split(',')
                 .flat_map(prints_of)
                 .for_each(|it| prints.add(it, || u64::MAX));
-            let found = prints_of(fetched).find(|it| prints.contradict((0, 0), *it, was_empty));
+            let found =
+                prints_of(fetched).find(|it| prints.compare(("O", 0), *it, was_empty).is_some());
             assert_eq!(found.map(|it| it.place), first_new, "{copied} {fetched}");
         }
     }
@@ -183,7 +220,7 @@ mod tests {
         prints.add(print("I 1 > > a"), || u64::MAX);
         let all = ["I 1 > >", "I 1 > > a hkxEXkRW", "I 1 > > b"];
         assert_eq!(
-            all.map(|it| prints.contradict((0, 0), print(it), false)),
+            all.map(|it| prints.compare(("O", 0), print(it), false).is_some()),
             [false, false, true]
         );
     }

@@ -51,8 +51,8 @@ fn describe(record: &Record, is_mirror: bool) -> [u64; 3] {
 
 /// What the copies of the lost sequences tell about the content of a delivery.
 pub(super) enum Match {
-    /// Only the copy of this sequence has it, and was stored at this time.
-    Unique(u64, Nanos),
+    /// Only the copy of this sequence has it.
+    Unique(u64),
     Missing,
     /// No copy has it, but some of the sequences were never copied.
     Gap,
@@ -67,8 +67,8 @@ pub(super) struct Recent {
     expires_at: Nanos,
     /// The last sequence that has been read.
     last: u64,
-    /// For each content, its highest sequence in the origin, and the time of its only copy.
-    contents: BTreeMap<u64, (u64, Option<Nanos>)>,
+    /// For each content, its highest sequence in the origin, and whether it occurs only once.
+    contents: BTreeMap<u64, (u64, bool)>,
     /// For each source, its last sequence and the last one that it has left out.
     ends: BTreeMap<u64, (u64, u64)>,
     /// For each source, its lowest sequence after the last message that is removed or unread. It is
@@ -97,8 +97,13 @@ impl Recent {
         self.catch_up(contents, is_mirror).await?;
         self.keep(contents.runtime().now());
         let [source, content, _] = describe(record, is_mirror);
-        if let Some(&(sequence, time)) = self.contents.get(&content).filter(|it| it.0 >= first) {
-            return Ok(time.map_or(Match::Unknown, |it| Match::Unique(sequence, it)));
+        if let Some(&(sequence, is_unique)) = self.contents.get(&content).filter(|it| it.0 >= first)
+        {
+            return Ok(if is_unique {
+                Match::Unique(sequence)
+            } else {
+                Match::Unknown
+            });
         }
         let lowest = self.complete_from.as_ref().map(|it| it.get(&source));
         let is_complete = lowest.is_none_or(|it| it.is_some_and(|it| *it <= first));
@@ -126,7 +131,7 @@ impl Recent {
             }
             if let Some(entry) = &entry {
                 let record = store.read(entry).await?;
-                self.add(describe(&record, is_mirror), record.time);
+                self.add(describe(&record, is_mirror));
                 let work = 16 + record.payload.len() / 64;
                 runtime.pace(work).await;
             }
@@ -135,11 +140,11 @@ impl Recent {
         Ok(())
     }
 
-    fn add(&mut self, [source, content, sequence]: [u64; 3], time: Nanos) {
+    fn add(&mut self, [source, content, sequence]: [u64; 3]) {
         self.contents
             .entry(content)
-            .and_modify(|it| *it = (it.0.max(sequence), None))
-            .or_insert((sequence, Some(time)));
+            .and_modify(|it| *it = (it.0.max(sequence), false))
+            .or_insert((sequence, true));
         let (last, gap) = self.ends.entry(source).or_insert((sequence, 0));
         if std::mem::replace(last, sequence) + 1 < sequence {
             *gap = sequence - 1;

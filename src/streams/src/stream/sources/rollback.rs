@@ -87,7 +87,7 @@ impl Sources {
             }
             position = self.trial.insert(position.clone());
         }
-        self.prints.end_search();
+        self.prints.begin_refill(reader.key());
         self.recent
             .get_or_insert_default()
             .keep(self.account.runtime().now());

@@ -6,11 +6,11 @@
 
 use std::cmp::Ordering;
 
-use super::prints::Print;
+use super::prints::{Change, Print};
 use super::refetched::{Match, has_lasting_input};
 use super::{Sources, position};
 use crate::commit::Committer;
-use crate::contents::{Contents, Marks, Origin};
+use crate::contents::{Contents, Origin};
 use crate::format::Record;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
@@ -81,25 +81,20 @@ impl Sources {
         // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
         let may_guess =
             place.is_some() || is_before_start || !(position.knows_inputs() || reader.is_mirror());
-        let recent = self.recent.get_or_insert_default();
-        recent.keep(self.account.runtime().now());
+        let mut is_surely_new = !may_guess && position.has_epoch_after_loss(message.headers);
         if let Some(place) = position.input_place(message.headers) {
             self.account.runtime().pace(self.prints.work()).await;
-            let print = Print::new(reader.key(), place, message);
-            let was_empty = lost.start == 1;
-            match self.prints.contradict((index, place[0]), print, was_empty) {
-                // Only then have the prints ruled out that the content has moved.
-                true if was_empty => return Ok(false),
-                is_changed => is_new_input |= is_changed,
-            }
+            let key = reader.key();
+            let print = Print::new(key, place, message);
+            let change = self.prints.compare((key, place[0]), print, lost.start == 1);
+            is_new_input |= change.is_some();
+            is_surely_new |= change == Some(Change::Surplus);
         }
-        // A copy from before a new epoch of the input is that of another message.
-        let born = Marks::epoch_in(message.headers).filter(|_| !may_guess);
-        let born = born.map_or(0, |it| it.cast_signed().saturating_sub(position.lead()));
+        let recent = self.recent.get_or_insert_default();
         match recent.find(record, lost.start, contents).await? {
             // The hashes of a mirror include the place.
-            Match::Unique(..) if reader.is_mirror() => return Ok(true),
-            Match::Unique(copied, time) if born <= time && (is_lasting || copied == sequence) => {}
+            Match::Unique(_) if reader.is_mirror() => return Ok(true),
+            Match::Unique(copied) if !is_surely_new && (is_lasting || copied == sequence) => {}
             _ if is_new_input || !(is_lasting && may_guess) => return Ok(false),
             // The origin may have removed it before the copy came there.
             Match::Gap if source.filters().is_empty() => {}

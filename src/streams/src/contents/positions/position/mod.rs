@@ -303,7 +303,7 @@ impl SourcePosition {
 
     /// Returns the id of the input that a delivery comes from, and its sequence there.
     pub(crate) fn input_place(&self, headers: &[u8]) -> Option<[u64; 2]> {
-        self.place(headers, 0).map(|it| [it.id, it.sequence])
+        self.former_place(headers).map(|it| [it.id, it.sequence])
     }
 
     /// Notes a copy that the journal does not know, and that was stored at `time`.
@@ -325,6 +325,10 @@ impl SourcePosition {
         inputs::place(headers, time, self.roots.salt())
     }
 
+    fn former_place(&self, headers: &[u8]) -> Option<Place> {
+        self.inputs.former_place(headers, self.roots.salt())
+    }
+
     /// Returns whether the origin has sources, from which it may fetch lost messages again.
     pub(crate) fn may_get_repeats(&self) -> bool {
         !self.inputs.is_empty()
@@ -337,7 +341,7 @@ impl SourcePosition {
 
     /// Returns whether a delivery shows that its input has given the copied places to new messages.
     pub(crate) fn shows_new_input(&self, headers: &[u8], payload: &[u8]) -> bool {
-        self.place(headers, 0)
+        self.former_place(headers)
             .is_some_and(|it| self.inputs.begins_again(it, payload))
     }
 

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use super::SourcePosition;
 use crate::api::{CopiedEnd, MILLISECOND, Span};
-use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::origin::Origin;
 use crate::contents::positions::spans::Spans;
+use crate::contents::positions::{INPUTS_MAX, Marks};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 
@@ -109,8 +109,14 @@ impl SourcePosition {
     /// Compares the place of a delivery with the copied ones of its input, if that is known. A
     /// message without an input follows all.
     pub(crate) fn compare_place(&self, headers: &[u8]) -> Option<Ordering> {
-        self.place(headers, 0)
+        self.former_place(headers)
             .map_or(Some(Ordering::Greater), |it| self.inputs.compare(it))
+    }
+
+    /// Returns whether a delivery has an epoch of its input that is newer than all lost messages.
+    pub(crate) fn has_epoch_after_loss(&self, headers: &[u8]) -> bool {
+        let times = Marks::epoch_in(headers).zip(self.spans.earlier_end());
+        times.is_some_and(|(epoch, end)| epoch.cast_signed() > end)
     }
 
     /// Returns whether the copy knows a time of the origin's clock that no copied message exceeds.
