@@ -16,6 +16,7 @@ use super::content::{CONSUMERS_BYTES_MAX, Content, SavedConsumer, Sink, State, c
 use super::feeds;
 use super::input::{Input, ensure, invalid, open, signed};
 use super::s2::Decoder;
+use super::starts::HistoryEnds;
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, walk_tar};
 use crate::api::{self, ConsumerConfig, Retention, StreamConfig, StreamState, Time};
@@ -186,15 +187,18 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
         };
         add().map_err(|error| invalid(format!("consumer {name:?}: {error}")))?;
     }
+    let mut ends = HistoryEnds::new(content.consumers.iter());
     loop {
         let record = read_entry(input, &mut buffer)?;
         if record == Record::default() {
             content.last_sequence = last_sequence.max(previous);
+            ends.finish(&mut content.consumers);
             return Ok(content);
         }
         check_message(&record)?;
         ensure(record.sequence > previous, "the messages are out of order")?;
         previous = record.sequence;
+        ends.pass(&record);
         sink(record)?;
     }
 }

@@ -1,6 +1,6 @@
 //! One stream in the store of a nats-server, whose files are only read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 
 use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
@@ -11,6 +11,7 @@ use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
+use crate::api::source_keys::source_key;
 use crate::api::{ApiError, Storage, StreamConfig, is_valid_name};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
 use crate::interface::Disk;
@@ -20,6 +21,14 @@ const GO_ROOT: &str = "jetstream";
 
 /// Room for the directory, the journal and the receipt of a stream, in bytes.
 pub(super) const STREAM_BYTES: u64 = 32 << 10;
+
+/// Checks a configuration of nats-server, without the parts that have had no effect there.
+pub(super) fn check_stored(config: &mut StreamConfig) -> Result<(), ApiError> {
+    config.republish.take_if(|it| it.dest.is_empty());
+    let mut keys = BTreeSet::new();
+    config.sources.retain(|it| keys.insert(source_key(it)));
+    config.check(false, &Default::default(), &Default::default(), |_| None)
+}
 
 /// A stream in the store of nats-server.
 #[derive(Clone, Debug)]
@@ -104,6 +113,10 @@ impl GoStream {
                 if is_valid_name(&name) {
                     let account = account.clone();
                     streams.push(Self { account, name });
+                } else if !name.contains('.') {
+                    log::warn!(
+                        "Import leaves out the stream {name:?} of {account:?}, whose name is invalid"
+                    );
                 }
             }
         }
@@ -144,9 +157,7 @@ impl GoStream {
         let survey = Survey::new(&self.name, Origin::Store, &walk)?;
         let (mut config, created) = survey.config()?;
         config.storage = Storage::File;
-        config
-            .check(false, &Default::default(), &Default::default(), |_| None)
-            .map_err(invalid)?;
+        check_stored(&mut config).map_err(invalid)?;
 
         let definition = StreamDefinition {
             account: self.account.clone(),
@@ -264,5 +275,19 @@ impl GoStream {
         }
         log::info!("Imported {path:?} with {} messages", content.copied.count());
         Ok(directory)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_without_an_effect_keep_no_stream_offline() {
+        let json = r#"{"name": "S", "republish": {"src": "a", "dest": ""},
+            "sources": [{"name": "O"}, {"name": "O"}]}"#;
+        let mut config = serde_json::from_str(json).unwrap();
+        check_stored(&mut config).unwrap();
+        assert!(config.republish.is_none() && config.sources.len() == 1);
     }
 }

@@ -51,12 +51,18 @@ impl LastCopy {
     }
 }
 
+fn origin_name(key: &str) -> &str {
+    key.split([' ', ':']).next().unwrap_or_default()
+}
+
 /// The last copies of all sources.
 pub(super) struct LastCopies<'a> {
     config: &'a StreamConfig,
     cut_keys: CutKeys,
     /// The copies by the keys of their sources.
     found: BTreeMap<String, LastCopy>,
+    /// For each origin of a source, the time of its last copy under a key that is not configured.
+    edited: BTreeMap<String, Nanos>,
     /// Sequence of the last record.
     last: u64,
     /// Number of sequences so far that have no record.
@@ -71,6 +77,10 @@ impl<'a> LastCopies<'a> {
         Self {
             config,
             cut_keys: CutKeys::new(config),
+            edited: keys
+                .clone()
+                .map(|key| (origin_name(&key).into(), 0))
+                .collect(),
             found: keys.map(|key| (key, LastCopy::default())).collect(),
             last: config.first_seq.saturating_sub(1),
             unseen: 0,
@@ -105,6 +115,8 @@ impl<'a> LastCopies<'a> {
             last.time = record.time;
             last.unseen_before = self.unseen;
             last.has_message |= !is_removed;
+        } else if let Some(time) = self.edited.get_mut(origin_name(&key)) {
+            *time = record.time;
         }
     }
 
@@ -128,10 +140,16 @@ impl<'a> LastCopies<'a> {
             if stored.contains_key(&key) {
                 continue;
             }
-            let unseen = self.unseen - last.unseen_before;
+            // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
+            let edited = self.edited[origin_name(&key)].min(content.last_time);
+            let is_edited = edited > last.time && source.opt_start_seq == 0;
+            let end = (self.unseen > last.unseen_before)
+                .then_some(end)
+                .max(is_edited.then(|| edited + 1));
             // Otherwise, the blocks have all copies, or nats-server would skip nothing either.
-            let is_unknown = unseen > 0 && !last.has_message && !has_first_message;
-            if is_unknown && source.named_consumer().is_none() {
+            if let Some(end) = end.filter(|_| !last.has_message && !has_first_message)
+                && source.named_consumer().is_none()
+            {
                 let numbers = [last.position, end.max(1).cast_unsigned()];
                 content.sources.extend(zip(doubt_keys(&key), numbers));
                 content.warnings.push(format!(
@@ -206,6 +224,15 @@ mod tests {
         assert_eq!(numbers(&[(6, "O 40 > > a", true)]), [40, 91, 40]);
         assert_eq!(numbers(&[(6, "O 40", true), other(9)]), [40, 91, 40]);
         assert_eq!(numbers(&[other(8), other(9)]), [0, 81]);
+    }
+
+    #[test]
+    fn doubt_covers_the_copies_from_before_an_edit_of_the_source() {
+        for (last, expected) in [("N 1 > > a", &[0, 81][..]), ("O 9 > > a", &[9])] {
+            let mut records = Vec::from_iter((1..9).map(|it| (it, "O 1 a > a", it == 1)));
+            records.push((9, last, true));
+            assert_eq!(numbers(&records), expected);
+        }
     }
 
     #[test]

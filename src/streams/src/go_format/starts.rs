@@ -1,13 +1,15 @@
-//! The starts of consumers that have no state.
+//! The starts of consumers whose state does not tell them.
 //!
 //! nats-server 2.10 stores the position of a consumer with the policy `last` only at its first
 //! delivery. The start then follows from the creation time.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::content::SavedConsumer;
 use crate::api::DeliverPolicy;
 use crate::format::{NUMBER_MAX, Record};
+use crate::interface::Nanos;
 use crate::subjects::Filter;
 
 /// Puts each such consumer before the message that was the last one at its creation.
@@ -48,6 +50,45 @@ impl<'a> Starts<'a> {
         while let Some(consumer) = self.waiting.pop_if(|it| is_reached(it)) {
             consumer.position.stream_sequence = self.position;
             consumer.position.floor = self.position;
+        }
+    }
+}
+
+/// Finds where the history ends that an unused consumer with `last_per_subject` leaves out. It must
+/// get each message that is younger than itself.
+pub(super) struct HistoryEnds {
+    /// The creation times and names of those that are younger than all messages so far, with the
+    /// oldest at the end.
+    waiting: Vec<(Nanos, String)>,
+    found: BTreeMap<String, u64>,
+}
+
+impl HistoryEnds {
+    pub(super) fn new<'a>(
+        consumers: impl Iterator<Item = (&'a String, &'a SavedConsumer)>,
+    ) -> Self {
+        let unused = consumers.filter(|(_, it)| it.position.only_last_until > 0);
+        let mut waiting =
+            Vec::from_iter(unused.map(|(name, it)| (it.definition.created, name.clone())));
+        waiting.sort_by_key(|it| Reverse(it.0));
+        Self {
+            waiting,
+            found: BTreeMap::new(),
+        }
+    }
+
+    /// Notes the next message of the stream.
+    pub(super) fn pass(&mut self, record: &Record) {
+        while let Some((_, name)) = self.waiting.pop_if(|it| it.0 < record.time) {
+            self.found.insert(name, record.sequence - 1);
+        }
+    }
+
+    pub(super) fn finish(self, consumers: &mut BTreeMap<String, SavedConsumer>) {
+        for (name, end) in self.found {
+            consumers
+                .entry(name)
+                .and_modify(|it| it.position.only_last_until = end);
         }
     }
 }

@@ -19,7 +19,7 @@ use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
-use super::starts::Starts;
+use super::starts::{HistoryEnds, Starts};
 use super::tree::{Visitor, number_of};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
@@ -242,6 +242,7 @@ impl Survey {
             ..Content::default()
         };
         self.add_consumers(config, &ConsumerGroups::new(), &mut content)?;
+        let mut ends = HistoryEnds::new(content.consumers.iter());
         let consumers = content.consumers.iter_mut();
         let without_state = consumers.filter(|(name, _)| self.consumers[*name].state.is_empty());
         let mut starts = Starts::new(without_state.map(|(_, consumer)| consumer));
@@ -272,12 +273,14 @@ impl Survey {
                     return Ok(());
                 }
                 previous = sequence;
+                ends.pass(&record);
                 content.copied.push(sequence..sequence + 1);
                 sink(record)
             });
             result.map(drop)
         })?;
         starts.finish();
+        ends.finish(&mut content.consumers);
         self.add_losses(&mut content, refused);
         copies.add_positions(&self.sources, &mut content);
         if self.origin == Origin::Store {

@@ -18,7 +18,7 @@ use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
 use super::raft::Place;
-use super::starts::Restarts;
+use super::starts::{HistoryEnds, Restarts};
 use super::tail::Tail;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
@@ -265,6 +265,10 @@ fn import(
         };
         let is_removed = choice.removals();
         let mut consumers = choice.consumers.clone();
+        let kept = consumers
+            .iter()
+            .filter(|it| !choice.restarted.contains(it.0));
+        let mut ends = HistoryEnds::new(kept);
         let restarted = consumers
             .iter_mut()
             .filter(|it| choice.restarted.contains(it.0));
@@ -275,6 +279,7 @@ fn import(
                 Ok(())
             } else {
                 restarts.pass(&record);
+                ends.pass(&record);
                 sink(record)
             }
         };
@@ -297,6 +302,7 @@ fn import(
                 tail.last
             ));
         }
+        ends.finish(&mut consumers);
         content.consumers = consumers;
         Ok(content)
     })

@@ -479,3 +479,37 @@ fn marks_push_no_copy_beyond_max_payload() {
         [true, false]
     );
 }
+
+#[test]
+fn start_binds_a_source_that_goes_back_but_none_that_has_begun_before_it() {
+    let mut server = with_stream(json!({}));
+    let sourcing = |start| json!({"sources": [{"name": "S", "opt_start_seq": start}]});
+    server.add_stream("T", sourcing(3));
+    server.fill([1]);
+    let restore = back_up(&mut server, "S");
+    server.fill(2..=3);
+    server.advance(SECOND);
+    restore(&mut server);
+    server.fill(4..=5);
+    server.advance(10 * SECOND);
+    server.api("STREAM.UPDATE.T", stream_config("T", sourcing(1000)));
+    server.restart();
+    server.fill([6]);
+    server.advance(SECOND);
+    assert_eq!(server.payloads("T"), ["3", "5", "6"]);
+}
+
+#[test]
+fn restored_consumer_of_the_last_values_gets_all_that_are_younger_than_itself() {
+    let mut server = with_stream(json!({}));
+    put_in_turn(&mut server, &[("s.a", "1"), ("s.a", "2")]);
+    server.add_consumer(
+        "S",
+        "C",
+        json!({"deliver_policy": "last_per_subject", "filter_subject": "s.*"}),
+    );
+    server.advance(SECOND);
+    put_in_turn(&mut server, &[("s.a", "3"), ("s.a", "4")]);
+    back_up(&mut server, "S")(&mut server);
+    assert_eq!(server.pulled(json!(9)), ["2", "3", "4"]);
+}

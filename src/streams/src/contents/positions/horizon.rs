@@ -45,6 +45,10 @@ impl Horizon {
         self.lost = 0;
     }
 
+    pub(super) fn left(self) -> u64 {
+        self.left
+    }
+
     /// Returns the sequence up to which the copy may already have messages beyond its position.
     #[inline]
     pub(super) fn highest(self) -> u64 {

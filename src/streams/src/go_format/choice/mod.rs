@@ -275,7 +275,7 @@ impl<'a> Volumes<'a> {
             ..StreamConfig::default()
         };
         // This only fills in the defaults.
-        let _ = config.check(false, &Default::default(), &Default::default(), |_| None);
+        let _ = super::go_stream::check_stored(&mut config);
         Choice {
             key,
             definition: StreamDefinition {

@@ -75,6 +75,24 @@ impl SavedConsumer {
     }
 }
 
+/// Completes and checks the configuration of a consumer, without the limits for new ones.
+fn check_stored(name: &str, config: &mut ConsumerConfig, stream: &StreamConfig) -> io::Result<()> {
+    config.name = name.into();
+    // nats-server 2.9 accepts negative times.
+    config.ack_wait = config.ack_wait.max(0);
+    config.backoff.retain(|it| *it >= 0);
+    config.num_replicas = config.num_replicas.min(stream.num_replicas.max(1));
+    let stream = StreamConfig {
+        subjects: stream.subjects.clone(),
+        retention: stream.retention,
+        num_replicas: stream.num_replicas,
+        ..StreamConfig::default()
+    };
+    config
+        .check(false, &Default::default(), &Default::default(), &stream)
+        .map_err(invalid)
+}
+
 /// Checks that a message can be stored, and that its subject is safe in a protocol line.
 pub(super) fn check_message(record: &Record) -> io::Result<()> {
     // An empty token is allowed, because a wildcard of a stream matches it.
@@ -288,20 +306,15 @@ impl Content {
             "a dead message has an invalid number",
         )?;
         let config = &mut definition.config;
-        config.name = name.into();
-        config.num_replicas = config.num_replicas.min(stream.num_replicas.max(1));
-        let stream = StreamConfig {
-            subjects: stream.subjects.clone(),
-            retention: stream.retention,
-            num_replicas: stream.num_replicas,
-            ..StreamConfig::default()
-        };
-        config
-            .check(false, &Default::default(), &Default::default(), &stream)
-            .map_err(invalid)?;
+        check_stored(name, config, stream)?;
         let delivered = state.delivered.stream_seq.min(self.last_sequence);
         let unacknowledged = state.unacknowledged(config, delivered);
-        let stream_sequence = delivered.max(config.opt_start_seq.saturating_sub(1).min(NUMBER_MAX));
+        let before_start = config.opt_start_seq.saturating_sub(1).min(NUMBER_MAX);
+        // nats-server 2.9 moves a start back to the end of the stream.
+        let stream_sequence = match state.delivered.stream_seq {
+            0 => before_start,
+            passed => delivered.max(passed.min(before_start)),
+        };
         let oldest = unacknowledged
             .iter()
             .find(|(_, open)| open.consumer_sequence > 0);
@@ -326,5 +339,29 @@ impl Content {
             },
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consumer_of_2_9_keeps_a_position_before_its_start() {
+        let json =
+            r#"{"deliver_policy": "by_start_sequence", "opt_start_seq": 100, "ack_wait": -1}"#;
+        for (passed, expected) in [(0, 99), (99, 99), (2, 2), (500, 99)] {
+            let mut content = Content {
+                last_sequence: 5,
+                ..Content::default()
+            };
+            let definition = ConsumerDefinition::new(0, serde_json::from_str(json).unwrap());
+            let mut state = State::default();
+            state.delivered.stream_seq = passed;
+            content
+                .add_consumer("C", definition, &state, &StreamConfig::default())
+                .unwrap();
+            assert_eq!(content.consumers["C"].position.stream_sequence, expected);
+        }
     }
 }

@@ -120,6 +120,18 @@ impl SourcePosition {
             || (self.origin.epoch().is_some() && self.branches.has_copies())
     }
 
+    /// Returns the `configured` start, or 0 if the copy has begun before it. A nats-server can move
+    /// a start back to the end of the origin, and ignores one that is set later.
+    pub(crate) fn binding_start(&self, configured: u64) -> u64 {
+        let reached = self.sequence.max(self.horizon.left());
+        let is_skipped = self.doubt
+            == Some(Doubt::Skipped {
+                last: self.sequence,
+            });
+        let has_begun = self.sequence > 0 && reached + 1 < configured && !is_skipped;
+        if has_begun { 0 } else { configured }
+    }
+
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
     pub(crate) fn exact_time(&self) -> Nanos {
         if self.is_time_exact { self.time } else { 0 }
@@ -262,7 +274,10 @@ impl SourcePosition {
             Origin::CreatedAt(time) => self.set_origin(Origin::SeenAt(time)),
             _ => kept < self.sequence,
         };
-        self.jump_to(self.sequence.min(kept));
+        if kept < self.sequence {
+            self.horizon.leave(self.sequence);
+            self.jump_to(kept);
+        }
         is_news
     }
 

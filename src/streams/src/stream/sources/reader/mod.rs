@@ -281,7 +281,7 @@ impl SourceReader {
 
     /// Returns whether a position has reached the configured start.
     pub(super) fn has_begun(&self, position: &SourcePosition) -> bool {
-        position.sequence >= self.source.opt_start_seq.max(1)
+        position.sequence >= position.binding_start(self.source.opt_start_seq).max(1)
     }
 
     pub(super) fn has_failed_trial(&self) -> bool {

@@ -165,7 +165,11 @@ impl SourceReader {
             config.inactive_threshold = self.lifetime();
         }
         if position.sequence > 0 || source.opt_start_seq > 0 {
-            config.start_at(source.opt_start_seq.max(position.sequence + 1));
+            config.start_at(
+                position
+                    .binding_start(source.opt_start_seq)
+                    .max(position.sequence + 1),
+            );
         } else if source.opt_start_time.is_some() {
             config.deliver_policy = DeliverPolicy::ByStartTime;
             config.opt_start_time = source.opt_start_time;

@@ -36,7 +36,11 @@ impl SourceReader {
             && self.source.external.is_some()
             && position.needs_comparison()
             && position.doubt_end().is_none();
-        Search::new(self.source.opt_start_seq, position.sequence).filter(|_| is_due)
+        Search::new(
+            position.binding_start(self.source.opt_start_seq),
+            position.sequence,
+        )
+        .filter(|_| is_due)
     }
 
     /// Lets a search precede the next consumer, because the origin can change until then.

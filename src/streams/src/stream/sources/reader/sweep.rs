@@ -67,7 +67,7 @@ impl SourceReader {
     pub(super) fn plan_sweep(&mut self, position: &SourcePosition, account: &Account) {
         let first = position
             .unswept()
-            .map(|it| it.max(self.source.opt_start_seq));
+            .map(|it| it.max(position.binding_start(self.source.opt_start_seq)));
         self.sweep = first.filter(|it| *it <= position.sequence).map(|first| {
             Box::new(Sweep {
                 attempt: Attempt::begin(account),
