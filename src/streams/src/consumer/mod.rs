@@ -687,10 +687,12 @@ impl Consumer {
     fn time_out(&mut self, context: &mut Context) {
         /// Most messages in one call.
         const STEP: usize = 4096;
-        for _ in 0..STEP {
-            let Some(sequence) = self.acks.pop_overdue(context.now()) else {
-                break;
-            };
+        let overdue = std::iter::from_fn(|| self.acks.pop_overdue(context.now()));
+        let mut overdue = Vec::from_iter(overdue.take(STEP));
+        // With the policy `all`, the acknowledgement of a later message would finish earlier ones.
+        overdue.sort_unstable();
+        overdue.dedup();
+        for sequence in overdue {
             self.retry(sequence, context);
         }
     }

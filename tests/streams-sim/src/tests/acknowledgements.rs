@@ -253,3 +253,17 @@ fn next_of_another_site_fetches_no_job() {
     server.send(&next);
     assert_eq!(server.texts(worker), NOTHING);
 }
+
+#[test]
+fn messages_that_are_overdue_together_return_in_their_order() {
+    let mut server = with_consumer(3, json!({"ack_policy": "all", "ack_wait": 5 * SECOND}));
+    let first = server.fetch("S.C", 3).remove(0);
+    server.advance(2 * SECOND);
+    server.request(Message::new(&first.reply, "+WPI"));
+    server.advance(SECOND);
+    server.kill();
+    server.skip(10 * SECOND);
+    server.start();
+    server.advance(SECOND);
+    assert_eq!(server.pulled(json!(3)), ["1", "2", "3"]);
+}
