@@ -7,6 +7,7 @@
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
 //! | `volume.rs`, `choice/`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
+//! | `purges.rs` | the purges of single subjects in those logs |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
@@ -30,6 +31,7 @@ mod input;
 mod last_copies;
 mod loss;
 mod progress;
+mod purges;
 mod raft;
 mod receipt;
 mod restore;

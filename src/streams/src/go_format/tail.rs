@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{Content, Sink, check_message};
 use super::input::{Input, invalid};
+use super::purges::Purges;
 use super::raft::{Extent, GoGroup, expand, take_sized};
 use crate::api::{Discard, PurgeRequest, StreamConfig};
 use crate::format::{Record, Runs};
@@ -37,6 +38,9 @@ pub(super) struct Tail {
     pub(super) is_plain: bool,
     /// The sequences that the log deletes or purges after the last stored message.
     pub(super) removed: Vec<Range<u64>>,
+    /// The purges with a filter, from the whole log.
+    #[serde(default)]
+    pub(super) purges: Purges,
 }
 
 /// The JSON of a deletion or a purge.
@@ -107,7 +111,10 @@ impl Tail {
             let Some(record) = decode(data)?.filter(|it| {
                 tail.last > 0 || (it.sequence > stored.last_sequence && it.time > stored.last_time)
             }) else {
-                tail = empty();
+                tail = Self {
+                    purges: std::mem::take(&mut tail.purges),
+                    ..empty()
+                };
                 return Ok(());
             };
             tail.is_plain &= record.sequence - 1 == tail.last.max(stored.last_sequence)
@@ -138,17 +145,49 @@ impl Tail {
             request,
         } = serde_json::from_slice(data).map_err(invalid)?;
         let purge = request.unwrap_or_default();
-        if !purge.filter.is_empty() || purge.keep > 0 {
-            self.is_plain = false;
-            return Ok(());
-        }
-        self.removed.push(match kind {
+        let end = match purge.seq {
+            end if (1..=last_seq).contains(&end) => end,
+            _ => last_seq.saturating_add(1),
+        };
+        self.is_plain &= purge.filter.is_empty() && purge.keep == 0;
+        match kind {
             // Such a deletion fails, and leaves a later message with its sequence alone.
-            kind::DELETE if seq > self.last.max(stored) => return Ok(()),
-            kind::DELETE => seq..seq.saturating_add(1),
-            _ if (1..=last_seq).contains(&purge.seq) => 0..purge.seq,
-            _ => 0..last_seq.saturating_add(1),
-        });
+            kind::DELETE if seq > self.last.max(stored) => {}
+            kind::DELETE => self.removed.push(seq..seq.saturating_add(1)),
+            _ if purge.keep > 0 => {}
+            _ if purge.filter.is_empty() => self.removed.push(0..end),
+            _ => self.purges.add(purge.filter, end),
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logged_purge_of_a_subject_covers_only_its_earlier_messages() {
+        let mut tail = Tail::default();
+        for request in [
+            r#""filter": "a""#,
+            r#""filter": "b.*", "seq": 2"#,
+            r#""filter": "c", "keep": 1"#,
+        ] {
+            let entry = format!(r#"{{"last_seq": 3, "request": {{{request}}}}}"#);
+            tail.add_other(kind::PURGE, entry.as_bytes(), 9).unwrap();
+        }
+        let is_purged = tail.purges.tester();
+        let last = ["a", "b.x", "c"].map(str::as_bytes).map(|subject| {
+            (1..9).rfind(|&sequence| {
+                is_purged(&Record {
+                    sequence,
+                    subject,
+                    ..Record::default()
+                })
+            })
+        });
+        assert_eq!(last, [Some(3), Some(1), None]);
+        assert!(tail.removed.is_empty());
     }
 }

@@ -15,6 +15,7 @@ use super::assignments::{Assignment, Assignments};
 use super::content::SavedConsumer;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
+use super::purges::Purges;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{SECOND, StreamConfig};
@@ -39,6 +40,7 @@ pub(super) struct Choice<'a> {
     pub(super) tail: Option<&'a Tail>,
     /// The sequences whose removal may be only in the Raft logs.
     removed: Vec<Range<u64>>,
+    purges: Vec<&'a Purges>,
     /// See [`GoCopy::finished`].
     finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
@@ -62,9 +64,11 @@ impl Choice<'_> {
         let consumers = self.consumers.values();
         let consumers =
             Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
+        let purges = Vec::from_iter(self.purges.iter().map(|it| it.tester()));
         move |record| {
             let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
             is_removed(record.sequence)
+                || purges.iter().any(|it| it(record))
                 || (is_finished(record.sequence)
                     && matching.all(|it| it.0.has_passed(record.sequence)))
         }
@@ -213,6 +217,7 @@ impl<'a> Volumes<'a> {
                 .collect(),
             copy: Some(copies[0].copy),
             tail,
+            purges: logs.clone().map(|it| &it.purges).collect(),
             removed: logs.flat_map(|it| it.removed.clone()).collect(),
             finished: copies
                 .iter()
