@@ -158,6 +158,7 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
     ensure(entry.subject == b"state.json", "expected state.json first")?;
     let bounds: Bounds = serde_json::from_slice(entry.payload).map_err(invalid)?;
     let mut previous = bounds.first_seq.saturating_sub(1);
+    let made_at = entry.time;
     let last_sequence = bounds.last_seq;
     let consumer_count = bounds.consumer_count;
     let mut content = bounds.into_content(config)?;
@@ -187,6 +188,12 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
         };
         add().map_err(|error| invalid(format!("consumer {name:?}: {error}")))?;
     }
+    // nats-server gives the time of the backup in place of that of the creation.
+    let undated = content
+        .consumers
+        .values_mut()
+        .filter(|it| it.definition.created == made_at);
+    undated.for_each(|it| it.position.only_last_until = 0);
     let mut ends = HistoryEnds::new(content.consumers.iter());
     loop {
         let record = read_entry(input, &mut buffer)?;

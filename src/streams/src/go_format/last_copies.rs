@@ -52,7 +52,7 @@ impl LastCopy {
 }
 
 fn origin_name(key: &str) -> &str {
-    key.split([' ', ':']).next().unwrap_or_default()
+    key.split(' ').next().unwrap_or_default()
 }
 
 /// The last copies of all sources.
@@ -140,6 +140,13 @@ impl<'a> LastCopies<'a> {
             if stored.contains_key(&key) {
                 continue;
             }
+            // Without a copy that is left, nats-server obeys the start.
+            let before_start = source.opt_start_seq.saturating_sub(1);
+            let position = if last.has_message || last.position >= before_start {
+                last.position
+            } else {
+                0
+            };
             // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
             let edited = self.edited[origin_name(&key)].min(content.last_time);
             let is_edited = edited > last.time && source.opt_start_seq == 0;
@@ -150,7 +157,7 @@ impl<'a> LastCopies<'a> {
             if let Some(end) = end.filter(|_| !last.has_message && !has_first_message)
                 && source.named_consumer().is_none()
             {
-                let numbers = [last.position, end.max(1).cast_unsigned()];
+                let numbers = [position, end.max(1).cast_unsigned()];
                 content.sources.extend(zip(doubt_keys(&key), numbers));
                 content.warnings.push(format!(
                     "all copies from the source {key:?} are removed, so it is not known which \
@@ -160,7 +167,7 @@ impl<'a> LastCopies<'a> {
             }
             content
                 .sources
-                .extend((last.position > 0).then_some((key, last.position)));
+                .extend((position > 0).then_some((key, position)));
         }
     }
 }

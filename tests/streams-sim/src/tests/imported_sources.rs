@@ -169,3 +169,20 @@ fn source_finds_the_consumer_of_nats_server_on_an_older_gnatsd() {
     assert_eq!(server.payloads("S"), ["3", "4"]);
     assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
 }
+
+#[test]
+fn source_that_has_begun_before_its_start_goes_on() {
+    let mut server = with_stream(json!({}));
+    server.add_stream("O", json!({}));
+    let mut request = begin(&mut server);
+    let archive = with_state(&download(&mut server), |it| {
+        it["source_positions"] = json!({"O > >": 1})
+    });
+    server.put("o.a", "1");
+    request["config"]["sources"] = sources(false, 1000);
+    assert_eq!(restore(&mut server, &request, &archive), 0);
+    server.restart();
+    server.put("o.a", "2");
+    server.advance(5 * SECOND);
+    assert_eq!(server.payloads("S"), ["2"]);
+}

@@ -481,7 +481,7 @@ fn marks_push_no_copy_beyond_max_payload() {
 }
 
 #[test]
-fn start_binds_a_source_that_goes_back_but_none_that_has_begun_before_it() {
+fn start_binds_a_source_that_goes_back_or_is_updated() {
     let mut server = with_stream(json!({}));
     let sourcing = |start| json!({"sources": [{"name": "S", "opt_start_seq": start}]});
     server.add_stream("T", sourcing(3));
@@ -492,11 +492,11 @@ fn start_binds_a_source_that_goes_back_but_none_that_has_begun_before_it() {
     restore(&mut server);
     server.fill(4..=5);
     server.advance(10 * SECOND);
-    server.api("STREAM.UPDATE.T", stream_config("T", sourcing(1000)));
+    server.api("STREAM.UPDATE.T", stream_config("T", sourcing(5)));
     server.restart();
-    server.fill([6]);
+    server.fill(6..=7);
     server.advance(SECOND);
-    assert_eq!(server.payloads("T"), ["3", "5", "6"]);
+    assert_eq!(server.payloads("T"), ["3", "5", "7"]);
 }
 
 #[test]

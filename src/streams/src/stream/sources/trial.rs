@@ -81,7 +81,8 @@ impl Sources {
         // An import knows no inputs. Nor does a mirror after a failed trial, which must stay so.
         let may_guess =
             place.is_some() || is_before_start || !(position.knows_inputs() || reader.is_mirror());
-        let mut is_surely_new = !may_guess && position.has_epoch_after_loss(message.headers);
+        let mut is_surely_new =
+            lost.start == 1 && !may_guess && position.has_epoch_after_loss(message.headers);
         if let Some(place) = position.input_place(message.headers) {
             self.account.runtime().pace(self.prints.work()).await;
             let key = reader.key();

@@ -28,6 +28,8 @@ pub(crate) struct SourcePosition {
     key: String,
     /// A number that tells the configured starts apart.
     start: u64,
+    /// Whether an update on this server has set the start.
+    has_new_start: bool,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
     /// Time after which no message of the origin is copied, or 0 if that is unknown.
@@ -79,6 +81,7 @@ impl SourcePosition {
     pub(super) fn configure(&mut self, start: u64, inputs_max: usize) {
         self.inputs_max = inputs_max;
         let is_new = std::mem::replace(&mut self.start, start) != start && start > 0;
+        self.has_new_start |= is_new;
         if is_new
             && self
                 .doubt
@@ -129,7 +132,11 @@ impl SourcePosition {
                 last: self.sequence,
             });
         let has_begun = self.sequence > 0 && reached + 1 < configured && !is_skipped;
-        if has_begun { 0 } else { configured }
+        if has_begun && !self.has_new_start {
+            0
+        } else {
+            configured
+        }
     }
 
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.

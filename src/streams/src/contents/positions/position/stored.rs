@@ -35,6 +35,10 @@ fn lead_key(key: &str) -> String {
     format!("{key} lead")
 }
 
+fn new_start_key(key: &str) -> String {
+    format!("{key} moved")
+}
+
 fn unswept_key(key: &str) -> String {
     format!("{key} unswept")
 }
@@ -131,13 +135,14 @@ impl SourcePosition {
             .map(move |(index, number)| (key(index), number))
     }
 
-    /// Returns the keys and numbers of the time, the doubt and the agreement.
+    /// Returns the keys and numbers of the time, the start, the doubt and the agreement.
     pub(in crate::contents::positions) fn stored_details(
         &self,
     ) -> impl Iterator<Item = (String, u64)> {
         let times = [self.exact_time(), self.time - self.exact_time()];
         self.stored_doubt(self.doubt)
             .chain(self.agreement.stored(&self.key))
+            .chain(self.has_new_start.then(|| (new_start_key(&self.key), 1)))
             .chain(zip(
                 time_keys(&self.key),
                 times.map(|it| it.max(0).cast_unsigned()),
@@ -166,6 +171,7 @@ impl SourcePosition {
         self.horizon = Horizon::take(&self.key, self.time, stored);
         let lead = stored.remove(&lead_key(&self.key));
         self.lead = lead.map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
+        self.has_new_start = stored.remove(&new_start_key(&self.key)).is_some();
         self.unswept = stored.remove(&unswept_key(&self.key));
     }
 
