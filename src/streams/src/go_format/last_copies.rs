@@ -140,13 +140,23 @@ impl<'a> LastCopies<'a> {
             if stored.contains_key(&key) {
                 continue;
             }
-            // Without a copy that is left, nats-server obeys the start.
+            // Removed copies can come from a time before the start was set.
             let before_start = source.opt_start_seq.saturating_sub(1);
             let position = if last.has_message || last.position >= before_start {
                 last.position
             } else {
                 0
             };
+            if position < before_start
+                && !last.has_message
+                && (last.position > 0 || self.unseen > 0)
+            {
+                content.warnings.push(format!(
+                    "the source {key:?} copies nothing before its opt_start_seq {}. If its origin \
+                     has not reached that, nats-server may have begun earlier: then lower it",
+                    source.opt_start_seq
+                ));
+            }
             // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
             let edited = self.edited[origin_name(&key)].min(content.last_time);
             let is_edited = edited > last.time && source.opt_start_seq == 0;

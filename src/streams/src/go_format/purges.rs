@@ -1,41 +1,86 @@
 //! The purges of single subjects that a Raft log of nats-server has.
 //!
 //! A message that a limit has removed can return after a kill. If a purge has since removed its
-//! successor, as for a deleted key, only that purge keeps it away.
+//! successor, as for a deleted key, only that purge keeps it away. There can be very many, so only
+//! the importing member reads them, for one stream at a time.
 
 use std::collections::BTreeMap;
+use std::io;
 
-use serde::{Deserialize, Serialize};
-
-use crate::api::{is_valid_literal, is_valid_pattern};
+use super::raft::GoGroup;
+use super::tail::{Removal, kind};
+use crate::api::is_valid_pattern;
 use crate::format::Record;
-use crate::subjects::Filter;
+use crate::subjects::{Filter, FilterIndex};
 
-/// For each filter, the sequence before which its messages are purged.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Purges(BTreeMap<String, u64>);
+/// The purges of one stream.
+#[derive(Default)]
+pub(super) struct Purges {
+    /// Each filter, with the sequence before which its messages are purged.
+    ends: FilterIndex,
+    found: Vec<u64>,
+}
 
 impl Purges {
-    pub(super) fn add(&mut self, filter: String, end: u64) {
-        if is_valid_pattern(&filter) {
-            let known = self.0.entry(filter).or_default();
-            *known = end.max(*known);
-        }
+    /// Reads the log up to the index `confirmed`.
+    pub(super) fn read(group: &GoGroup, confirmed: u64) -> io::Result<Self> {
+        let mut ends = BTreeMap::new();
+        group.replay(group.snapshot()?.0, |(_, index), kind, data| {
+            if kind == kind::PURGE && index <= confirmed {
+                add(&mut ends, &serde_json::from_slice(data)?);
+            }
+            Ok(())
+        })?;
+        Ok(Self::new(ends))
     }
 
-    /// Returns a function that tells whether a message is purged.
-    pub(super) fn tester(&self) -> impl Fn(&Record) -> bool {
-        let patterns = self.0.iter().filter(|it| !is_valid_literal(it.0));
-        let patterns =
-            Vec::from_iter(patterns.map(|(it, end)| (Filter::new(std::slice::from_ref(it)), *end)));
-        move |record| {
-            let own = str::from_utf8(record.subject)
-                .ok()
-                .and_then(|it| self.0.get(it));
-            own.is_some_and(|end| record.sequence < *end)
-                || patterns
-                    .iter()
-                    .any(|(it, end)| record.sequence < *end && it.matches(record.subject))
+    fn new(ends: BTreeMap<String, u64>) -> Self {
+        let mut purges = Self::default();
+        for (filter, end) in ends {
+            purges.ends.set(&Filter::new([filter]), end, true);
         }
+        purges
+    }
+
+    pub(super) fn cover(&mut self, record: &Record) -> bool {
+        self.ends.find(record.subject, &mut self.found);
+        self.found.iter().any(|end| record.sequence < *end)
+    }
+}
+
+fn add(ends: &mut BTreeMap<String, u64>, removal: &Removal) {
+    if let Some((filter, end)) = removal.purged().filter(|it| is_valid_pattern(it.0)) {
+        let known = ends.entry(filter.to_owned()).or_default();
+        *known = end.max(*known);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn purge_of_a_subject_covers_only_its_earlier_messages() {
+        let mut ends = BTreeMap::new();
+        for request in [
+            r#""filter": "a""#,
+            r#""filter": "b.*", "seq": 2"#,
+            r#""filter": "c", "keep": 1"#,
+            "",
+        ] {
+            let entry = format!(r#"{{"last_seq": 3, "request": {{{request}}}}}"#);
+            add(&mut ends, &serde_json::from_str(&entry).unwrap());
+        }
+        let mut purges = Purges::new(ends);
+        let last = ["a", "b.x", "c"].map(str::as_bytes).map(|subject| {
+            (1..9).rfind(|&sequence| {
+                purges.cover(&Record {
+                    sequence,
+                    subject,
+                    ..Record::default()
+                })
+            })
+        });
+        assert_eq!(last, [Some(3), Some(1), None]);
     }
 }

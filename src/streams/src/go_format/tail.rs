@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{Content, Sink, check_message};
 use super::input::{Input, invalid};
-use super::purges::Purges;
 use super::raft::{Extent, GoGroup, expand, take_sized};
 use crate::api::{Discard, PurgeRequest, StreamConfig};
 use crate::format::{Record, Runs};
@@ -18,9 +17,9 @@ use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
 
 /// Kinds of the operations in the log of a stream.
-mod kind {
+pub(super) mod kind {
     pub(super) const MESSAGE: u8 = 4;
-    pub(super) const PURGE: u8 = 5;
+    pub(in crate::go_format) const PURGE: u8 = 5;
     pub(super) const DELETE: u8 = 6;
     pub(super) const COMPRESSED_MESSAGE: u8 = 14;
     pub(super) const IN_BATCH: u8 = 16;
@@ -38,18 +37,29 @@ pub(super) struct Tail {
     pub(super) is_plain: bool,
     /// The sequences that the log deletes or purges after the last stored message.
     pub(super) removed: Vec<Range<u64>>,
-    /// The purges with a filter, from the whole log.
-    #[serde(default)]
-    pub(super) purges: Purges,
 }
 
 /// The JSON of a deletion or a purge.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Removal {
+pub(super) struct Removal {
     seq: u64,
     last_seq: u64,
     request: Option<PurgeRequest>,
+}
+
+impl Removal {
+    /// Returns the filter of a purge, which may be empty, and the sequence before which it applies.
+    /// With `keep`, that sequence is unknown.
+    pub(super) fn purged(&self) -> Option<(&str, u64)> {
+        let end = self.last_seq.saturating_add(1);
+        match &self.request {
+            None => Some(("", end)),
+            Some(it) if it.keep > 0 => None,
+            Some(it) if (1..end).contains(&it.seq) => Some((&it.filter, it.seq)),
+            Some(it) => Some((&it.filter, end)),
+        }
+    }
 }
 
 /// Returns a message, unless its server stores before it acknowledges. Such a server also logs the
@@ -111,10 +121,7 @@ impl Tail {
             let Some(record) = decode(data)?.filter(|it| {
                 tail.last > 0 || (it.sequence > stored.last_sequence && it.time > stored.last_time)
             }) else {
-                tail = Self {
-                    purges: std::mem::take(&mut tail.purges),
-                    ..empty()
-                };
+                tail = empty();
                 return Ok(());
             };
             tail.is_plain &= record.sequence - 1 == tail.last.max(stored.last_sequence)
@@ -139,55 +146,15 @@ impl Tail {
             self.is_plain = false;
             return Ok(());
         }
-        let Removal {
-            seq,
-            last_seq,
-            request,
-        } = serde_json::from_slice(data).map_err(invalid)?;
-        let purge = request.unwrap_or_default();
-        let end = match purge.seq {
-            end if (1..=last_seq).contains(&end) => end,
-            _ => last_seq.saturating_add(1),
-        };
-        self.is_plain &= purge.filter.is_empty() && purge.keep == 0;
-        match kind {
+        let removal: Removal = serde_json::from_slice(data).map_err(invalid)?;
+        let sequence = removal.seq;
+        match (kind, removal.purged()) {
             // Such a deletion fails, and leaves a later message with its sequence alone.
-            kind::DELETE if seq > self.last.max(stored) => {}
-            kind::DELETE => self.removed.push(seq..seq.saturating_add(1)),
-            _ if purge.keep > 0 => {}
-            _ if purge.filter.is_empty() => self.removed.push(0..end),
-            _ => self.purges.add(purge.filter, end),
+            (kind::DELETE, _) if sequence > self.last.max(stored) => {}
+            (kind::DELETE, _) => self.removed.push(sequence..sequence.saturating_add(1)),
+            (_, Some(("", end))) => self.removed.push(0..end),
+            _ => self.is_plain = false,
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn logged_purge_of_a_subject_covers_only_its_earlier_messages() {
-        let mut tail = Tail::default();
-        for request in [
-            r#""filter": "a""#,
-            r#""filter": "b.*", "seq": 2"#,
-            r#""filter": "c", "keep": 1"#,
-        ] {
-            let entry = format!(r#"{{"last_seq": 3, "request": {{{request}}}}}"#);
-            tail.add_other(kind::PURGE, entry.as_bytes(), 9).unwrap();
-        }
-        let is_purged = tail.purges.tester();
-        let last = ["a", "b.x", "c"].map(str::as_bytes).map(|subject| {
-            (1..9).rfind(|&sequence| {
-                is_purged(&Record {
-                    sequence,
-                    subject,
-                    ..Record::default()
-                })
-            })
-        });
-        assert_eq!(last, [Some(3), Some(1), None]);
-        assert!(tail.removed.is_empty());
     }
 }

@@ -17,6 +17,7 @@ use super::content::Content;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
+use super::purges::Purges;
 use super::raft::Place;
 use super::starts::{HistoryEnds, Restarts};
 use super::tail::Tail;
@@ -264,6 +265,11 @@ fn import(
             return Ok(Content::default());
         };
         let is_removed = choice.removals();
+        let group = volume.group(disk, choice.key);
+        let mut purges = match &group {
+            Some(group) if choice.confirmed > 0 => Purges::read(group, choice.confirmed)?,
+            _ => Purges::default(),
+        };
         let mut consumers = choice.consumers.clone();
         let kept = consumers
             .iter()
@@ -275,7 +281,7 @@ fn import(
         let mut restarts = Restarts::new(restarted.map(|it| it.1));
         let mut keep = |record: Record| {
             progress.add(&record);
-            if is_removed(&record) {
+            if is_removed(&record) || purges.cover(&record) {
                 Ok(())
             } else {
                 restarts.pass(&record);
@@ -289,10 +295,7 @@ fn import(
                 "its files have changed. Stop nats-server, and restart",
             ));
         }
-        if let Some(group) = volume
-            .group(disk, choice.key)
-            .filter(|_| choice.tail.is_some())
-        {
+        if let Some(group) = group.filter(|_| choice.tail.is_some()) {
             let tail = Tail::read(&group, &copy.definition.config, &content, &mut keep)?;
             content.last_sequence = tail.last;
             content.last_time = tail.time;

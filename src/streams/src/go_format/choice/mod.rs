@@ -15,7 +15,7 @@ use super::assignments::{Assignment, Assignments};
 use super::content::SavedConsumer;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
-use super::purges::Purges;
+use super::go_stream::check_stored;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{SECOND, StreamConfig};
@@ -38,9 +38,10 @@ pub(super) struct Choice<'a> {
     pub(super) copy: Option<&'a GoCopy>,
     /// The tail of that copy, if it is imported.
     pub(super) tail: Option<&'a Tail>,
+    /// The index up to which a majority has the Raft log of that copy.
+    pub(super) confirmed: u64,
     /// The sequences whose removal may be only in the Raft logs.
     removed: Vec<Range<u64>>,
-    purges: Vec<&'a Purges>,
     /// See [`GoCopy::finished`].
     finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
@@ -64,11 +65,9 @@ impl Choice<'_> {
         let consumers = self.consumers.values();
         let consumers =
             Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
-        let purges = Vec::from_iter(self.purges.iter().map(|it| it.tester()));
         move |record| {
             let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
             is_removed(record.sequence)
-                || purges.iter().any(|it| it(record))
                 || (is_finished(record.sequence)
                     && matching.all(|it| it.0.has_passed(record.sequence)))
         }
@@ -217,7 +216,7 @@ impl<'a> Volumes<'a> {
                 .collect(),
             copy: Some(copies[0].copy),
             tail,
-            purges: logs.clone().map(|it| &it.purges).collect(),
+            confirmed: confirmed_index(&copies, replicas),
             removed: logs.flat_map(|it| it.removed.clone()).collect(),
             finished: copies
                 .iter()
@@ -280,7 +279,7 @@ impl<'a> Volumes<'a> {
             ..StreamConfig::default()
         };
         // This only fills in the defaults.
-        let _ = super::go_stream::check_stored(&mut config);
+        let _ = check_stored(&mut config);
         Choice {
             key,
             definition: StreamDefinition {
@@ -440,6 +439,16 @@ fn majority_log<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<&'a Tai
     logs.sort_by_key(|it| Reverse(it.extent.last));
     let middle = logs.get(replicas / 2)?;
     logs[0].extent.has(middle.extent.last).then_some(middle)
+}
+
+/// Returns the index up to which the log of the first copy is known to be committed or shared.
+fn confirmed_index(copies: &[Candidate], replicas: usize) -> u64 {
+    let Some(own) = copies[0].copy.tail.as_ref().map(|it| &it.extent) else {
+        return 0;
+    };
+    let shared = majority_log(copies, replicas).map(|it| it.extent.last);
+    let shared = shared.filter(|(term, _)| copies[0].knows_group && *term == own.last.0);
+    own.committed.max(shared.map_or(0, |(_, index)| index))
 }
 
 /// Returns why the first copy may lack acknowledged messages that the volumes have.

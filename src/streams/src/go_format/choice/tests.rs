@@ -122,7 +122,8 @@ fn logged_removal_needs_a_majority() {
             }
             volume
         });
-        assert_eq!(with_choice(all, |it| it.removed.len()), logs - 1);
+        let found = with_choice(all, |it| (it.removed.len(), it.confirmed == 2));
+        assert_eq!(found, (logs - 1, logs == 2));
     }
 }
 
