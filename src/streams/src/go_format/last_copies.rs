@@ -108,7 +108,7 @@ impl<'a> LastCopies<'a> {
         };
         let key = self.cut_keys.whole(key);
         // The copies of nats-server 2.9 name only their origin.
-        let is_meant = |own: &str| own == key || own.split(' ').next() == Some(&key);
+        let is_meant = |own: &str| own == key || origin_name(own) == key;
         let first = self.found.range_mut(key.clone()..).next();
         if let Some((_, last)) = first.filter(|it| is_meant(it.0)) {
             last.position = position;

@@ -45,6 +45,7 @@ impl Horizon {
         self.lost = 0;
     }
 
+    /// Returns the position from which the copy has gone back, or 0 once it is there again.
     pub(super) fn left(self) -> u64 {
         self.left
     }

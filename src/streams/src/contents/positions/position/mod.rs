@@ -28,7 +28,7 @@ pub(crate) struct SourcePosition {
     key: String,
     /// A number that tells the configured starts apart.
     start: u64,
-    /// Whether an update on this server has set the start.
+    /// Whether an update in gnatsd has set the start.
     has_new_start: bool,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
