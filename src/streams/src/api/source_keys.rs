@@ -25,32 +25,30 @@ pub(crate) fn source_key(source: &Source) -> String {
 }
 
 /// The keys of the sources with a blank in a destination. A nats-server stores only the part before
-/// that blank. A part that several sources share tells the position of none.
-pub(crate) struct CutKeys(BTreeMap<String, Option<String>>);
+/// that blank, which several sources can share.
+pub(crate) struct CutKeys(BTreeMap<String, Vec<String>>);
 
 impl CutKeys {
     pub(crate) fn new(config: &StreamConfig) -> Self {
-        let mut all = BTreeMap::new();
+        let mut all = BTreeMap::<_, Vec<_>>::new();
         for key in config.sources.iter().map(source_key) {
             if let Some((end, _)) = key.match_indices(' ').nth(2) {
-                all.entry(key[..end].to_owned())
-                    .and_modify(|it| *it = None)
-                    .or_insert(Some(key));
+                all.entry(key[..end].to_owned()).or_default().push(key);
             }
         }
         Self(all)
     }
 
-    /// Returns the key that a stored one stands for.
-    pub(crate) fn whole(&self, key: String) -> String {
-        self.0.get(&key).cloned().flatten().unwrap_or(key)
+    /// Returns the keys that a cut one can stand for.
+    pub(crate) fn whole(&self, key: &str) -> &[String] {
+        self.0.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Moves values to their whole keys. One that is there already is newer, and stays.
+    /// Moves values to their only whole keys. One that is there already is newer, and stays.
     pub(crate) fn complete<T>(&self, values: &mut BTreeMap<String, T>) {
         for (cut, whole) in &self.0 {
-            if let Some((value, whole)) = values.remove(cut).zip(whole.clone()) {
-                values.entry(whole).or_insert(value);
+            if let (Some(value), [whole]) = (values.remove(cut), &whole[..]) {
+                values.entry(whole.clone()).or_insert(value);
             }
         }
     }
@@ -70,6 +68,29 @@ pub(crate) fn origin_keys(key: &str) -> [String; 2] {
 /// Returns the keys for the time of the last copied message, and for an upper bound of that time.
 pub(crate) fn time_keys(key: &str) -> [String; 2] {
     [format!("{key} time"), format!("{key} bound")]
+}
+
+/// Returns the key for the [`StartRule`] of a source.
+pub(crate) fn start_rule_key(key: &str) -> String {
+    format!("{key} moved")
+}
+
+/// Whether `opt_start_seq` applies to a position below it. A nats-server can move a start back to
+/// the end of the origin, and ignores one that is set later.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StartRule {
+    Binding = 1,
+    /// The stream is imported without copies from this source, so the end of the origin decides.
+    Undecided = 2,
+    Void = 3,
+}
+
+impl StartRule {
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
+        [Self::Binding, Self::Undecided, Self::Void]
+            .into_iter()
+            .find(|it| *it as u64 == number)
+    }
 }
 
 /// Returns the key for the [`GoConsumer`] of an imported mirror or source.

@@ -9,8 +9,10 @@ use std::iter::zip;
 
 use super::content::Content;
 use super::index::StoredSource;
-use crate::api::source_keys::{CutKeys, doubt_keys, origin_keys, source_key, time_keys};
-use crate::api::{PublishHeaders, StreamConfig, Time};
+use crate::api::source_keys::{
+    CutKeys, StartRule, doubt_keys, origin_keys, source_key, start_rule_key, time_keys,
+};
+use crate::api::{PublishHeaders, StreamConfig, SubjectTransform, Time};
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
@@ -55,10 +57,21 @@ fn origin_name(key: &str) -> &str {
     key.split(' ').next().unwrap_or_default()
 }
 
+/// Returns the name of the origin without the hash of its API, which an edit can change.
+fn stream_name(key: &str) -> &str {
+    let name = origin_name(key);
+    name.rsplit_once(':')
+        .filter(|it| it.1.len() == 8)
+        .map_or(name, |it| it.0)
+}
+
 /// The last copies of all sources.
 pub(super) struct LastCopies<'a> {
     config: &'a StreamConfig,
     cut_keys: CutKeys,
+    /// The transforms of the sources by their keys.
+    transforms: BTreeMap<String, Vec<SubjectTransform>>,
+    own_transform: Option<SubjectTransform>,
     /// The copies by the keys of their sources.
     found: BTreeMap<String, LastCopy>,
     /// For each origin of a source, the time of its last copy under a key that is not configured.
@@ -74,12 +87,20 @@ pub(super) struct LastCopies<'a> {
 impl<'a> LastCopies<'a> {
     pub(super) fn new(config: &'a StreamConfig) -> Self {
         let keys = config.sources.iter().map(source_key);
+        let transforms = config.sources.iter().map(|source| {
+            Vec::from_iter(source.subject_transforms.iter().flat_map(|it| it.compile()))
+        });
         Self {
             config,
+            transforms: zip(keys.clone(), transforms).collect(),
+            own_transform: config
+                .subject_transform
+                .as_ref()
+                .and_then(|it| it.compile().ok()),
             cut_keys: CutKeys::new(config),
             edited: keys
                 .clone()
-                .map(|key| (origin_name(&key).into(), 0))
+                .map(|key| (stream_name(&key).into(), 0))
                 .collect(),
             found: keys.map(|key| (key, LastCopy::default())).collect(),
             last: config.first_seq.saturating_sub(1),
@@ -96,6 +117,33 @@ impl<'a> LastCopies<'a> {
         }
     }
 
+    /// Returns whether the source `key` would store a copy under the subject that it has.
+    fn explains(&self, key: &str, record: &Record) -> bool {
+        let original = PublishHeaders::parse(record.headers)
+            .original_subject()
+            .unwrap_or_default();
+        let [mut first, mut second] = [Vec::new(), Vec::new()];
+        self.transforms[key]
+            .iter()
+            .any(|it| it.apply(original, 0, &mut first))
+            && match &self.own_transform {
+                Some(rule) if rule.apply(&first, 0, &mut second) => second == record.subject,
+                _ => first == record.subject,
+            }
+    }
+
+    /// Returns the source of a copy with a `cut` key. If the subject fits several, each of them
+    /// copies this `position` once, and the nearest one before it is next.
+    fn whole_key(&self, cut: &str, position: u64, record: &Record) -> Option<&String> {
+        match self.cut_keys.whole(cut) {
+            [only] => Some(only),
+            all => all.iter().max_by_key(|key| {
+                let last = self.found[*key].position;
+                (self.explains(key, record), last < position, last)
+            }),
+        }
+    }
+
     /// Notes the next record of the blocks.
     pub(super) fn pass(&mut self, record: &Record, is_removed: bool) {
         if self.found.is_empty() {
@@ -106,7 +154,10 @@ impl<'a> LastCopies<'a> {
         let Some((key, position)) = PublishHeaders::parse(record.headers).origin() else {
             return;
         };
-        let key = self.cut_keys.whole(key);
+        let key = self
+            .whole_key(&key, position, record)
+            .cloned()
+            .unwrap_or(key);
         // The copies of nats-server 2.9 name only their origin.
         let is_meant = |own: &str| own == key || origin_name(own) == key;
         let first = self.found.range_mut(key.clone()..).next();
@@ -115,7 +166,7 @@ impl<'a> LastCopies<'a> {
             last.time = record.time;
             last.unseen_before = self.unseen;
             last.has_message |= !is_removed;
-        } else if let Some(time) = self.edited.get_mut(origin_name(&key)) {
+        } else if let Some(time) = self.edited.get_mut(stream_name(&key)) {
             *time = record.time;
         }
     }
@@ -140,31 +191,25 @@ impl<'a> LastCopies<'a> {
             if stored.contains_key(&key) {
                 continue;
             }
-            // Removed copies can come from a time before the start was set.
-            let before_start = source.opt_start_seq.saturating_sub(1);
-            let position = if last.has_message || last.position >= before_start {
-                last.position
-            } else {
-                0
-            };
-            if position < before_start
-                && !last.has_message
-                && (last.position > 0 || self.unseen > 0)
-            {
-                content.warnings.push(format!(
-                    "the source {key:?} copies nothing before its opt_start_seq {}. If its origin \
-                     has not reached that, nats-server may have begun earlier: then lower it",
-                    source.opt_start_seq
-                ));
+            let position = last.position;
+            // Removed copies can lie before the start, or come from a time before it was set.
+            let may_have_begun = position > 0 || (self.unseen > 0 && stored.is_empty());
+            let is_undecided =
+                may_have_begun && !last.has_message && position + 1 < source.opt_start_seq;
+            if is_undecided {
+                content
+                    .sources
+                    .push((start_rule_key(&key), StartRule::Undecided as u64));
             }
             // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
-            let edited = self.edited[origin_name(&key)].min(content.last_time);
+            let edited = self.edited[stream_name(&key)].min(content.last_time);
             let is_edited = edited > last.time && source.opt_start_seq == 0;
             let end = (self.unseen > last.unseen_before)
                 .then_some(end)
                 .max(is_edited.then(|| edited + 1));
             // Otherwise, the blocks have all copies, or nats-server would skip nothing either.
-            if let Some(end) = end.filter(|_| !last.has_message && !has_first_message)
+            if let Some(end) =
+                end.filter(|_| !last.has_message && (!has_first_message || is_undecided))
                 && source.named_consumer().is_none()
             {
                 let numbers = [position, end.max(1).cast_unsigned()];
@@ -184,12 +229,19 @@ impl<'a> LastCopies<'a> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     /// Returns the doubt and the position of the source `O` in a stream with nine sequences. Each
     /// record has a sequence, the header of a copy, and whether it is removed.
     fn numbers(records: &[(u64, &str, bool)]) -> Vec<u64> {
-        let config = serde_json::from_str(r#"{"sources": [{"name": "O"}]}"#).unwrap();
+        numbers_of(json!([{"name": "O"}]), records)
+    }
+
+    /// Works like [`numbers`] for any sources. A header can end with `|` and the stored subject.
+    fn numbers_of(sources: Value, records: &[(u64, &str, bool)]) -> Vec<u64> {
+        let config = serde_json::from_value(json!({"sources": sources})).unwrap();
         let mut copies = LastCopies::new(&config);
         let mut content = Content {
             last_sequence: 9,
@@ -197,10 +249,12 @@ mod tests {
             ..Content::default()
         };
         for &(sequence, header, is_removed) in records {
+            let (header, subject) = header.split_once('|').unwrap_or((header, "a"));
             let headers = format!("NATS/1.0\r\nNats-Stream-Source: {header}\r\n\r\n");
             let record = Record {
                 sequence,
                 time: 10 * sequence.cast_signed(),
+                subject: subject.as_bytes(),
                 headers: headers.as_bytes(),
                 ..Record::default()
             };
@@ -249,6 +303,42 @@ mod tests {
             let mut records = Vec::from_iter((1..9).map(|it| (it, "O 1 a > a", it == 1)));
             records.push((9, last, true));
             assert_eq!(numbers(&records), expected);
+        }
+    }
+
+    #[test]
+    fn doubt_covers_the_copies_through_another_api() {
+        let records = Vec::from_iter((1..=9).map(|it| (it, "O:Jkm8KtMT 1 > > a", it == 1)));
+        assert_eq!(numbers(&records), [0, 91]);
+    }
+
+    #[test]
+    fn start_is_undecided_only_without_a_stored_copy() {
+        let numbers = |records| numbers_of(json!([{"name": "O", "opt_start_seq": 70}]), records);
+        assert_eq!(numbers(&[]), [2, 0, 91]);
+        assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [2, 40]);
+        assert_eq!(numbers(&[(9, "O 40 > > a", false)]), [40]);
+        assert_eq!(numbers(&[(9, "O 70 > > a", true)]), [70]);
+    }
+
+    #[test]
+    fn sources_with_one_cut_key_have_their_own_positions() {
+        let source =
+            |dest| json!({"name": "O", "subject_transforms": [{"src": "*", "dest": dest}]});
+        let sources = json!(["{{ wildcard(1) }}.x", "{{ wildcard(1) }}.y"].map(source));
+        for (headers, expected) in [
+            (
+                ["O 4 * {{ a|a.x", "O 4 * {{ a|a.y", "O 5 * {{ a|a.x"],
+                [5, 4],
+            ),
+            (
+                ["O 4 * {{ a|a.x", "O 4 * {{ a|a.y", "O 5 * {{ a|a.y"],
+                [4, 5],
+            ),
+            (["O 4 * {{", "O 5 * {{", "O 5 * {{"], [5, 5]),
+        ] {
+            let records = Vec::from_iter(zip(7.., headers).map(|(at, it)| (at, it, false)));
+            assert_eq!(numbers_of(sources.clone(), &records), expected);
         }
     }
 

@@ -186,3 +186,25 @@ fn source_that_has_begun_before_its_start_goes_on() {
     server.advance(5 * SECOND);
     assert_eq!(server.payloads("S"), ["2"]);
 }
+
+#[test]
+fn end_of_the_origin_decides_a_start_beyond_removed_copies() {
+    for (start, expected) in [(3, &["3", "4", "5"][..]), (5, &["2", "3", "4", "5"])] {
+        let mut server = with_stream(json!({}));
+        server.add_stream("O", json!({}));
+        let mut request = begin(&mut server);
+        let archive = with_state(&download(&mut server), |it| {
+            it["source_positions"] = json!({"O > >": 1, "O > > moved": 2})
+        });
+        for payload in ["1", "2", "3", "4"] {
+            server.put("o.a", payload);
+        }
+        request["config"]["sources"] = sources(false, start);
+        assert_eq!(restore(&mut server, &request, &archive), 0);
+        server.advance(SECOND);
+        server.crash();
+        server.put("o.a", "5");
+        server.advance(5 * SECOND);
+        assert_eq!(server.payloads("S"), expected);
+    }
+}

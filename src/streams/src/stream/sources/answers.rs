@@ -83,6 +83,32 @@ impl Sources {
         }
     }
 
+    /// Decides by the `last` sequence of the origin whether an imported start applies.
+    fn handle_end(
+        &mut self,
+        index: usize,
+        last: u64,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let start = reader.source().opt_start_seq;
+        let position = contents.positions().get(index);
+        if position.has_undecided_start() {
+            position.decide_start(last >= start);
+            committer.demand_sync();
+            if last < start {
+                log::warn!(
+                    "{} ignores the opt_start_seq {start} of its source {:?}, which ends at \
+                     {last}, as nats-server does after a restart",
+                    contents.name(),
+                    reader.key()
+                );
+            }
+        }
+        reader.forget_consumer(&self.account);
+    }
+
     /// Passes an answer to the handler of the reader's last request. `identity` is its header
     /// `Nats-Stream-Identity`.
     fn follow_answer(
@@ -129,6 +155,9 @@ impl Sources {
                 self.trial = None;
                 committer.demand_journal();
                 reader.forget_consumer(account);
+            }
+            (Some(Inquiry::End), Some(_)) => {
+                self.handle_end(index, start_of(answer), contents, committer)
             }
             (Some(Inquiry::Place(_)), Some(_)) => {
                 self.handle_place(index, start_of(answer), named, contents, committer);

@@ -14,7 +14,7 @@ use super::marks::{Marks, Place};
 use super::origin::Origin;
 use super::roots::Roots;
 use super::spans::Spans;
-use crate::api::source_keys::GoConsumer;
+use crate::api::source_keys::{GoConsumer, StartRule};
 use crate::api::{Epochs, SECOND};
 use crate::interface::Nanos;
 
@@ -28,8 +28,8 @@ pub(crate) struct SourcePosition {
     key: String,
     /// A number that tells the configured starts apart.
     start: u64,
-    /// Whether an update in gnatsd has set the start.
-    has_new_start: bool,
+    /// Without a rule, the start applies unless the copy has begun before it.
+    start_rule: Option<StartRule>,
     /// Sequence in the origin of the last message that has been copied.
     pub(crate) sequence: u64,
     /// Time after which no message of the origin is copied, or 0 if that is unknown.
@@ -81,7 +81,9 @@ impl SourcePosition {
     pub(super) fn configure(&mut self, start: u64, inputs_max: usize) {
         self.inputs_max = inputs_max;
         let is_new = std::mem::replace(&mut self.start, start) != start && start > 0;
-        self.has_new_start |= is_new;
+        if is_new {
+            self.start_rule = Some(StartRule::Binding);
+        }
         if is_new
             && self
                 .doubt
@@ -123,8 +125,7 @@ impl SourcePosition {
             || (self.origin.epoch().is_some() && self.branches.has_copies())
     }
 
-    /// Returns the `configured` start, or 0 if the copy has begun before it. A nats-server can move
-    /// a start back to the end of the origin, and ignores one that is set later.
+    /// Returns the `configured` start, or 0 if it does not apply.
     pub(crate) fn binding_start(&self, configured: u64) -> u64 {
         let reached = self.sequence.max(self.horizon.left());
         let is_skipped = self.doubt
@@ -132,11 +133,24 @@ impl SourcePosition {
                 last: self.sequence,
             });
         let has_begun = self.sequence > 0 && reached + 1 < configured && !is_skipped;
-        if has_begun && !self.has_new_start {
-            0
-        } else {
-            configured
+        match self.start_rule {
+            Some(StartRule::Void) => 0,
+            None if has_begun => 0,
+            _ => configured,
         }
+    }
+
+    pub(crate) fn has_undecided_start(&self) -> bool {
+        self.start_rule == Some(StartRule::Undecided)
+    }
+
+    /// Lets an undecided start apply if the origin `has_reached` it, as nats-server does.
+    pub(crate) fn decide_start(&mut self, has_reached: bool) {
+        self.start_rule = Some(if has_reached {
+            StartRule::Binding
+        } else {
+            StartRule::Void
+        });
     }
 
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
@@ -483,6 +497,6 @@ impl SourcePosition {
             self.move_to(copied);
             return true;
         }
-        self.sequence == 0 && is_before_start()
+        self.sequence == 0 && self.start_rule != Some(StartRule::Void) && is_before_start()
     }
 }

@@ -6,7 +6,9 @@ use std::iter::{once, zip};
 use super::SourcePosition;
 use super::times::LEAD_MAX;
 use crate::api::short_hash;
-use crate::api::source_keys::{GoConsumer, doubt_keys, go_consumer_key, origin_keys, time_keys};
+use crate::api::source_keys::{
+    GoConsumer, StartRule, doubt_keys, go_consumer_key, origin_keys, start_rule_key, time_keys,
+};
 use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::agreement::Agreement;
 use crate::contents::positions::branches::Branches;
@@ -33,10 +35,6 @@ fn table_keys(key: &str) -> impl Fn(usize) -> String + use<> {
 
 fn lead_key(key: &str) -> String {
     format!("{key} lead")
-}
-
-fn new_start_key(key: &str) -> String {
-    format!("{key} moved")
 }
 
 fn unswept_key(key: &str) -> String {
@@ -142,7 +140,10 @@ impl SourcePosition {
         let times = [self.exact_time(), self.time - self.exact_time()];
         self.stored_doubt(self.doubt)
             .chain(self.agreement.stored(&self.key))
-            .chain(self.has_new_start.then(|| (new_start_key(&self.key), 1)))
+            .chain(
+                self.start_rule
+                    .map(|it| (start_rule_key(&self.key), it as u64)),
+            )
             .chain(zip(
                 time_keys(&self.key),
                 times.map(|it| it.max(0).cast_unsigned()),
@@ -171,7 +172,9 @@ impl SourcePosition {
         self.horizon = Horizon::take(&self.key, self.time, stored);
         let lead = stored.remove(&lead_key(&self.key));
         self.lead = lead.map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
-        self.has_new_start = stored.remove(&new_start_key(&self.key)).is_some();
+        self.start_rule = stored
+            .remove(&start_rule_key(&self.key))
+            .and_then(StartRule::from_number);
         self.unswept = stored.remove(&unswept_key(&self.key));
     }
 

@@ -27,6 +27,8 @@ pub(in crate::stream::sources) enum Inquiry {
     Successor,
     /// The last sequence before a time. A consumer that nobody reads tells it with its start.
     Place(Nanos),
+    /// The last sequence, which is asked in the same way.
+    End,
     /// The [`Place`](Self::Place) of the end of the copied span with this `number`, or of its start
     /// once that `end` is known.
     Span {
@@ -59,6 +61,9 @@ impl SourceReader {
             self.note_timeout();
             self.note_outage();
             last = None;
+        }
+        if position.has_undecided_start() {
+            return Some(Inquiry::End);
         }
         // A consumer of nats-server would end the doubt, because it has the position.
         if position.doubt_end().is_some() && position.go_consumer().is_none() {
@@ -141,6 +146,7 @@ impl SourceReader {
                 config.deliver_policy = DeliverPolicy::ByStartTime;
                 config.opt_start_time = Some(Time(time));
             }
+            Inquiry::End => config.deliver_policy = DeliverPolicy::New,
             Inquiry::Consumer => body["action"] = json!("update"),
         }
         if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
