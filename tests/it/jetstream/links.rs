@@ -1,6 +1,6 @@
 //! The way of messages and requests between the shards and the streams.
 
-use gnatsd_support::{TIMEOUT, on_shards};
+use gnatsd_support::{TIMEOUT, on_shards, wait_until};
 use rustix::process::Signal;
 
 use super::*;
@@ -104,5 +104,28 @@ fn acknowledged_message_is_listed_and_delivered_once() {
             assert_eq!(list["streams"][0]["state"]["last_seq"], sequence);
             assert_eq!(reader.message().payload, payload.as_bytes());
         }
+    });
+}
+
+#[test]
+fn source_reads_an_api_that_is_imported_beside_the_own_one() {
+    const CONF: &str = "accounts {
+        A { jetstream: enabled, users: [{user: a, password: p}]
+            imports: [{service: {account: B, subject: '$JS.API.>'}, to: '$JS.API.B.>'}
+                      {stream: {account: B, subject: 'copies.>'}}] }
+        B { jetstream: enabled, users: [{user: b, password: p}]
+            exports: [{service: '$JS.API.>'}, {stream: 'copies.>'}] }
+    }";
+    on_shards(&[1, 4], |driver, cores| {
+        let store = Store::new();
+        let server = store.server(driver).cores(cores).conf(CONF).start();
+        fill(&mut login(&server, "b"), &["1", "2"]);
+        let mut client = login(&server, "a");
+        let source = json!({"name": "S", "external": {"api": "$JS.API.B", "deliver": "copies"}});
+        let config = json!({"name": "S", "sources": [source]}).to_string();
+        request(&mut client, "$JS.API.STREAM.CREATE.S", &config);
+        wait_until(TIMEOUT, "the copies", || stored(&mut client) == 2);
+        let unknown = request(&mut client, "$JS.API.C.STREAM.INFO.S", "");
+        assert_eq!(unknown["error"]["err_code"], 10003);
     });
 }

@@ -39,13 +39,21 @@ impl Function {
     /// Parses a token of a destination other than `*` and `>`. `stars` has the positions of the
     /// `*` in the source.
     pub(super) fn parse(token: &str, stars: &[usize]) -> Result<Self, String> {
+        match Self::parse_with_braces(token, stars)? {
+            Function::Literal(_) if token.contains("{{") || token.contains("}}") => {
+                Err(format!("a function must be a whole token in {token:?}"))
+            }
+            function => Ok(function),
+        }
+    }
+
+    /// Works like [`parse`](Self::parse), but takes braces as text unless they enclose the token.
+    pub(super) fn parse_with_braces(token: &str, stars: &[usize]) -> Result<Self, String> {
         let is_number = |text: &&str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         let parsed = if let Some(number) = token.strip_prefix('$').filter(is_number) {
             position(number, stars).map(Function::Copy)
         } else if let Some(call) = token.strip_prefix("{{").and_then(|t| t.strip_suffix("}}")) {
             Self::parse_call(call.trim(), stars)
-        } else if token.contains("{{") || token.contains("}}") {
-            Err("a function must be a whole token")
         } else if is_clean_literal(token.as_bytes()) {
             Ok(Function::Literal(token.as_bytes().into()))
         } else {

@@ -42,7 +42,11 @@ impl SubjectTransform {
         }
         let transform = match destination {
             "" => Transform::identity(),
-            _ => Transform::parse(source, destination)?,
+            // A stream from nats-server can have stored its messages under subjects with braces.
+            _ => Transform::build(source, destination, |token, stars| match token {
+                "*" => Err(STAR_IN_DESTINATION.into()),
+                _ => Function::parse_with_braces(token, stars),
+            })?,
         };
         let source = source.into();
         Ok(SubjectTransform { source, transform })
@@ -69,7 +73,7 @@ impl Transform {
     /// Parses the destination of a mapping. It may omit or repeat each `*` of the source.
     pub(super) fn parse(source: &str, destination: &str) -> Result<Self, String> {
         Self::build(source, destination, |token, stars| match token {
-            "*" => Err("a destination names a wildcard as $1 or {{wildcard(1)}}".into()),
+            "*" => Err(STAR_IN_DESTINATION.into()),
             _ => Function::parse(token, stars),
         })
     }
@@ -146,6 +150,7 @@ impl Transform {
     }
 }
 
+const STAR_IN_DESTINATION: &str = "a destination names a wildcard as $1 or {{wildcard(1)}}";
 const UNEQUAL_ENDS: &str = "either both subjects or none must end with >";
 
 impl Renaming {

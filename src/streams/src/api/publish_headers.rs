@@ -162,18 +162,21 @@ impl<'a> PublishHeaders<'a> {
         let sequence = protocol::number(digits).filter(|it| *it <= crate::format::SEQUENCE_MAX)?;
         let rules = &self.source[name.len() + 1 + digits.len()..];
         let mut end = words.next().map_or(0, |filters| 1 + filters.len());
-        let mut open = 0;
+        let mut is_open = false;
         let mut length = end;
         for (index, word) in words.enumerate() {
-            let count = |pair: &[u8]| word.windows(2).filter(|it| *it == pair).count();
-            let closed = count(b"}}");
-            open = (open + count(b"{{")).saturating_sub(closed);
+            let tokens = || word.split(|byte| b".\x0c".contains(byte));
+            let closes = tokens().next().is_some_and(|it| it.ends_with(b"}}"));
+            if closes || !is_open {
+                let last = tokens().next_back().unwrap_or_default();
+                is_open = last.starts_with(b"{{") && !last.ends_with(b"}}");
+            }
             length += 1 + word.len();
             // The braces can stay open, because nats-server cuts a destination at its first blank.
-            if open == 0 || index == 0 || (closed > 0 && length < rules.len()) {
+            if !is_open || index == 0 || (closes && length < rules.len()) {
                 end = length;
             }
-            if open == 0 {
+            if !is_open {
                 break;
             }
         }

@@ -357,6 +357,7 @@ impl Body<'_> {
             request.config.name = name.into();
         }
         refuse!(request.config.name != name => ApiError::STREAM_MISMATCH);
+        request.config.drop_idle_parts();
         Ok(Request::StreamRestore(request))
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::error::{ApiError, refuse};
 use super::names::{
-    Comparisons, NAME_BYTES_MAX, are_nested, covers, find_overlap, is_reserved_destination,
+    Comparisons, NAME_BYTES_MAX, are_nested, find_overlap, is_reserved_destination,
     is_valid_literal, is_valid_name, is_valid_pattern,
 };
 use super::stream::{Source, StreamConfig, TransformConfig};
@@ -25,7 +25,9 @@ pub(super) fn check_transform(
     check_filter(&rule.src, bad_source)?;
     let reason = match rule.compile() {
         Err(reason) => reason,
-        Ok(_) if rule.dest.contains(char::is_control) => "invalid transform".into(),
+        Ok(_) if rule.dest.contains(|it: char| it.is_control() && it != '\t') => {
+            "invalid transform".into()
+        }
         Ok(_) => return Ok(()),
     };
     Err(bad_destination(format!(
@@ -188,9 +190,10 @@ impl StreamConfig {
                 !is_valid_literal(prefix) => ApiError::invalid_config(format!(
                     "stream external api prefix {prefix:?} must be a valid subject without \
                      wildcards")),
-                prefix == subjects::API || subjects::api_call(prefix.as_bytes()).is_some() =>
+                prefix == subjects::API
+                    || subjects::api_call(prefix.as_bytes()).is_some_and(subjects::begins_call) =>
                     ApiError::external_api_overlap(prefix, subjects::API),
-                is_reserved_destination(format!("{prefix}.")) && !covers(subjects::API_OF_DOMAINS, prefix) =>
+                is_reserved_destination(format!("{prefix}.")) && !subjects::is_other_api(prefix) =>
                     ApiError::invalid_config("stream external api prefix is reserved"),
             }
         }

@@ -1,5 +1,7 @@
 //! Defaults and checks for the configuration of a stream.
 
+use std::collections::BTreeSet;
+
 use super::error::{ApiError, refuse};
 use super::level::{self, METADATA_BYTES_MAX};
 use super::names::{
@@ -7,6 +9,7 @@ use super::names::{
     is_reserved_destination, is_valid_name, is_valid_pattern, overlaps,
 };
 use super::source_checks::check_transform;
+use super::source_keys::source_key;
 use super::stream::{Discard, PersistMode, Retention, Storage, StreamConfig};
 use super::subjects;
 use super::time::{GoDuration, MILLISECOND, SECOND};
@@ -59,6 +62,13 @@ impl StreamConfig {
                 invalid("preferred server not permitted in placement"),
         }
         Ok(())
+    }
+
+    /// Removes the parts that nats-server stores although they have no effect.
+    pub(crate) fn drop_idle_parts(&mut self) {
+        self.republish.take_if(|it| it.dest.is_empty());
+        let mut keys = BTreeSet::new();
+        self.sources.retain(|it| keys.insert(source_key(it)));
     }
 
     fn check_basics(&mut self, is_pedantic: bool) -> Result<(), ApiError> {
@@ -170,8 +180,6 @@ impl StreamConfig {
                 invalid("subject delete marker cannot be set if message TTLs are disabled"),
             has_markers && lacks_rollups =>
                 invalid("subject delete marker cannot be set if roll-ups are disabled"),
-            has_schedules && self.discard == Discard::New && !self.sealed =>
-                invalid("message scheduling cannot use discard new"),
             has_schedules && lacks_rollups =>
                 invalid("message scheduling cannot be set if roll-ups are disabled"),
             self.persist_mode == PersistMode::Async && self.storage != Storage::File =>

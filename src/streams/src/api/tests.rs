@@ -121,8 +121,34 @@ fn bad_streams_get_their_codes() {
             0,
         ),
         (
-            r#""mirror":{"name":"M","external":{"api":"$JS.API.x"}}"#,
+            r#""mirror":{"name":"M","external":{"api":"$JS.API.STREAM.DELETE"}}"#,
             10021,
+        ),
+        (
+            r#""mirror":{"name":"M","external":{"api":"$JS.API"}}"#,
+            10021,
+        ),
+        (r#""mirror":{"name":"M","external":{"api":"$JS.API.B"}}"#, 0),
+        (
+            r#""mirror":{"name":"M","external":{"api":"$JS.hub.API.B"}}"#,
+            0,
+        ),
+        (
+            r#""mirror":{"name":"M","external":{"api":"$JS.hub.API.STREAM"}}"#,
+            10052,
+        ),
+        (
+            r#""mirror":{"name":"M","external":{"api":"$JS.ACK.API.c"}}"#,
+            10052,
+        ),
+        (
+            r#""subject_transform":{"src":"*","dest":"p{{x}}.{{y.{{wildcard(\t1)}}"}"#,
+            0,
+        ),
+        (r#""subject_transform":{"src":"*","dest":"{{x}}"}"#, 10156),
+        (
+            r#""subject_transform":{"src":"*","dest":"{{wildcard(\n1)}}"}"#,
+            10156,
         ),
         (r#""sources":[{"name":"M"},{"name":"M"}]"#, 10140),
         (r#""sources":[{"name":"M","filter_subject":"a b"}]"#, 10145),
@@ -270,6 +296,11 @@ fn key_of_a_source_ends_with_its_destinations() {
         ("O 7 > > a", "O > >"),
         ("O 7 > > a YpauIvls", "O > >"),
         ("O 7 * {{ wildcard(1) }} a", "O * {{ wildcard(1) }}"),
+        (
+            "O 7 * a}}.{{ wildcard(1) }}.p{{ b}}",
+            "O * a}}.{{ wildcard(1) }}.p{{",
+        ),
+        ("O 7 * {{x a.b}}", "O * {{x"),
         ("O 7 * k.{{ a hkxEXkRW", "O * k.{{"),
     ] {
         let headers = format!("NATS/1.0\r\nNats-Stream-Source: {field}\r\n\r\n");

@@ -1,6 +1,6 @@
 //! One stream in the store of a nats-server, whose files are only read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use super::block::{BLOCK_BYTES_MAX, COMPRESSED};
@@ -11,7 +11,6 @@ use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
-use crate::api::source_keys::source_key;
 use crate::api::{ApiError, Storage, StreamConfig, is_valid_name};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
 use crate::interface::Disk;
@@ -24,9 +23,7 @@ pub(super) const STREAM_BYTES: u64 = 32 << 10;
 
 /// Checks a configuration of nats-server, without the parts that have had no effect there.
 pub(super) fn check_stored(config: &mut StreamConfig) -> Result<(), ApiError> {
-    config.republish.take_if(|it| it.dest.is_empty());
-    let mut keys = BTreeSet::new();
-    config.sources.retain(|it| keys.insert(source_key(it)));
+    config.drop_idle_parts();
     config.check(false, &Default::default(), &Default::default(), |_| None)
 }
 

@@ -337,11 +337,9 @@ impl Intake {
                     .filter(Record::fits)
                     .unwrap_or(record);
             }
-            // A repeating schedule replaces nothing, so it skips its runs while storage is full.
-            let size = contents.store().size(record.length(), true);
             if fields.ends_schedule()
                 || fields.scheduler.is_empty()
-                || self.check_storage(contents, size).is_ok()
+                || self.has_room_for_run(contents, &record).await?
             {
                 self.store(contents, committer, record).await?;
             }
@@ -352,6 +350,22 @@ impl Intake {
         }
         contents.postpone_expiry();
         Ok(())
+    }
+
+    /// Returns whether the message of a repeating schedule fits. It replaces nothing, so the
+    /// schedule otherwise skips this run.
+    async fn has_room_for_run(
+        &self,
+        contents: &mut Contents,
+        record: &Record<'_>,
+    ) -> Result<bool, Fault> {
+        if contents.config().discard == Discard::New
+            && let Err(failure) = check_discard_new(contents, record).await
+        {
+            return failure.split().1.map(|()| false);
+        }
+        let size = contents.store().size(record.length(), true);
+        Ok(self.check_storage(contents, size).is_ok())
     }
 
     /// Checks that the stream takes new messages.

@@ -172,3 +172,24 @@ fn schedule_makes_no_publish_read_the_disk() {
     }
     assert_eq!(server.disk().counts().read_bytes, before);
 }
+
+#[test]
+fn full_stream_with_discard_new_skips_runs_but_no_delayed_message() {
+    for (pattern, subjects) in [
+        ("@every 1m", ["s.plan", "s.a"]),
+        ("@at 2027-01-15T08:01:00Z", ["s.a", "s.run"]),
+    ] {
+        let mut server = with_schedule(pattern);
+        server.update(json!({"allow_msg_schedules": true, "discard": "new", "max_msgs": 2}));
+        server.put("s.a", "job");
+        server.advance(3 * MINUTE);
+        server.crash();
+        let all = server.read_all("S");
+        assert_eq!(
+            Vec::from_iter(all.iter().flat_map(|it| it.header("Nats-Subject"))),
+            subjects
+        );
+        server.api("STREAM.PURGE.S", json!({"filter": "s.a"}));
+        assert_eq!(server.runs_after(3 * MINUTE), 2);
+    }
+}

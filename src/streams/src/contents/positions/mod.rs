@@ -145,8 +145,10 @@ impl Positions {
         headers: &[u8],
         digest: u32,
     ) {
-        match self.current.iter_mut().find(|it| it.key() == key) {
-            Some(position) => position.recover_copy(sequence, time, headers, digest),
+        // A subject can close the braces that a destination has left open.
+        let find = |key| self.current.iter().position(|it| it.key() == key);
+        match find(key).or_else(|| find(key.rsplit_once(' ')?.0)) {
+            Some(index) => self.current[index].recover_copy(sequence, time, headers, digest),
             None => drop(self.former.insert(key.to_owned(), sequence)),
         }
     }

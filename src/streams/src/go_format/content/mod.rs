@@ -81,6 +81,8 @@ fn check_stored(name: &str, config: &mut ConsumerConfig, stream: &StreamConfig) 
     // nats-server 2.9 accepts negative times.
     config.ack_wait = config.ack_wait.max(0);
     config.backoff.retain(|it| *it >= 0);
+    // No client can join such a group, but the consumer still holds its messages.
+    config.deliver_group = config.deliver_group.replace([' ', '\t', '\r', '\n'], "_");
     config.num_replicas = config.num_replicas.min(stream.num_replicas.max(1));
     let stream = StreamConfig {
         subjects: stream.subjects.clone(),
