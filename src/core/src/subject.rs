@@ -140,6 +140,17 @@ pub fn is_jetstream_api(subject: &[u8]) -> bool {
     rest.is_some_and(|rest| tokens(rest).take(2).any(|token| token == b"API"))
 }
 
+/// Returns whether no call of JetStream begins with these tokens after `$JS.API.`. Users can import
+/// another API there.
+pub fn is_beside_calls(rest: &[u8]) -> bool {
+    let mut tokens = tokens(rest);
+    match tokens.next().unwrap_or_default() {
+        b"INFO" | b"STREAM" | b"CONSUMER" | b"DIRECT" | b"META" | b"SERVER" => false,
+        b"ACCOUNT" => !matches!(tokens.next(), None | Some(b"PURGE" | b"STREAM")),
+        _ => true,
+    }
+}
+
 /// Returns whether a message to a subject can change the state of JetStream.
 pub fn is_jetstream_command(subject: &[u8]) -> bool {
     let kind = subject

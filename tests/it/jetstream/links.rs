@@ -108,7 +108,7 @@ fn acknowledged_message_is_listed_and_delivered_once() {
 }
 
 #[test]
-fn source_reads_an_api_that_is_imported_beside_the_own_one() {
+fn source_and_client_use_an_api_that_is_imported_beside_the_own_one() {
     const CONF: &str = "accounts {
         A { jetstream: enabled, users: [{user: a, password: p}]
             imports: [{service: {account: B, subject: '$JS.API.>'}, to: '$JS.API.B.>'}
@@ -125,6 +125,8 @@ fn source_reads_an_api_that_is_imported_beside_the_own_one() {
         let config = json!({"name": "S", "sources": [source]}).to_string();
         request(&mut client, "$JS.API.STREAM.CREATE.S", &config);
         wait_until(TIMEOUT, "the copies", || stored(&mut client) == 2);
+        let info = request(&mut client, "$JS.API.B.STREAM.INFO.S", "");
+        assert_eq!(info["config"]["subjects"], json!(["S"]));
         let unknown = request(&mut client, "$JS.API.C.STREAM.INFO.S", "");
         assert_eq!(unknown["error"]["err_code"], 10003);
     });

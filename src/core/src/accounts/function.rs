@@ -52,7 +52,9 @@ impl Function {
         let is_number = |text: &&str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         let parsed = if let Some(number) = token.strip_prefix('$').filter(is_number) {
             position(number, stars).map(Function::Copy)
-        } else if let Some(call) = token.strip_prefix("{{").and_then(|t| t.strip_suffix("}}")) {
+        } else if let Some(call) = token.strip_prefix("{{").and_then(|t| t.strip_suffix("}}"))
+            && !call.is_empty()
+        {
             Self::parse_call(call.trim(), stars)
         } else if is_clean_literal(token.as_bytes()) {
             Ok(Function::Literal(token.as_bytes().into()))

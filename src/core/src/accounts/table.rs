@@ -174,13 +174,16 @@ impl Accounts {
     ) -> impl Iterator<Item = &'a Arc<ServiceImport>> + use<'a, 's> {
         let system = self.system.as_ref().filter(|_| subject.starts_with(b"$"));
         let built_in = system.and_then(|(_, imports)| imports.find(account.role, subject));
-        // The error for an account without JetStream must not precede the answer of an exporter.
+        // The error for an unknown call or an account without JetStream must not precede the answer
+        // of an exporter.
         // With an import of INFO, libraries expect no responder for calls without an import.
         let imports = |subject: &[u8]| account.services.matching(subject).next().is_some();
         let built_in = built_in.filter(|_| {
-            account.role != Role::Refused
-                || !subject.starts_with(b"$JS.")
-                || !(imports(subject) || imports(b"$JS.API.INFO"))
+            if account.role == Role::Refused && subject.starts_with(b"$JS.") {
+                return !(imports(subject) || imports(b"$JS.API.INFO"));
+            }
+            let call = subject.strip_prefix(b"$JS.API.");
+            !(call.is_some_and(crate::subject::is_beside_calls) && imports(subject))
         });
         account.services.matching(subject).chain(built_in)
     }

@@ -190,8 +190,8 @@ impl StreamConfig {
                 !is_valid_literal(prefix) => ApiError::invalid_config(format!(
                     "stream external api prefix {prefix:?} must be a valid subject without \
                      wildcards")),
-                prefix == subjects::API
-                    || subjects::api_call(prefix.as_bytes()).is_some_and(subjects::begins_call) =>
+                subjects::api_call(format!("{prefix}.").as_bytes()).is_some()
+                    && !subjects::is_other_api(prefix) =>
                     ApiError::external_api_overlap(prefix, subjects::API),
                 is_reserved_destination(format!("{prefix}.")) && !subjects::is_other_api(prefix) =>
                     ApiError::invalid_config("stream external api prefix is reserved"),

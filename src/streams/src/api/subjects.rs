@@ -1,5 +1,7 @@
 //! The subjects of JetStream. Clients, permissions and imports depend on them.
 
+use gnatsd_core::subject::is_beside_calls;
+
 use crate::links::protocol::number;
 
 /// Start of all subjects of the API, without its last dot.
@@ -7,11 +9,6 @@ pub(crate) const API: &str = "$JS.API";
 
 /// Pattern of all subjects of the API.
 pub(crate) const ALL_OF_API: &str = "$JS.API.>";
-
-/// The tokens with which the calls of the API begin.
-const CALL_STARTS: [&str; 7] = [
-    "INFO", "STREAM", "CONSUMER", "DIRECT", "ACCOUNT", "META", "SERVER",
-];
 
 /// Pattern of all advisories and metrics.
 pub(crate) const ALL_EVENTS: &str = "$JS.EVENT.>";
@@ -30,19 +27,16 @@ pub(crate) fn api_call(subject: &[u8]) -> Option<&[u8]> {
     subject.strip_prefix(API.as_bytes())?.strip_prefix(b".")
 }
 
-/// Returns whether a part of a subject begins like a call. Users can import other APIs beside them.
-pub(crate) fn begins_call(rest: &[u8]) -> bool {
-    let first = rest.split(|byte| *byte == b'.').next();
-    CALL_STARTS.iter().any(|it| first == Some(it.as_bytes()))
-}
-
 /// Returns whether a prefix is the API of a domain, or lies beside the calls of an API.
 pub(crate) fn is_other_api(prefix: &str) -> bool {
-    match Vec::from_iter(prefix.splitn(4, '.'))[..] {
-        ["$JS", "API", name, ..] if begins_call(name.as_bytes()) => false,
+    match Vec::from_iter(prefix.splitn(3, '.'))[..] {
+        ["$JS", "API", ..] => api_call(prefix.as_bytes()).is_some_and(is_beside_calls),
         ["$JS", _, "API"] => true,
         ["$JS", "ACK" | "FC" | "SNAPSHOT" | "EVENT", ..] => false,
-        ["$JS", _, "API", name] | ["$JS", "API", name, ..] => !begins_call(name.as_bytes()),
+        ["$JS", _, rest] => rest
+            .as_bytes()
+            .strip_prefix(b"API.")
+            .is_some_and(is_beside_calls),
         _ => false,
     }
 }

@@ -31,8 +31,6 @@ struct Requester {
     svc: Option<String>,
     /// A subject in `acc` that the requester may publish to.
     may_publish: Option<String>,
-    /// The kind of its connection, which is `JetStream` for a mirror or source.
-    kind: String,
 }
 
 /// The part of the server that answers a request.
@@ -54,7 +52,6 @@ impl Streams {
             acc,
             svc,
             may_publish,
-            kind,
         }) = serde_json::from_slice(fields.request_info)
         else {
             return;
@@ -67,10 +64,7 @@ impl Streams {
             .find_or_add(svc.as_ref().unwrap_or(&acc), &self.services);
         let call = api::subjects::api_call(message.subject).unwrap_or_default();
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
-        // A source with the prefix `$JS.API.B` must get only the answer of its origin.
-        if !call.first().is_some_and(u8::is_ascii_uppercase)
-            || (kind == "JetStream" && !api::subjects::begins_call(call))
-        {
+        if !call.first().is_some_and(u8::is_ascii_uppercase) {
             return;
         }
         if is_late

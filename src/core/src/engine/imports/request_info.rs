@@ -99,10 +99,7 @@ impl<'a> RequestInfo<'a> {
                     .user()
                     .and_then(|it| Some(&*it.origin()?.label.name))
                     .filter(|it| !it.is_empty()),
-                kind: match connection.is_link() {
-                    true => "JetStream",
-                    false => connection.peer.kind.peer_name(),
-                },
+                kind: connection.peer.kind.peer_name(),
                 client_type: connection.peer.kind.client_type(),
             }),
         }
