@@ -188,13 +188,15 @@ fn source_that_has_begun_before_its_start_goes_on() {
 }
 
 #[test]
-fn end_of_the_origin_decides_a_start_beyond_removed_copies() {
-    for (start, expected) in [(3, &["3", "4", "5"][..]), (5, &["2", "3", "4", "5"])] {
+fn undecided_start_moves_back_to_the_end_of_the_origin() {
+    for (start, expected) in [(3, &["3", "4", "5"][..]), (5, &["5"]), (50, &["5"])] {
         let mut server = with_stream(json!({}));
+        server.put("s.a", "older than the origin");
+        server.advance(SECOND);
         server.add_stream("O", json!({}));
         let mut request = begin(&mut server);
         let archive = with_state(&download(&mut server), |it| {
-            it["source_positions"] = json!({"O > >": 1, "O > > moved": 2})
+            it["source_positions"] = json!({"O > > moved": 2})
         });
         for payload in ["1", "2", "3", "4"] {
             server.put("o.a", payload);
@@ -205,6 +207,6 @@ fn end_of_the_origin_decides_a_start_beyond_removed_copies() {
         server.crash();
         server.put("o.a", "5");
         server.advance(5 * SECOND);
-        assert_eq!(server.payloads("S"), expected);
+        assert_eq!(server.payloads("S")[1..], *expected);
     }
 }

@@ -83,30 +83,36 @@ impl Sources {
         }
     }
 
-    /// Decides by the `last` sequence of the origin whether an imported start applies.
+    /// Moves the start of an imported source back to the end of its origin, which `info` tells.
     fn handle_end(
         &mut self,
         index: usize,
-        last: u64,
+        info: &Value,
+        named: Option<Origin>,
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
         let reader = &mut self.readers[index];
         let start = reader.source().opt_start_seq;
+        let last = start_of(info);
         let position = contents.positions().get(index);
-        if position.has_undecided_start() {
-            position.decide_start(last >= start);
-            committer.demand_sync();
-            if last < start {
-                log::warn!(
-                    "{} ignores the opt_start_seq {start} of its source {:?}, which ends at \
-                     {last}, as nats-server does after a restart",
-                    contents.name(),
-                    reader.key()
-                );
-            }
+        if start.saturating_sub(1) <= last || !position.has_undecided_start() {
+            position.keep_start();
+            committer.demand_journal();
+            return reader.forget_consumer(&self.account);
         }
-        reader.forget_consumer(&self.account);
+        let now = Time::deserialize(info.get("ts").unwrap_or(&info["created"]));
+        let now = now.unwrap_or_default().0;
+        position.drop_start(now);
+        log::warn!(
+            "{} moves the opt_start_seq {start} of its source {:?} back to the end {last}, as \
+             nats-server does before 2.15",
+            contents.name(),
+            reader.key()
+        );
+        // The origin can be younger than the last message of the stream.
+        let origin = named.or(Some(Origin::SeenAt(now)));
+        self.handle_place(index, last, origin, contents, committer);
     }
 
     /// Passes an answer to the handler of the reader's last request. `identity` is its header
@@ -157,7 +163,7 @@ impl Sources {
                 reader.forget_consumer(account);
             }
             (Some(Inquiry::End), Some(_)) => {
-                self.handle_end(index, start_of(answer), contents, committer)
+                self.handle_end(index, answer, named, contents, committer)
             }
             (Some(Inquiry::Place(_)), Some(_)) => {
                 self.handle_place(index, start_of(answer), named, contents, committer);

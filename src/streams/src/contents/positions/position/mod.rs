@@ -135,22 +135,28 @@ impl SourcePosition {
         let has_begun = self.sequence > 0 && reached + 1 < configured && !is_skipped;
         match self.start_rule {
             Some(StartRule::Void) => 0,
-            None if has_begun => 0,
+            None | Some(StartRule::Undecided) if has_begun => 0,
             _ => configured,
         }
     }
 
+    /// Returns whether the end of the origin must decide about the start. A consumer of nats-server
+    /// would have the position.
     pub(crate) fn has_undecided_start(&self) -> bool {
         self.start_rule == Some(StartRule::Undecided)
+            && self.sequence == 0
+            && self.go_consumer().is_none()
     }
 
-    /// Lets an undecided start apply if the origin `has_reached` it, as nats-server does.
-    pub(crate) fn decide_start(&mut self, has_reached: bool) {
-        self.start_rule = Some(if has_reached {
-            StartRule::Binding
-        } else {
-            StartRule::Void
-        });
+    pub(crate) fn keep_start(&mut self) {
+        self.start_rule = Some(StartRule::Binding);
+    }
+
+    /// Replaces the start by a doubt about all messages before the time `end`.
+    pub(crate) fn drop_start(&mut self, end: Nanos) {
+        self.start_rule = Some(StartRule::Void);
+        self.doubt = Some(Doubt::Open { position: 0, end });
+        self.has_had_doubt = true;
     }
 
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
