@@ -58,11 +58,14 @@ def cpu_ns(servers: list[Server]) -> int:
     return sum(time.clock_gettime_ns(~it.process.pid << 3 | 2) for it in servers)
 
 
-def request(server: Server, subject: str, body: str = "", seconds: float = 2) -> tuple[str, bytes]:
+def request(server: Server, subject: str, body: str = "", seconds: float = 2, fields: str = "") -> tuple[str, bytes]:
     """Returns the reply subject and the payload of the answer. Raises TimeoutError without one."""
     with socket.create_connection(("127.0.0.1", server.port), timeout=seconds) as connection:
         inbox = f"_INBOX.{time.time_ns()}"
-        connection.sendall(f"CONNECT {{}}\r\nSUB {inbox} 1\r\nPUB {subject} {inbox} {len(body)}\r\n{body}\r\n".encode())
+        head = fields and f"NATS/1.0\r\n{fields}\r\n\r\n"
+        line = f"HPUB {subject} {inbox} {len(head)}" if head else f"PUB {subject} {inbox}"
+        start = f"CONNECT {json.dumps({'headers': bool(head)})}\r\nSUB {inbox} 1\r\n"
+        connection.sendall(f"{start}{line} {len(head + body)}\r\n{head}{body}\r\n".encode())
         lines = connection.makefile("rb")
         words = next(it for it in lines if it.startswith(b"MSG")).decode().split()
         return words[3], lines.read(int(words[-1]))

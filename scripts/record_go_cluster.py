@@ -1,12 +1,15 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
 the stores n0 to n2, and in expected.json the last answers of nats-server about all messages and consumers.
+
+With "killed", the volumes are equal, but all members are killed before they have written an index.
 """
 
 import json
 import pathlib
+import signal
 import subprocess
 import sys
 import tempfile
@@ -89,25 +92,54 @@ def describe(server: Server, name: str) -> dict[str, Any]:
     return {"info": info, "messages": [it.get("message") for it in answers], "consumers": consumers}
 
 
-def main(program: str, archive: str) -> None:
+def differing_history(servers: list[Server]) -> dict[str, Any]:
+    server = servers[2]
+    with_all_members(server)
+    # A follower learns of the last commit with the next heartbeat.
+    time.sleep(2)
+    expected = {"SPREAD": describe(server, "SPREAD")}
+    servers[0].stop()
+    without_n0(server)
+    return expected
+
+
+def killed_history(servers: list[Server]) -> dict[str, Any]:
+    server = servers[2]
+    define(server, "CREATE", "ROLLED_UP", max_msgs_per_subject=2, allow_rollup_hdrs=True)
+    publish(server, "ROLLED_UP", 9)
+    request(server, "ROLLED_UP.0", fields="Nats-Rollup: sub")
+    define(server, "CREATE", "LATEST", max_msgs_per_subject=1)
+    publish(server, "LATEST", 4)
+    api(server, "STREAM.MSG.DELETE.LATEST", {"seq": 4, "no_erase": True})
+    define(server, "CREATE", "PURGED")
+    publish(server, "PURGED", 4)
+    api(server, "STREAM.PURGE.PURGED", {"filter": "PURGED.0"})
+    publish(server, "PURGED", 1)
+    define(server, "CREATE", "BATCH", allow_atomic=True)
+    for rest in ["1", "2", "3\r\nNats-Batch-Commit: 1"]:
+        request(server, "BATCH.0", fields=f"Nats-Batch-Id: b\r\nNats-Batch-Sequence: {rest}")
+    define(server, "CREATE", "CANCELLED", allow_msg_schedules=True)
+    request(server, "CANCELLED.0", fields="Nats-Schedule: @every 1m\r\nNats-Schedule-Target: CANCELLED.1")
+    publish(server, "CANCELLED", 1)
+    api(server, "STREAM.MSG.DELETE.CANCELLED", {"seq": 2, "no_erase": True})
+    define(server, "CREATE", "PLACED", num_replicas=2, placement={"tags": ["!n2"]})
+    publish(server, "PLACED", 3)
+    return {}
+
+
+def main(program: str, archive: str, is_killed: bool) -> None:
     with tempfile.TemporaryDirectory() as folder, cluster([program], folder) as servers:
-        server = servers[2]
-        with_all_members(server)
-        # A follower learns of the last commit with the next heartbeat.
+        expected = killed_history(servers) if is_killed else differing_history(servers)
         time.sleep(2)
-        expected = {"SPREAD": describe(server, "SPREAD")}
-        servers[0].stop()
-        without_n0(server)
-        time.sleep(2)
-        names = api(server, "STREAM.NAMES")["streams"]
-        expected |= {name: describe(server, name) for name in names if name not in expected}
+        names = api(servers[2], "STREAM.NAMES")["streams"]
+        expected |= {name: describe(servers[2], name) for name in names if name not in expected}
         pathlib.Path(folder, "expected.json").write_text(json.dumps(expected))
         for server in servers:
-            server.process.terminate()
+            server.process.send_signal(signal.SIGKILL if is_killed else signal.SIGTERM)
             server.process.wait()
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 
 
-if len(sys.argv) != 3:
+if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["killed"]):
     sys.exit(__doc__)
-main(*sys.argv[1:])
+main(sys.argv[1], sys.argv[2], len(sys.argv) > 3)

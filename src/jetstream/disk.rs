@@ -225,6 +225,16 @@ impl Disk for RealDisk {
         }
     }
 
+    fn written_at(&self, path: &str) -> Option<i64> {
+        let metadata = fs::metadata(self.resolve(path, Access::Read).ok()?).ok()?;
+        let time = metadata
+            .modified()
+            .ok()?
+            .duration_since(std::time::UNIX_EPOCH)
+            .ok()?;
+        time.as_nanos().try_into().ok()
+    }
+
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let (file, mut filled) = (self.file(path, Access::Read)?, 0);
         while filled < buffer.len() {

@@ -300,3 +300,33 @@ fn members_with_unchanged_streams_notice_a_later_election_of_nats_server() {
     server.wait_log("after the cluster was founded", TIMEOUT);
     assert_eq!(server.http("/healthz").status, 503);
 }
+
+#[test]
+fn kill_of_all_servers_brings_nothing_back_and_hides_no_torn_batch() {
+    let (members, expected) = volumes_of("2.15.3-killed");
+    // Only the first record has reached the blocks of these streams.
+    for (at, name) in (0..3).flat_map(|at| [(at, "BATCH"), (at, "PURGED")]) {
+        let path = go_stream(&members, at, name).join("msgs/1.blk");
+        let block = fs::read(&path).unwrap();
+        fs::write(path, &block[..block[0].into()]).unwrap();
+    }
+    let all = members.start();
+    for name in ["ROLLED_UP", "LATEST", "PURGED", "CANCELLED"] {
+        expect_stream(&all[0], name, &expected);
+    }
+    expect_doubt(&all[0], "BATCH", "lacks its last messages");
+}
+
+#[test]
+fn imported_stream_moves_to_the_members_that_its_placement_selects() {
+    let (members, expected) = volumes_of("2.15.3-killed");
+    let all = members.start_with(|at, member| {
+        let tags = [at, 2 - at].map(|it| format!("server_tags: n{it}"));
+        member.conf(&members.conf(at, "", "").replace(&tags[0], &tags[1]))
+    });
+    all[0].wait_stream("PLACED", |it| {
+        let holders = it["cluster"].to_string();
+        holders.contains(r#""n2""#) && !holders.contains(r#""n0""#)
+    });
+    expect_stream(&all[0], "PLACED", &expected);
+}

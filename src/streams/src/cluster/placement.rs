@@ -197,6 +197,14 @@ impl<'a> Placer<'a> {
         Ok(())
     }
 
+    /// Moves an imported stream to members with its tags, because nats-server may have stopped
+    /// during that move. Without such members, it stays.
+    pub(super) fn follow_placement(&mut self, entry: &mut Entry) {
+        let mut unplaced = StreamConfig::clone(&entry.config);
+        unplaced.placement = Placement::default();
+        let _ = self.update(entry, &unplaced);
+    }
+
     /// Returns the start of the tag in which the holders must differ, unless the placement names
     /// it.
     fn unique_prefix(&self, config: &StreamConfig) -> Option<String> {

@@ -11,7 +11,7 @@ use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
-use crate::api::{ApiError, Storage, StreamConfig, is_valid_name};
+use crate::api::{ApiError, SECOND, Storage, StreamConfig, is_valid_name};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
 use crate::interface::Disk;
 
@@ -151,8 +151,11 @@ impl GoStream {
         let path = self.path();
         let stamp = stamp(disk, &path)?;
         let walk = |visit: Visitor| walk_directory(disk, &path, visit);
-        let survey = Survey::new(&self.name, Origin::Store, &walk)?;
+        let mut survey = Survey::new(&self.name, Origin::Store, &walk)?;
         let (mut config, created) = survey.config()?;
+        // A copied file is usually younger. One that is older than its stream has lost its time.
+        let written = disk.written_at(&format!("{path}/meta.inf"));
+        survey.set_configured_at(written.filter(|it| *it > created.saturating_sub(2 * SECOND)));
         config.storage = Storage::File;
         check_stored(&mut config).map_err(invalid)?;
 

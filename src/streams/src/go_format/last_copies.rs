@@ -137,10 +137,13 @@ impl<'a> LastCopies<'a> {
     fn whole_key(&self, cut: &str, position: u64, record: &Record) -> Option<&String> {
         match self.cut_keys.whole(cut) {
             [only] => Some(only),
-            all => all.iter().max_by_key(|key| {
-                let last = self.found[*key].position;
-                (self.explains(key, record), last < position, last)
-            }),
+            all => all
+                .iter()
+                .filter(|key| self.explains(key, record))
+                .max_by_key(|key| {
+                    let last = self.found[*key].position;
+                    (last < position, last)
+                }),
         }
     }
 
@@ -174,13 +177,15 @@ impl<'a> LastCopies<'a> {
     /// Adds the position and the origin of each source, and the doubts about later copies.
     pub(super) fn add_positions(
         mut self,
-        stored: &BTreeMap<String, StoredSource>,
+        stored: Option<&BTreeMap<String, StoredSource>>,
         content: &mut Content,
     ) {
         self.skip_to(content.last_sequence, content.last_time);
         let has_first_message = content.copied.overlaps(1..2);
         let end = self.unseen_end.min(content.last_time.saturating_add(1));
-        let mut stored = stored.clone();
+        // Only a server before 2.15 moves a start back.
+        let moves_starts = stored.is_none();
+        let mut stored = stored.cloned().unwrap_or_default();
         self.cut_keys.complete(&mut stored);
         let positions = stored.iter().map(|(key, it)| (key.clone(), it.position));
         content.sources.extend(positions);
@@ -191,12 +196,10 @@ impl<'a> LastCopies<'a> {
             if stored.contains_key(&key) {
                 continue;
             }
-            let position = last.position;
-            // Removed copies can lie before the start, or come from a time before it was set.
-            let may_have_begun = position > 0 || (self.unseen > 0 && stored.is_empty());
-            let is_undecided =
-                may_have_begun && !last.has_message && position + 1 < source.opt_start_seq;
-            if is_undecided {
+            // Removed copies can come from a time before the start was set.
+            let is_before_start = !last.has_message && last.position + 1 < source.opt_start_seq;
+            let position = if is_before_start { 0 } else { last.position };
+            if is_before_start && moves_starts {
                 content
                     .sources
                     .push((start_rule_key(&key), StartRule::Undecided as u64));
@@ -208,8 +211,7 @@ impl<'a> LastCopies<'a> {
                 .then_some(end)
                 .max(is_edited.then(|| edited + 1));
             // Otherwise, the blocks have all copies, or nats-server would skip nothing either.
-            if let Some(end) =
-                end.filter(|_| !last.has_message && (!has_first_message || is_undecided))
+            if let Some(end) = end.filter(|_| !last.has_message && !has_first_message)
                 && source.named_consumer().is_none()
             {
                 let numbers = [position, end.max(1).cast_unsigned()];
@@ -263,7 +265,7 @@ mod tests {
                 content.copied.push(sequence..sequence + 1);
             }
         }
-        copies.add_positions(&BTreeMap::new(), &mut content);
+        copies.add_positions(None, &mut content);
         content.sources.retain(|it| !it.0.ends_with("created"));
         content.sources.iter().map(|it| it.1).collect()
     }
@@ -316,7 +318,7 @@ mod tests {
     fn start_is_undecided_only_without_a_stored_copy() {
         let numbers = |records| numbers_of(json!([{"name": "O", "opt_start_seq": 70}]), records);
         assert_eq!(numbers(&[]), [2, 0, 91]);
-        assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [2, 40]);
+        assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [2]);
         assert_eq!(numbers(&[(9, "O 40 > > a", false)]), [40]);
         assert_eq!(numbers(&[(9, "O 70 > > a", true)]), [70]);
     }
@@ -329,13 +331,14 @@ mod tests {
         for (headers, expected) in [
             (
                 ["O 4 * {{ a|a.x", "O 4 * {{ a|a.y", "O 5 * {{ a|a.x"],
-                [5, 4],
+                &[5, 4][..],
             ),
             (
                 ["O 4 * {{ a|a.x", "O 4 * {{ a|a.y", "O 5 * {{ a|a.y"],
-                [4, 5],
+                &[4, 5],
             ),
-            (["O 4 * {{", "O 5 * {{", "O 5 * {{"], [5, 5]),
+            // Older headers lack the subject, so both sources have a doubt.
+            (["O 4 * {{", "O 5 * {{", "O 5 * {{"], &[0, 91, 0, 91]),
         ] {
             let records = Vec::from_iter(zip(7.., headers).map(|(at, it)| (at, it, false)));
             assert_eq!(numbers_of(sources.clone(), &records), expected);

@@ -12,6 +12,7 @@
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
 //! | `block.rs`, `index.rs`, `loss.rs`, `content/` | messages, their fate, and consumers |
+//! | `replaced.rs`, `schedules.rs` | what later messages have done to earlier ones |
 //! | `feeds.rs` | the consumers of mirrors and sources |
 //! | `starts.rs`, `last_copies.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
@@ -34,8 +35,10 @@ mod progress;
 mod purges;
 mod raft;
 mod receipt;
+mod replaced;
 mod restore;
 mod s2;
+mod schedules;
 mod starts;
 mod survey;
 mod tail;

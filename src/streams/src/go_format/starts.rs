@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::content::SavedConsumer;
 use crate::api::DeliverPolicy;
-use crate::format::{NUMBER_MAX, Record};
+use crate::format::Record;
 use crate::interface::Nanos;
 use crate::subjects::Filter;
 
@@ -35,10 +35,8 @@ impl<'a> Starts<'a> {
 
     /// Notes the next record of the blocks, also if its message is removed.
     pub(super) fn pass(&mut self, record: &Record) {
-        if (1..=NUMBER_MAX).contains(&record.sequence) {
-            self.place(|it| it.definition.created < record.time);
-            self.position = record.sequence - 1;
-        }
+        self.place(|it| it.definition.created < record.time);
+        self.position = record.sequence - 1;
     }
 
     /// Places the consumers that are younger than all records.

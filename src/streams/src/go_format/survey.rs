@@ -19,11 +19,13 @@ use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
+use super::replaced::Replaced;
+use super::schedules::{Schedules, StoredRuns};
 use super::starts::{HistoryEnds, Starts};
 use super::tree::{Visitor, number_of};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
-use crate::format::NUMBER_MAX;
+use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
 /// Function that visits all files, with the blocks in their order.
@@ -87,7 +89,11 @@ pub(super) struct Survey {
     /// The indexes of single blocks, which count only without `index`.
     old_index: Index,
     tombstones: Bitmap,
-    sources: BTreeMap<String, StoredSource>,
+    /// `None` if the server has written no file for them, as before 2.15.
+    sources: Option<BTreeMap<String, StoredSource>>,
+    runs: StoredRuns,
+    /// The time since which the configuration is unchanged, if that is known.
+    configured_at: Option<Nanos>,
     /// Highest sequence of any record, and its time.
     last: (u64, Nanos),
     /// Number and last hash of the last block.
@@ -117,6 +123,10 @@ impl Survey {
         Ok((config, created))
     }
 
+    pub(super) fn set_configured_at(&mut self, time: Option<Nanos>) {
+        self.configured_at = time;
+    }
+
     /// Turns damage into `None` where the import can go on without a file.
     fn tolerate<T>(&self, result: io::Result<T>) -> io::Result<Option<T>> {
         match result {
@@ -140,7 +150,10 @@ impl Survey {
             let result = self.old_index.read_part(number, file);
             return self.tolerate(result).map(drop);
         } else if path == "sources.db" {
-            self.sources = self.tolerate(read_sources(file))?.unwrap_or_default();
+            self.sources = Some(self.tolerate(read_sources(file))?.unwrap_or_default());
+            return Ok(());
+        } else if path == "msgs/sched.db" && self.origin == Origin::Store {
+            self.runs = self.tolerate(StoredRuns::read(file))?.unwrap_or_default();
             return Ok(());
         } else if path == "msgs/index.db" {
             self.index = self.tolerate(Index::read(&self.name, file, length))?;
@@ -217,6 +230,47 @@ impl Survey {
         self.index().end == self.end || self.last.0 == 0 && !self.suspects.has_damage()
     }
 
+    /// Visits each record that has a message, and tells whether the files mark that as removed.
+    fn scan(
+        &self,
+        walk: Walk,
+        mut visit: impl FnMut(Record, bool) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let index = self.index();
+        // A backup gets its index last. That can lack a value whose successor the blocks lack.
+        let is_usable = self.has_current_index()
+            || self.index.is_none()
+            || self.origin == Origin::Store
+            || index.last_sequence <= self.last.0;
+        walk(&mut |path, file, length| {
+            let Some(number) = number_of(path, ".blk") else {
+                return Ok(());
+            };
+            let result = self.block(number, file, length)?.scan(true, |record, _| {
+                let sequence = record.sequence;
+                if !(1..=NUMBER_MAX).contains(&sequence) {
+                    return Ok(());
+                }
+                let is_removed = self.tombstones.contains(sequence)
+                    || is_usable && index.is_removed(number, sequence);
+                visit(record, is_removed)
+            });
+            result.map(drop)
+        })
+    }
+
+    fn find_replaced(&self, config: &StreamConfig, walk: Walk) -> io::Result<Option<Replaced>> {
+        let is_needed = self.origin == Origin::Store && !self.has_current_index();
+        let mut replaced = Replaced::new(config, self.configured_at).filter(|_| is_needed);
+        if let Some(replaced) = &mut replaced {
+            self.scan(walk, |record, is_removed| {
+                replaced.pass(&record, is_removed);
+                Ok(())
+            })?;
+        }
+        Ok(replaced)
+    }
+
     /// Reads all files again, and passes on the messages that remain. The caller must apply the
     /// limits of the stream afterwards.
     pub(super) fn copy(
@@ -227,11 +281,6 @@ impl Survey {
     ) -> io::Result<Content> {
         let index = self.index();
         let is_current = self.has_current_index();
-        // A backup gets its index last. That can lack a value whose successor the blocks lack.
-        let is_usable = is_current
-            || self.index.is_none()
-            || self.origin == Origin::Store
-            || index.last_sequence <= self.last.0;
         let (last_sequence, time) = self.last.max((index.last_sequence, index.last_time));
         let mut content = Content {
             last_sequence: match is_current {
@@ -249,40 +298,35 @@ impl Survey {
         let mut previous = 0;
         let mut refused = Vec::new();
         let mut copies = LastCopies::new(config);
-        walk(&mut |path, file, length| {
-            let Some(number) = number_of(path, ".blk") else {
+        let mut schedules = Schedules::default();
+        let replaced = self.find_replaced(config, walk)?;
+        self.scan(walk, |record, is_removed| {
+            let sequence = record.sequence;
+            let is_removed = is_removed || replaced.as_ref().is_some_and(|it| it.contains(&record));
+            starts.pass(&record);
+            copies.pass(&record, is_removed);
+            if config.allow_msg_schedules {
+                schedules.pass(&record, is_removed);
+            }
+            if is_removed {
                 return Ok(());
-            };
-            let result = self.block(number, file, length)?.scan(true, |record, _| {
-                starts.pass(&record);
-                let sequence = record.sequence;
-                let is_removed = sequence == 0
-                    || sequence & (ERASED | TOMBSTONE) != 0
-                    || self.tombstones.contains(sequence)
-                    || is_usable && index.is_removed(number, sequence);
-                if (1..=NUMBER_MAX).contains(&sequence) {
-                    copies.pass(&record, is_removed);
-                }
-                if is_removed {
-                    return Ok(());
-                }
-                let checked = check_message(&record)
-                    .and(ensure(sequence > previous, "the messages are out of order"));
-                if self.tolerate(checked)?.is_none() {
-                    refused.push(sequence..sequence + 1);
-                    return Ok(());
-                }
-                previous = sequence;
-                ends.pass(&record);
-                content.copied.push(sequence..sequence + 1);
-                sink(record)
-            });
-            result.map(drop)
+            }
+            let checked = check_message(&record)
+                .and(ensure(sequence > previous, "the messages are out of order"));
+            if self.tolerate(checked)?.is_none() {
+                refused.push(sequence..sequence + 1);
+                return Ok(());
+            }
+            previous = sequence;
+            ends.pass(&record);
+            content.copied.push(sequence..sequence + 1);
+            sink(record)
         })?;
+        content.next_runs = schedules.next_runs_in(&self.runs);
         starts.finish();
         ends.finish(&mut content.consumers);
         self.add_losses(&mut content, refused);
-        copies.add_positions(&self.sources, &mut content);
+        copies.add_positions(self.sources.as_ref(), &mut content);
         if self.origin == Origin::Store {
             feeds::inherit_consumers(config, &mut content);
         }

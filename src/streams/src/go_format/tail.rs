@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::content::{Content, Sink, check_message};
 use super::input::{Input, invalid};
 use super::raft::{Extent, GoGroup, expand, take_sized};
-use crate::api::{Discard, PurgeRequest, StreamConfig};
+use crate::api::{Discard, PurgeRequest, StreamConfig, is_valid_pattern};
 use crate::format::{Record, Runs};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
@@ -33,7 +33,10 @@ pub(super) struct Tail {
     /// Sequence of the last message, or 0 if the tail is empty.
     pub(super) last: u64,
     pub(super) time: Nanos,
-    /// Whether nats-server would store each message as it is, and remove only `removed`.
+    /// Whether that message is in an atomic batch.
+    #[serde(default)]
+    pub(super) is_in_batch: bool,
+    /// Whether nats-server would store each message as it is, and each removal is known.
     pub(super) is_plain: bool,
     /// The sequences that the log deletes or purges after the last stored message.
     pub(super) removed: Vec<Range<u64>>,
@@ -91,7 +94,20 @@ fn has_conditions(record: &Record) -> bool {
     })
 }
 
+/// Compares the sequence and the time of a logged message with those of the last stored one.
+///
+/// The log also counts refused messages, so a sequence proves nothing. But all messages of an
+/// atomic batch have one time.
+fn follows(logged: (u64, Nanos), is_in_batch: bool, stored: (u64, Nanos)) -> bool {
+    logged.0 > stored.0 && (logged.1 > stored.1 || (is_in_batch && logged.1 == stored.1))
+}
+
 impl Tail {
+    /// Returns whether the tail has messages after the one with this sequence and time.
+    pub(super) fn exceeds(&self, stored: (u64, Nanos)) -> bool {
+        follows((self.last, self.time), self.is_in_batch, stored)
+    }
+
     /// Reads the tail behind the `stored` messages. `sink` gets its messages while it is plain.
     pub(super) fn read(
         group: &GoGroup,
@@ -119,7 +135,12 @@ impl Tail {
                 _ => return tail.add_other(kind, data, stored.last_sequence),
             };
             let Some(record) = decode(data)?.filter(|it| {
-                tail.last > 0 || (it.sequence > stored.last_sequence && it.time > stored.last_time)
+                tail.last > 0
+                    || follows(
+                        (it.sequence, it.time),
+                        is_batch,
+                        (stored.last_sequence, stored.last_time),
+                    )
             }) else {
                 tail = empty();
                 return Ok(());
@@ -130,6 +151,7 @@ impl Tail {
                 && check_message(&record).is_ok();
             tail.last = record.sequence;
             tail.time = record.time;
+            tail.is_in_batch = is_batch;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
         // A mirror fetches these messages again.
@@ -153,6 +175,8 @@ impl Tail {
             (kind::DELETE, _) if sequence > self.last.max(stored) => {}
             (kind::DELETE, _) => self.removed.push(sequence..sequence.saturating_add(1)),
             (_, Some(("", end))) => self.removed.push(0..end),
+            // The importing member reads these by itself.
+            (_, Some((filter, _))) if is_valid_pattern(filter) => {}
             _ => self.is_plain = false,
         }
         Ok(())

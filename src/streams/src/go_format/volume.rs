@@ -37,6 +37,9 @@ pub(super) struct GoCopy {
     pub(super) last: u64,
     pub(super) last_time: Nanos,
     pub(super) messages: u64,
+    /// Checksum of their sequences.
+    #[serde(default)]
+    pub(super) checksum: u32,
     /// Sequence and time of the first and of the last message that is not removed.
     pub(super) ends: Option<[(u64, Nanos); 2]>,
     /// The first message that is damaged or missing.
@@ -55,6 +58,18 @@ pub(super) struct GoCopy {
     pub(super) finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     pub(super) receipt: Receipt,
+}
+
+impl GoCopy {
+    /// Returns whether this copy knows removals that the `other` one has forgotten in a kill.
+    pub(super) fn corrects(&self, other: &Self) -> bool {
+        let logs = self.tail.as_ref().zip(other.tail.as_ref());
+        self.is_clean
+            && !other.is_clean
+            && self.last == other.last
+            && self.messages < other.messages
+            && logs.is_some_and(|(own, other)| own.extent.has(other.extent.last))
+    }
 }
 
 /// Logs damage, which no further attempt mends, and makes it the inner error.
@@ -140,10 +155,12 @@ impl Volume {
         let mut estimate = SizeEstimate::new(config.compression);
         let mut plain_bytes = 0;
         let mut ends = None;
+        let mut checksum = crc32fast::Hasher::new();
         let (content, receipt) = reader.read(&mut |record| {
             plain_bytes += record.length() as u64;
             let end = (record.sequence, record.time);
             ends.get_or_insert([end; 2])[1] = end;
+            checksum.update(&record.sequence.to_le_bytes());
             progress.add(&record);
             estimate.add_message(record)
         })?;
@@ -172,6 +189,7 @@ impl Volume {
             last: content.last_sequence,
             last_time: content.last_time,
             messages: content.copied.count(),
+            checksum: checksum.finalize(),
             ends,
             first_lost: content.lost.iter().next().map(|it| it.start),
             is_clean: reader.is_clean(),

@@ -36,6 +36,11 @@ pub trait Disk: Send + Sync {
     /// Returns the length of a file in bytes.
     fn length(&self, path: &str) -> io::Result<u64>;
 
+    /// Returns the time of day at which a file was last written, if that is known.
+    fn written_at(&self, _path: &str) -> Option<super::Nanos> {
+        None
+    }
+
     /// Fills `buffer` from `offset` on. The returned count is smaller only at the end of the file.
     /// Reading needs no right to write. If the device or the file system refuses a block, the error
     /// is [`io::ErrorKind::InvalidData`].

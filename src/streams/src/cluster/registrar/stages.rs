@@ -162,6 +162,11 @@ fn next<'a>(
         Stage::Planned | Stage::Growing if time > PATIENCE => new.stage = Stage::Deleted,
         Stage::Live => {
             follow_stream(cluster, old, &mut new);
+            if old.is_importing && !new.is_importing {
+                placer
+                    .get_or_insert_with(|| Placer::new(cluster))
+                    .follow_placement(&mut new);
+            }
             replace_holders(cluster, &mut new, placer);
         }
         Stage::Deleting | Stage::Deleted => {

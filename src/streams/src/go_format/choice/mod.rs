@@ -38,7 +38,7 @@ pub(super) struct Choice<'a> {
     pub(super) copy: Option<&'a GoCopy>,
     /// The tail of that copy, if it is imported.
     pub(super) tail: Option<&'a Tail>,
-    /// The index up to which a majority has the Raft log of that copy.
+    /// The index up to which a majority may have the Raft log of that copy.
     pub(super) confirmed: u64,
     /// The sequences whose removal may be only in the Raft logs.
     removed: Vec<Range<u64>>,
@@ -216,7 +216,7 @@ impl<'a> Volumes<'a> {
                 .collect(),
             copy: Some(copies[0].copy),
             tail,
-            confirmed: confirmed_index(&copies, replicas),
+            confirmed: tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1),
             removed: logs.flat_map(|it| it.removed.clone()).collect(),
             finished: copies
                 .iter()
@@ -397,7 +397,7 @@ fn rank(key: &str, copies: &mut [Candidate]) {
                         .is_some_and(|(own, other)| own.extent.is_behind(&other.extent))
                 });
             let agreeing = count(&all, |it| {
-                (it.last, it.messages) == (copy.last, copy.messages)
+                (it.last, it.messages, it.checksum) == (copy.last, copy.messages, copy.checksum)
             });
             // This spreads the imports of equal copies over the members.
             let lot = crc32fast::hash(format!("{member}{key}").as_bytes());
@@ -405,7 +405,7 @@ fn rank(key: &str, copies: &mut [Candidate]) {
                 copy.last,
                 copy.first_lost.is_none(),
                 *knows_group,
-                2 * agreeing > all.len(),
+                2 * agreeing > all.len() && count(&all, |it| it.corrects(copy)) == 0,
                 is_current,
                 copy.is_clean,
                 copy.messages,
@@ -424,7 +424,7 @@ fn longest_tail<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<(usize,
         .enumerate()
         .filter_map(|(at, it)| Some((at, it.copy.tail.as_ref()?)));
     let (ahead, others): (Vec<_>, Vec<_>) =
-        tails.partition(|(_, it)| it.last > stored.last && it.time > stored.last_time);
+        tails.partition(|(_, it)| it.exceeds((stored.last, stored.last_time)));
     let possible = ahead.len().max(replicas.saturating_sub(others.len()));
     ahead
         .into_iter()

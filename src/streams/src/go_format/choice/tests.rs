@@ -150,3 +150,51 @@ fn finished_job_stays_while_another_consumer_needs_it() {
     };
     assert_eq!(Vec::from_iter((1..=5).filter(is_removed)), [1, 4]);
 }
+
+/// Returns three volumes with equal copies and logs, which `change` gets with their index.
+fn with_copies(change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
+    [0, 1, 2].map(|at| {
+        let mut volume = volume(1, "abc", Some(&[1, 2]));
+        let copy = volume.copies.get_mut(KEY).unwrap().as_mut().unwrap();
+        copy.tail.insert(Tail::default()).extent.last = (1, 2);
+        change(at, copy);
+        volume
+    })
+}
+
+#[test]
+fn copy_with_other_messages_is_outvoted_even_if_it_has_as_many() {
+    for odd in 0..3 {
+        let all = with_copies(|at, copy| copy.checksum = (at == odd).into());
+        assert_eq!(with_choice(all, |it| it.copy.unwrap().checksum), 0);
+    }
+}
+
+#[test]
+fn killed_copies_outvote_a_clean_one_only_if_its_log_is_shorter() {
+    for index in [1, 2] {
+        let all = with_copies(|at, copy| {
+            if at == 0 {
+                copy.is_clean = true;
+                copy.messages = 1;
+                copy.tail.as_mut().unwrap().extent.last.1 = index;
+            }
+        });
+        assert_eq!(with_choice(all, |it| it.copy.unwrap().is_clean), index == 2);
+    }
+}
+
+#[test]
+fn stream_with_a_part_of_a_batch_is_in_doubt() {
+    for is_in_batch in [false, true] {
+        let all = with_copies(|_, copy| {
+            copy.tail = Some(Tail {
+                last: 3,
+                time: copy.last_time,
+                is_in_batch,
+                ..Tail::default()
+            });
+        });
+        assert_eq!(with_choice(all, |it| it.doubt.is_some()), is_in_batch);
+    }
+}
