@@ -119,11 +119,23 @@ def killed_history(servers: list[Server]) -> dict[str, Any]:
     for rest in ["1", "2", "3\r\nNats-Batch-Commit: 1"]:
         request(server, "BATCH.0", fields=f"Nats-Batch-Id: b\r\nNats-Batch-Sequence: {rest}")
     define(server, "CREATE", "CANCELLED", allow_msg_schedules=True)
-    request(server, "CANCELLED.0", fields="Nats-Schedule: @every 1m\r\nNats-Schedule-Target: CANCELLED.1")
+    soon = time.strftime("%FT%TZ", time.gmtime(time.time() + 3))
+    request(server, "CANCELLED.0", fields=f"Nats-Schedule: @at {soon}\r\nNats-Schedule-Target: CANCELLED.1")
     publish(server, "CANCELLED", 1)
     api(server, "STREAM.MSG.DELETE.CANCELLED", {"seq": 2, "no_erase": True})
     define(server, "CREATE", "PLACED", num_replicas=2, placement={"tags": ["!n2"]})
     publish(server, "PLACED", 3)
+    define(server, "CREATE", "JOBS", retention="workqueue")
+    publish(server, "JOBS", 4)
+    define(server, "CREATE", "MIRROR", subjects=[], mirror={"name": "JOBS", "filter_subject": "JOBS.0"})
+    define(server, "CREATE", "DRAINED", retention="workqueue", sources=[{"name": "PLACED"}])
+    api(server, "STREAM.INFO.DRAINED", until=lambda it: it.get("state", {}).get("messages") == 3)
+    add_consumer(server, "DRAINED", "worker")
+    work(server, "DRAINED.worker", True, True, True)
+    # The log has this refused message, so its later sequences are too high.
+    define(server, "CREATE", "SHIFTED")
+    request(server, "SHIFTED.0", fields="Nats-Expected-Last-Msg-Id: none")
+    publish(server, "SHIFTED", 3)
     return {}
 
 

@@ -146,6 +146,8 @@ pub fn is_beside_calls(rest: &[u8]) -> bool {
     let mut tokens = tokens(rest);
     match tokens.next().unwrap_or_default() {
         b"INFO" | b"STREAM" | b"CONSUMER" | b"DIRECT" | b"META" | b"SERVER" => false,
+        // A domain maps these to its buckets.
+        b"$KV" | b"$OBJ" => false,
         b"ACCOUNT" => !matches!(tokens.next(), None | Some(b"PURGE" | b"STREAM")),
         _ => true,
     }

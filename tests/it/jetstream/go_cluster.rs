@@ -302,24 +302,58 @@ fn members_with_unchanged_streams_notice_a_later_election_of_nats_server() {
 }
 
 #[test]
-fn kill_of_all_servers_brings_nothing_back_and_hides_no_torn_batch() {
-    let (members, expected) = volumes_of("2.15.3-killed");
-    // Only the first record has reached the blocks of these streams.
-    for (at, name) in (0..3).flat_map(|at| [(at, "BATCH"), (at, "PURGED")]) {
+fn kill_of_all_servers_brings_nothing_back() {
+    let (members, expected) = volumes_of("2.12.4-killed");
+    let all = members.start();
+    for name in [
+        "ROLLED_UP",
+        "LATEST",
+        "PURGED",
+        "BATCH",
+        "CANCELLED",
+        "SHIFTED",
+    ] {
+        expect_stream(&all[0], name, &expected);
+    }
+}
+
+#[test]
+fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
+    let (members, expected) = volumes_of("2.12.4-killed");
+    let names = [
+        "BATCH",
+        "ROLLED_UP",
+        "LATEST",
+        "PURGED",
+        "MIRROR",
+        "SHIFTED",
+    ];
+    // Only the first record has reached the blocks.
+    for (at, name) in (0..3).flat_map(|at| names.map(|name| (at, name))) {
         let path = go_stream(&members, at, name).join("msgs/1.blk");
         let block = fs::read(&path).unwrap();
         fs::write(path, &block[..block[0].into()]).unwrap();
     }
     let all = members.start();
-    for name in ["ROLLED_UP", "LATEST", "PURGED", "CANCELLED"] {
+    expect_doubt(&all[0], "BATCH", "lacks its last messages");
+    for name in &names[1..] {
         expect_stream(&all[0], name, &expected);
     }
-    expect_doubt(&all[0], "BATCH", "lacks its last messages");
+    let client = &mut login(&all[0], "");
+    all[0].wait_stream("PLACED", |_| true);
+    assert_eq!(request(client, "PLACED.0", "next")["seq"], 4);
+    all[0].wait_stream("DRAINED", |it| it["state"]["messages"] != 0);
+    let next = request(client, "$JS.API.STREAM.MSG.GET.DRAINED", r#"{"seq":4}"#);
+    assert_eq!(next["message"]["data"], "bmV4dA==");
+    assert!(
+        !all.iter()
+            .any(|it| it.log().contains("skips the sequences"))
+    );
 }
 
 #[test]
 fn imported_stream_moves_to_the_members_that_its_placement_selects() {
-    let (members, expected) = volumes_of("2.15.3-killed");
+    let (members, expected) = volumes_of("2.12.4-killed");
     let all = members.start_with(|at, member| {
         let tags = [at, 2 - at].map(|it| format!("server_tags: n{it}"));
         member.conf(&members.conf(at, "", "").replace(&tags[0], &tags[1]))

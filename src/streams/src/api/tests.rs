@@ -150,6 +150,10 @@ fn bad_streams_get_their_codes() {
             r#""subject_transform":{"src":"*","dest":"{{wildcard(\n1)}}"}"#,
             10156,
         ),
+        (
+            r#""mirror":{"name":"M","external":{"api":"$JS.hub.API.$KV.b"}}"#,
+            10052,
+        ),
         (r#""sources":[{"name":"M"},{"name":"M"}]"#, 10140),
         (r#""sources":[{"name":"M","filter_subject":"a b"}]"#, 10145),
         (r#""subject_transform":{"src":"*","dest":"$2"}"#, 10156),

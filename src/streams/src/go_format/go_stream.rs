@@ -13,7 +13,7 @@ use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
 use crate::api::{ApiError, SECOND, Storage, StreamConfig, is_valid_name};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
-use crate::interface::Disk;
+use crate::interface::{Disk, Nanos};
 
 /// Directory of nats-server, below the store directory.
 const GO_ROOT: &str = "jetstream";
@@ -75,6 +75,11 @@ impl Reader<'_> {
     /// See [`Survey::has_current_index`].
     pub(super) fn is_clean(&self) -> bool {
         self.survey.has_current_index()
+    }
+
+    /// Returns the time since which the configuration is unchanged, if that is known.
+    pub(super) fn configured_at(&self) -> Option<Nanos> {
+        self.survey.configured_at()
     }
 
     /// Reads the messages of the stream, and passes them to `sink`.

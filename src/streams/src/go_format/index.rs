@@ -69,6 +69,8 @@ pub(super) struct Index {
     pub(super) messages: u64,
     pub(super) last_sequence: u64,
     pub(super) last_time: Nanos,
+    /// Whether the format shows such a version of nats-server.
+    pub(super) is_before_2_14: bool,
     /// Number and last hash of the last block.
     pub(super) end: (u64, [u8; 8]),
     /// First and last sequence of each block, by its number.
@@ -108,6 +110,7 @@ impl Index {
             messages,
             last_sequence,
             last_time: signed(last_time),
+            is_before_2_14: version < 4,
             is_complete: true,
             ..Self::default()
         };
@@ -150,6 +153,7 @@ impl Index {
     /// Adds a file `<number>.idx`, which nats-server wrote for each block up to 2.9.
     pub(super) fn read_part(&mut self, number: u64, file: &mut dyn Read) -> io::Result<()> {
         ensure(file.array()? == [22, 1], "unknown version")?;
+        self.is_before_2_14 = true;
         let [
             messages,
             _bytes,
@@ -213,6 +217,8 @@ impl Index {
 /// What nats-server 2.15 stores of a source from its first copy on.
 #[derive(Clone, Copy)]
 pub(super) struct StoredSource {
+    /// The sequence of the stream from which the file lacks the copies.
+    pub(super) end: u64,
     /// The last copied sequence.
     pub(super) position: u64,
     /// The [identity](identity_number) of the origin, if that has told one.
@@ -227,7 +233,7 @@ pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<BTreeMap<String, S
     let mut sources = BTreeMap::new();
     ensure(file.array()? == [1], "unknown version")?;
     let count = u64::from_le_bytes(file.array()?);
-    file.pass(8)?;
+    let end = u64::from_le_bytes(file.array()?);
     for _ in 0..count {
         let length = file.unsigned()?;
         file.load(length, u64::MAX, &mut key)?;
@@ -237,7 +243,11 @@ pub(super) fn read_sources(file: &mut dyn Read) -> io::Result<BTreeMap<String, S
             let identity = identity_number(&identity);
             sources.insert(
                 String::from_utf8_lossy(&key).into(),
-                StoredSource { position, identity },
+                StoredSource {
+                    position,
+                    identity,
+                    end,
+                },
             );
         }
     }

@@ -12,13 +12,14 @@ use super::index::StoredSource;
 use crate::api::source_keys::{
     CutKeys, StartRule, doubt_keys, origin_keys, source_key, start_rule_key, time_keys,
 };
-use crate::api::{PublishHeaders, StreamConfig, SubjectTransform, Time};
+use crate::api::{PublishHeaders, StreamConfig, SubjectTransform, Time, covers};
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
 /// The last copy from one source that the blocks have, even if it is removed.
 #[derive(Default)]
 struct LastCopy {
+    sequence: u64,
     /// Sequence that the copied message has in the origin, or 0 if no copy was found.
     position: u64,
     /// Time of the copy, at which its origin existed.
@@ -76,6 +77,8 @@ pub(super) struct LastCopies<'a> {
     found: BTreeMap<String, LastCopy>,
     /// For each origin of a source, the time of its last copy under a key that is not configured.
     edited: BTreeMap<String, Nanos>,
+    /// The same for each [`stream_name`], and for an API that is not configured.
+    rerouted: BTreeMap<String, Nanos>,
     /// Sequence of the last record.
     last: u64,
     /// Number of sequences so far that have no record.
@@ -99,6 +102,10 @@ impl<'a> LastCopies<'a> {
                 .and_then(|it| it.compile().ok()),
             cut_keys: CutKeys::new(config),
             edited: keys
+                .clone()
+                .map(|key| (origin_name(&key).into(), 0))
+                .collect(),
+            rerouted: keys
                 .clone()
                 .map(|key| (stream_name(&key).into(), 0))
                 .collect(),
@@ -161,31 +168,41 @@ impl<'a> LastCopies<'a> {
             .whole_key(&key, position, record)
             .cloned()
             .unwrap_or(key);
+        // A subject can close the braces that a destination has left open.
+        let key = match key.rsplit_once(' ') {
+            Some((own, _)) if !self.found.contains_key(&key) && self.found.contains_key(own) => {
+                own.to_owned()
+            }
+            _ => key,
+        };
         // The copies of nats-server 2.9 name only their origin.
         let is_meant = |own: &str| own == key || origin_name(own) == key;
         let first = self.found.range_mut(key.clone()..).next();
         if let Some((_, last)) = first.filter(|it| is_meant(it.0)) {
+            last.sequence = record.sequence;
             last.position = position;
             last.time = record.time;
             last.unseen_before = self.unseen;
             last.has_message |= !is_removed;
-        } else if let Some(time) = self.edited.get_mut(stream_name(&key)) {
+        } else if let Some(time) = self.edited.get_mut(origin_name(&key)) {
+            *time = record.time;
+        } else if let Some(time) = self.rerouted.get_mut(stream_name(&key)) {
             *time = record.time;
         }
     }
 
-    /// Adds the position and the origin of each source, and the doubts about later copies.
+    /// Adds the position and the origin of each source, and the doubts about later copies. An old
+    /// server `moves_starts` back to the end of their origins.
     pub(super) fn add_positions(
         mut self,
-        stored: Option<&BTreeMap<String, StoredSource>>,
+        stored: &BTreeMap<String, StoredSource>,
+        moves_starts: bool,
         content: &mut Content,
     ) {
         self.skip_to(content.last_sequence, content.last_time);
         let has_first_message = content.copied.overlaps(1..2);
         let end = self.unseen_end.min(content.last_time.saturating_add(1));
-        // Only a server before 2.15 moves a start back.
-        let moves_starts = stored.is_none();
-        let mut stored = stored.cloned().unwrap_or_default();
+        let mut stored = stored.clone();
         self.cut_keys.complete(&mut stored);
         let positions = stored.iter().map(|(key, it)| (key.clone(), it.position));
         content.sources.extend(positions);
@@ -193,19 +210,35 @@ impl<'a> LastCopies<'a> {
             let key = source_key(source);
             let last = &self.found[&key];
             content.sources.extend(last.origin(&key, stored.get(&key)));
-            if stored.contains_key(&key) {
+            if let Some(stored) = stored.get(&key) {
+                content
+                    .sources
+                    .extend((last.sequence >= stored.end.max(1)).then_some((key, last.position)));
                 continue;
             }
             // Removed copies can come from a time before the start was set.
             let is_before_start = !last.has_message && last.position + 1 < source.opt_start_seq;
             let position = if is_before_start { 0 } else { last.position };
-            if is_before_start && moves_starts {
+            // The server of another domain decides by itself.
+            let is_remote = source
+                .external
+                .as_ref()
+                .is_some_and(|it| covers("$JS.*.API", &it.api));
+            if is_before_start && moves_starts && !is_remote {
                 content
                     .sources
                     .push((start_rule_key(&key), StartRule::Undecided as u64));
+            } else if is_before_start && (last.position > 0 || self.unseen > 0) {
+                content.warnings.push(format!(
+                    "the source {key:?} copies nothing before its opt_start_seq {}. If its origin \
+                     has not reached that, nats-server may have begun earlier: then lower it",
+                    source.opt_start_seq
+                ));
             }
             // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
-            let edited = self.edited[stream_name(&key)].min(content.last_time);
+            let edited = self.edited[origin_name(&key)]
+                .max(self.rerouted[stream_name(&key)])
+                .min(content.last_time);
             let is_edited = edited > last.time && source.opt_start_seq == 0;
             let end = (self.unseen > last.unseen_before)
                 .then_some(end)
@@ -265,7 +298,7 @@ mod tests {
                 content.copied.push(sequence..sequence + 1);
             }
         }
-        copies.add_positions(None, &mut content);
+        copies.add_positions(&BTreeMap::new(), true, &mut content);
         content.sources.retain(|it| !it.0.ends_with("created"));
         content.sources.iter().map(|it| it.1).collect()
     }
@@ -278,7 +311,11 @@ mod tests {
             ..LastCopy::default()
         };
         let origin = |position, identity| {
-            let stored = StoredSource { position, identity };
+            let stored = StoredSource {
+                position,
+                identity,
+                end: 0,
+            };
             Vec::from_iter(
                 last.origin("K", Some(&stored))
                     .map(|(key, it)| format!("{key} {it}")),

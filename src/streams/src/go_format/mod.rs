@@ -5,7 +5,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
-//! | `volume.rs`, `choice/`, `takeover.rs` | taking over the stores of a cluster |
+//! | `volume.rs`, `choice/`, `chosen.rs`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
 //! | `purges.rs` | the purges of single subjects in those logs |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
@@ -22,6 +22,7 @@ mod assignments;
 mod block;
 mod build;
 mod choice;
+mod chosen;
 mod content;
 mod feeds;
 pub(crate) mod fuzzing;

@@ -9,44 +9,42 @@ use crate::api::{PublishHeaders, StreamConfig};
 use crate::format::Record;
 use crate::interface::Nanos;
 
-/// What the records of a stream prove about earlier ones.
-pub(super) struct Replaced {
-    has_rollups: bool,
-    /// The time since which the stream surely keeps one message for each subject.
-    single_since: Option<Nanos>,
-    /// For each subject that seems to have a message, the sequence before which it has none.
+/// What the records after the index prove about earlier ones.
+pub(super) struct Replaced<'a> {
+    config: &'a StreamConfig,
+    /// The time since which that surely applies.
+    since: Option<Nanos>,
+    /// The sequence before which a subject has no message.
     ends: BTreeMap<Box<[u8]>, u64>,
     /// The sequence before which no subject has a message.
     end: u64,
 }
 
-impl Replaced {
-    /// Returns `None` if no record can prove anything. The `config` applies `since` a time.
-    pub(super) fn new(config: &StreamConfig, since: Option<Nanos>) -> Option<Self> {
-        let single_since = since.filter(|_| config.max_msgs_per_subject == 1);
-        (config.allow_rollup_hdrs || single_since.is_some()).then(|| Self {
-            has_rollups: config.allow_rollup_hdrs,
-            single_since,
+impl<'a> Replaced<'a> {
+    /// Returns `None` if no record can prove anything.
+    pub(super) fn new(config: &'a StreamConfig, since: Option<Nanos>) -> Option<Self> {
+        (config.allow_rollup_hdrs || config.max_msgs_per_subject == 1).then(|| Self {
+            config,
+            since,
             ends: BTreeMap::new(),
             end: 0,
         })
     }
 
-    /// Notes the next record of the blocks.
+    /// Notes the next record that the index lacks.
     pub(super) fn pass(&mut self, record: &Record, is_removed: bool) {
-        let fields = PublishHeaders::parse(if self.has_rollups {
-            record.headers
-        } else {
-            &[]
-        });
-        if fields.rolls_up_all() {
+        let config = self.config;
+        let fields = PublishHeaders::parse(record.headers);
+        let is_current = self.since.is_some_and(|it| it < record.time);
+        // While rollups are forbidden, a copy is stored with its header, but removes nothing.
+        let is_copy = config.mirror.is_some() || fields.origin_parts().is_some();
+        let may_roll_up = config.allow_rollup_hdrs && (is_current || !is_copy);
+        if may_roll_up && fields.rolls_up_all() {
             self.end = record.sequence;
-        }
-        let is_single = self.single_since.is_some_and(|it| it < record.time);
-        match self.ends.get_mut(record.subject) {
-            Some(end) if is_single || fields.rolls_up_subject() => *end = record.sequence,
-            None if !is_removed => drop(self.ends.insert(record.subject.into(), 0)),
-            _ => {}
+        } else if (may_roll_up && fields.rolls_up_subject())
+            || (is_removed && is_current && config.max_msgs_per_subject == 1)
+        {
+            self.ends.insert(record.subject.into(), record.sequence);
         }
     }
 
@@ -67,6 +65,7 @@ mod tests {
             (1, None, "", [false; 3]),
             (2, Some(0), "", [false; 3]),
             (2, None, "sub", [false, true, false]),
+            (2, None, "sub\r\nNats-Stream-Source: O 1", [false; 3]),
             (2, None, "all", [true, true, false]),
         ] {
             let config = StreamConfig {

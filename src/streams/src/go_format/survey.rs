@@ -13,7 +13,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::block::{Block, ERASED, TOMBSTONE};
-use super::content::{CONSUMERS_BYTES_MAX, ConsumerGroups, Content, Sink, State, check_message};
+use super::content::{
+    CONSUMERS_BYTES_MAX, ConsumerGroups, Content, LastRecord, Sink, State, check_message,
+};
 use super::feeds;
 use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
@@ -27,6 +29,7 @@ use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
+use crate::links::protocol::nats_field;
 
 /// Function that visits all files, with the blocks in their order.
 pub(super) type Walk<'a> = &'a dyn Fn(Visitor) -> io::Result<()>;
@@ -89,8 +92,7 @@ pub(super) struct Survey {
     /// The indexes of single blocks, which count only without `index`.
     old_index: Index,
     tombstones: Bitmap,
-    /// `None` if the server has written no file for them, as before 2.15.
-    sources: Option<BTreeMap<String, StoredSource>>,
+    sources: BTreeMap<String, StoredSource>,
     runs: StoredRuns,
     /// The time since which the configuration is unchanged, if that is known.
     configured_at: Option<Nanos>,
@@ -123,6 +125,10 @@ impl Survey {
         Ok((config, created))
     }
 
+    pub(super) fn configured_at(&self) -> Option<Nanos> {
+        self.configured_at
+    }
+
     pub(super) fn set_configured_at(&mut self, time: Option<Nanos>) {
         self.configured_at = time;
     }
@@ -150,7 +156,7 @@ impl Survey {
             let result = self.old_index.read_part(number, file);
             return self.tolerate(result).map(drop);
         } else if path == "sources.db" {
-            self.sources = Some(self.tolerate(read_sources(file))?.unwrap_or_default());
+            self.sources = self.tolerate(read_sources(file))?.unwrap_or_default();
             return Ok(());
         } else if path == "msgs/sched.db" && self.origin == Origin::Store {
             self.runs = self.tolerate(StoredRuns::read(file))?.unwrap_or_default();
@@ -259,12 +265,18 @@ impl Survey {
         })
     }
 
-    fn find_replaced(&self, config: &StreamConfig, walk: Walk) -> io::Result<Option<Replaced>> {
+    fn find_replaced<'a>(
+        &self,
+        config: &'a StreamConfig,
+        walk: Walk,
+    ) -> io::Result<Option<Replaced<'a>>> {
         let is_needed = self.origin == Origin::Store && !self.has_current_index();
         let mut replaced = Replaced::new(config, self.configured_at).filter(|_| is_needed);
         if let Some(replaced) = &mut replaced {
             self.scan(walk, |record, is_removed| {
-                replaced.pass(&record, is_removed);
+                if record.sequence > self.index().last_sequence {
+                    replaced.pass(&record, is_removed);
+                }
                 Ok(())
             })?;
         }
@@ -303,6 +315,11 @@ impl Survey {
         self.scan(walk, |record, is_removed| {
             let sequence = record.sequence;
             let is_removed = is_removed || replaced.as_ref().is_some_and(|it| it.contains(&record));
+            content.last_record = LastRecord {
+                sequence,
+                time: record.time,
+                ends_batch: nats_field(record.headers, "Batch-Commit").is_some(),
+            };
             starts.pass(&record);
             copies.pass(&record, is_removed);
             if config.allow_msg_schedules {
@@ -326,7 +343,7 @@ impl Survey {
         starts.finish();
         ends.finish(&mut content.consumers);
         self.add_losses(&mut content, refused);
-        copies.add_positions(self.sources.as_ref(), &mut content);
+        copies.add_positions(&self.sources, index.is_before_2_14, &mut content);
         if self.origin == Origin::Store {
             feeds::inherit_consumers(config, &mut content);
         }

@@ -3,15 +3,21 @@
 //! Since 2.12, nats-server acknowledges a message before it writes it to the blocks of the stream.
 //! After a kill of all servers, the tail can therefore have acknowledged messages and removals.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::content::{Content, Sink, check_message};
+use super::content::{Content, LastRecord, Sink, check_message};
 use super::input::{Input, invalid};
-use super::raft::{Extent, GoGroup, expand, take_sized};
-use crate::api::{Discard, PurgeRequest, StreamConfig, is_valid_pattern};
+use super::raft::{Extent, GoGroup, Place, expand, take_sized};
+use crate::api::source_keys::CutKeys;
+use crate::api::{
+    Discard, PublishHeaders, PurgeRequest, Retention, StreamConfig, is_valid_literal,
+    is_valid_pattern,
+};
 use crate::format::{Record, Runs};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
@@ -22,6 +28,7 @@ pub(super) mod kind {
     pub(in crate::go_format) const PURGE: u8 = 5;
     pub(super) const DELETE: u8 = 6;
     pub(super) const COMPRESSED_MESSAGE: u8 = 14;
+    pub(super) const GAP: u8 = 15;
     pub(super) const IN_BATCH: u8 = 16;
     pub(super) const END_OF_BATCH: u8 = 17;
 }
@@ -34,7 +41,6 @@ pub(super) struct Tail {
     pub(super) last: u64,
     pub(super) time: Nanos,
     /// Whether that message is in an atomic batch.
-    #[serde(default)]
     pub(super) is_in_batch: bool,
     /// Whether nats-server would store each message as it is, and each removal is known.
     pub(super) is_plain: bool,
@@ -65,99 +71,227 @@ impl Removal {
     }
 }
 
-/// Returns a message, unless its server stores before it acknowledges. Such a server also logs the
-/// messages that it refuses, and writes no flags behind them.
-fn decode(mut data: &[u8]) -> io::Result<Option<Record<'_>>> {
-    let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
-    let time = i64::from_le_bytes(data.array()?);
-    let subject = take_sized::<2>(&mut data)?;
-    let _reply = take_sized::<2>(&mut data)?;
-    let headers = take_sized::<2>(&mut data)?;
-    let payload = take_sized::<4>(&mut data)?;
-    Ok((!data.is_empty()).then_some(Record {
-        sequence,
-        time,
-        subject,
-        headers,
-        payload,
-        ..Record::default()
-    }))
+/// The last messages in the blocks of a stream.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct StoredEnd {
+    sequence: u64,
+    /// A time that each later message exceeds, unless it shares the time of its atomic batch.
+    time: Nanos,
+    pub(super) record: LastRecord,
 }
 
-/// Returns whether a logged message can still be refused, or affects others.
-fn has_conditions(record: &Record) -> bool {
+impl StoredEnd {
+    pub(super) fn new(config: &StreamConfig, content: &Content) -> Self {
+        let record = content.last_record;
+        let time = match config.retention {
+            // The sequences and times are those of the origin.
+            _ if config.mirror.is_some() => 0,
+            // A message without interest leaves the time of another clock.
+            Retention::Interest => record.time,
+            _ => record.time.max(content.last_time),
+        };
+        Self {
+            sequence: content.last_sequence,
+            time,
+            record,
+        }
+    }
+
+    /// Returns whether a logged message comes later. Its sequence alone can be too high.
+    pub(super) fn precedes(&self, sequence: u64, time: Nanos, is_in_batch: bool) -> bool {
+        let shares_batch = is_in_batch && time == self.time && !self.record.ends_batch;
+        sequence > self.sequence && (time > self.time || shares_batch)
+    }
+}
+
+/// An operation in the log of a stream.
+enum Operation<'a> {
+    Message {
+        record: Record<'a>,
+        is_in_batch: bool,
+    },
+    /// A message of a server before 2.12, which stores before it acknowledges.
+    StoredMessage,
+    Other {
+        kind: u8,
+        data: &'a [u8],
+    },
+}
+
+/// Visits the operations after a `place`, except flow control and the gaps of a mirror.
+fn replay(
+    group: &GoGroup,
+    place: Place,
+    mut visit: impl FnMut(Operation) -> io::Result<()>,
+) -> io::Result<Extent> {
+    group.replay(place, |_, mut kind, mut data| {
+        let is_in_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
+        if is_in_batch {
+            let _id = take_sized::<2>(&mut data)?;
+            let _number = data.unsigned()?;
+            [kind] = data.array()?;
+        }
+        let mut data = match kind {
+            kind::MESSAGE => data,
+            kind::COMPRESSED_MESSAGE => &expand(data)?,
+            kind::GAP => return Ok(()),
+            _ => return visit(Operation::Other { kind, data }),
+        };
+        let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
+        let time = i64::from_le_bytes(data.array()?);
+        let subject = take_sized::<2>(&mut data)?;
+        let _reply = take_sized::<2>(&mut data)?;
+        let headers = take_sized::<2>(&mut data)?;
+        let payload = take_sized::<4>(&mut data)?;
+        let record = Record {
+            sequence,
+            time,
+            subject,
+            headers,
+            payload,
+            ..Record::default()
+        };
+        // Newer servers write flags behind the payload.
+        match data {
+            _ if time == 0 => Ok(()),
+            [] => visit(Operation::StoredMessage),
+            _ => visit(Operation::Message {
+                record,
+                is_in_batch,
+            }),
+        }
+    })
+}
+
+/// Returns the number of refused messages in the snapshot of a stream.
+fn refusals_in(snapshot: &[u8]) -> Option<u64> {
+    match snapshot {
+        [42, 1 | 2, rest @ ..] => {
+            let [_messages, _bytes, _first, _last, refusals] = (&mut &*rest).numbers().ok()?;
+            Some(refusals)
+        }
+        _ => serde_json::from_slice::<Value>(snapshot).ok()?["clfs"].as_u64(),
+    }
+}
+
+/// Returns by how much the sequences in a log are too high, because they count refused messages.
+fn find_shift(group: &GoGroup, stored: LastRecord) -> io::Result<u64> {
+    let (place, snapshot) = group.snapshot()?;
+    let least = refusals_in(&snapshot).unwrap_or(0);
+    let mut shift = None;
+    replay(group, place, |operation| {
+        if let Operation::Message {
+            record,
+            is_in_batch: false,
+        } = operation
+            && record.time == stored.time
+        {
+            shift = shift.or(record
+                .sequence
+                .checked_sub(stored.sequence)
+                .filter(|it| *it >= least));
+        }
+        Ok(())
+    })?;
+    Ok(shift.unwrap_or(least))
+}
+
+/// Returns whether a logged message can still be refused, or has an effect that an import lacks.
+fn has_conditions(record: &Record, config: &StreamConfig) -> bool {
     nats_fields(record.headers).any(|(name, value)| match name {
         b"Expected-Last-Sequence" => number(value) != Some(record.sequence - 1),
-        _ => ["Expected-Last-Msg", "Rollup", "Schedule", "Batch-"]
+        b"Rollup" => {
+            !(config.allow_rollup_hdrs
+                && matches!(value, b"sub" | b"all")
+                && is_valid_literal(record.subject))
+        }
+        _ => ["Expected-Last-Msg", "Schedule", "Batch-"]
             .iter()
             .any(|it| name.starts_with(it.as_bytes())),
     })
 }
 
-/// Compares the sequence and the time of a logged message with those of the last stored one.
-///
-/// The log also counts refused messages, so a sequence proves nothing. But all messages of an
-/// atomic batch have one time.
-fn follows(logged: (u64, Nanos), is_in_batch: bool, stored: (u64, Nanos)) -> bool {
-    logged.0 > stored.0 && (logged.1 > stored.1 || (is_in_batch && logged.1 == stored.1))
+/// Returns whether nats-server can refuse a logged message, because the stream is full.
+fn may_be_full(config: &StreamConfig) -> bool {
+    config.discard == Discard::New
+        && (config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject)
+}
+
+/// Returns the position and the time of each source's last copy in the log, up to the sequence
+/// `last`. The blocks of a drained queue no longer have these copies.
+pub(super) fn logged_positions(
+    group: &GoGroup,
+    config: &StreamConfig,
+    stored: StoredEnd,
+    last: u64,
+) -> io::Result<BTreeMap<String, (u64, Nanos)>> {
+    let mut positions = BTreeMap::new();
+    if config.sources.is_empty() || may_be_full(config) {
+        return Ok(positions);
+    }
+    let last = last.saturating_add(find_shift(group, stored.record)?);
+    replay(group, group.snapshot()?.0, |operation| {
+        if let Operation::Message { record, .. } = operation
+            && record.sequence <= last
+            && let Some((key, position)) = PublishHeaders::parse(record.headers).origin()
+        {
+            positions.insert(key, (position, record.time));
+        }
+        Ok(())
+    })?;
+    CutKeys::new(config).complete(&mut positions);
+    Ok(positions)
 }
 
 impl Tail {
-    /// Returns whether the tail has messages after the one with this sequence and time.
-    pub(super) fn exceeds(&self, stored: (u64, Nanos)) -> bool {
-        follows((self.last, self.time), self.is_in_batch, stored)
-    }
-
     /// Reads the tail behind the `stored` messages. `sink` gets its messages while it is plain.
     pub(super) fn read(
         group: &GoGroup,
         config: &StreamConfig,
-        stored: &Content,
+        stored: StoredEnd,
         sink: Sink,
     ) -> io::Result<Self> {
-        let may_refuse = config.discard == Discard::New
-            && (config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject);
+        // A mirror takes each message of its origin, with the same sequence.
+        let is_mirror = config.mirror.is_some();
+        let shift = if is_mirror {
+            0
+        } else {
+            find_shift(group, stored.record)?
+        };
         let empty = || Self {
-            is_plain: !may_refuse && config.subject_transform.is_none(),
+            is_plain: (is_mirror || !may_be_full(config)) && config.subject_transform.is_none(),
             ..Self::default()
         };
         let mut tail = empty();
-        tail.extent = group.replay(group.snapshot()?.0, |_, mut kind, mut data| {
-            let is_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
-            if is_batch {
-                let _id = take_sized::<2>(&mut data)?;
-                let _number = data.unsigned()?;
-                [kind] = data.array()?;
-            }
-            let data = match kind {
-                kind::MESSAGE => data,
-                kind::COMPRESSED_MESSAGE => &expand(data)?,
-                _ => return tail.add_other(kind, data, stored.last_sequence),
+        tail.extent = replay(group, group.snapshot()?.0, |operation| {
+            let (mut record, is_in_batch) = match operation {
+                Operation::Message {
+                    record,
+                    is_in_batch,
+                } => (record, is_in_batch),
+                Operation::Other { kind, data } => {
+                    return tail.add_other(kind, data, stored.sequence);
+                }
+                Operation::StoredMessage => {
+                    tail = empty();
+                    return Ok(());
+                }
             };
-            let Some(record) = decode(data)?.filter(|it| {
-                tail.last > 0
-                    || follows(
-                        (it.sequence, it.time),
-                        is_batch,
-                        (stored.last_sequence, stored.last_time),
-                    )
-            }) else {
+            record.sequence = record.sequence.saturating_sub(shift);
+            if tail.last == 0 && !stored.precedes(record.sequence, record.time, is_in_batch) {
                 tail = empty();
                 return Ok(());
-            };
-            tail.is_plain &= record.sequence - 1 == tail.last.max(stored.last_sequence)
-                && !is_batch
-                && !has_conditions(&record)
-                && check_message(&record).is_ok();
-            tail.last = record.sequence;
+            } else if is_mirror && record.sequence <= tail.last {
+                return Ok(());
+            }
+            let is_next = record.sequence.checked_sub(1) == Some(tail.last.max(stored.sequence));
+            tail.is_plain &= check_message(&record).is_ok()
+                && (is_mirror || (is_next && !is_in_batch && !has_conditions(&record, config)));
+            tail.last = tail.last.max(record.sequence);
             tail.time = record.time;
-            tail.is_in_batch = is_batch;
+            tail.is_in_batch = is_in_batch;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
-        // A mirror fetches these messages again.
-        if config.mirror.is_some() {
-            tail.last = 0;
-        }
         tail.removed = Runs::from_unordered(tail.removed).iter().collect();
         Ok(tail)
     }

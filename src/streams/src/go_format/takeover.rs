@@ -13,17 +13,13 @@ use sha2::{Digest, Sha256};
 use super::assignments::Assignments;
 use super::build::build;
 use super::choice::{Choice, Volumes};
-use super::content::Content;
+use super::chosen;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
-use super::purges::Purges;
 use super::raft::Place;
-use super::starts::{HistoryEnds, Restarts};
-use super::tail::Tail;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
-use crate::format::Record;
 use crate::interface::{Disk, Member};
 
 /// Name of the file with the [`Takings`].
@@ -167,8 +163,10 @@ pub(crate) fn take_over(
             at + 1,
             wanted.len()
         ));
-        let content = import(disk, directory, choice, volume, progress)
-            .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;
+        let content = build(disk, directory, &choice.definition, |sink| {
+            chosen::read(disk, choice, volume, progress, sink)
+        })
+        .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;
         for warning in content
             .warnings
             .iter()
@@ -251,62 +249,4 @@ fn keep_finished(
         }
     }
     Ok(finished)
-}
-
-fn import(
-    disk: &dyn Disk,
-    directory: &Directory,
-    choice: &Choice,
-    volume: &Volume,
-    progress: &ImportProgress,
-) -> io::Result<Content> {
-    build(disk, directory, &choice.definition, |sink| {
-        let Some(copy) = choice.copy else {
-            return Ok(Content::default());
-        };
-        let is_removed = choice.removals();
-        let group = volume.group(disk, choice.key);
-        let mut purges = match &group {
-            Some(group) if choice.confirmed > 0 => Purges::read(group, choice.confirmed)?,
-            _ => Purges::default(),
-        };
-        let mut consumers = choice.consumers.clone();
-        let kept = consumers
-            .iter()
-            .filter(|it| !choice.restarted.contains(it.0));
-        let mut ends = HistoryEnds::new(kept);
-        let restarted = consumers
-            .iter_mut()
-            .filter(|it| choice.restarted.contains(it.0));
-        let mut restarts = Restarts::new(restarted.map(|it| it.1));
-        let mut keep = |record: Record| {
-            progress.add(&record);
-            if is_removed(&record) || purges.cover(&record) {
-                Ok(())
-            } else {
-                restarts.pass(&record);
-                ends.pass(&record);
-                sink(record)
-            }
-        };
-        let (mut content, receipt) = GoStream::of_key(choice.key).open(disk)?.read(&mut keep)?;
-        if receipt.stamp != copy.receipt.stamp {
-            return Err(io::Error::other(
-                "its files have changed. Stop nats-server, and restart",
-            ));
-        }
-        if let Some(group) = group.filter(|_| choice.tail.is_some()) {
-            let tail = Tail::read(&group, &copy.definition.config, &content, &mut keep)?;
-            content.last_sequence = tail.last;
-            content.last_time = tail.time;
-            content.warnings.push(format!(
-                "the messages {} to {} come from the Raft log",
-                copy.last + 1,
-                tail.last
-            ));
-        }
-        ends.finish(&mut consumers);
-        content.consumers = consumers;
-        Ok(content)
-    })
 }

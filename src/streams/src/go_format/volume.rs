@@ -13,7 +13,7 @@ use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::GoGroup;
 use super::receipt::Receipt;
-use super::tail::Tail;
+use super::tail::{StoredEnd, Tail};
 use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
 use crate::format::Runs;
@@ -36,9 +36,9 @@ pub(super) struct GoCopy {
     pub(super) definition: StreamDefinition,
     pub(super) last: u64,
     pub(super) last_time: Nanos,
+    pub(super) end: StoredEnd,
     pub(super) messages: u64,
     /// Checksum of their sequences.
-    #[serde(default)]
     pub(super) checksum: u32,
     /// Sequence and time of the first and of the last message that is not removed.
     pub(super) ends: Option<[(u64, Nanos); 2]>,
@@ -58,18 +58,6 @@ pub(super) struct GoCopy {
     pub(super) finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     pub(super) receipt: Receipt,
-}
-
-impl GoCopy {
-    /// Returns whether this copy knows removals that the `other` one has forgotten in a kill.
-    pub(super) fn corrects(&self, other: &Self) -> bool {
-        let logs = self.tail.as_ref().zip(other.tail.as_ref());
-        self.is_clean
-            && !other.is_clean
-            && self.last == other.last
-            && self.messages < other.messages
-            && logs.is_some_and(|(own, other)| own.extent.has(other.extent.last))
-    }
 }
 
 /// Logs damage, which no further attempt mends, and makes it the inner error.
@@ -164,9 +152,10 @@ impl Volume {
             progress.add(&record);
             estimate.add_message(record)
         })?;
+        let end = StoredEnd::new(config, &content);
         let tail = self
             .group(disk, &stream.key())
-            .map(|it| Tail::read(&it, config, &content, &mut |_| Ok(())))
+            .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())))
             .transpose();
         let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?
             .ok()
@@ -188,6 +177,7 @@ impl Volume {
             definition: reader.definition().clone(),
             last: content.last_sequence,
             last_time: content.last_time,
+            end,
             messages: content.copied.count(),
             checksum: checksum.finalize(),
             ends,

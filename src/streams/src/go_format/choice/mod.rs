@@ -53,6 +53,10 @@ pub(super) struct Choice<'a> {
 }
 
 impl Choice<'_> {
+    pub(super) fn has_removals(&self) -> bool {
+        !self.removed.is_empty() || !self.finished.is_empty()
+    }
+
     /// Returns a function that tells whether a restart of nats-server would remove a message.
     pub(super) fn removals(&self) -> impl Fn(&Record) -> bool {
         let [is_removed, is_finished] = [&self.removed, &self.finished].map(|it| {
@@ -405,7 +409,7 @@ fn rank(key: &str, copies: &mut [Candidate]) {
                 copy.last,
                 copy.first_lost.is_none(),
                 *knows_group,
-                2 * agreeing > all.len() && count(&all, |it| it.corrects(copy)) == 0,
+                2 * agreeing > all.len(),
                 is_current,
                 copy.is_clean,
                 copy.messages,
@@ -424,7 +428,7 @@ fn longest_tail<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<(usize,
         .enumerate()
         .filter_map(|(at, it)| Some((at, it.copy.tail.as_ref()?)));
     let (ahead, others): (Vec<_>, Vec<_>) =
-        tails.partition(|(_, it)| it.exceeds((stored.last, stored.last_time)));
+        tails.partition(|(_, it)| stored.end.precedes(it.last, it.time, it.is_in_batch));
     let possible = ahead.len().max(replicas.saturating_sub(others.len()));
     ahead
         .into_iter()

@@ -171,23 +171,10 @@ fn copy_with_other_messages_is_outvoted_even_if_it_has_as_many() {
 }
 
 #[test]
-fn killed_copies_outvote_a_clean_one_only_if_its_log_is_shorter() {
-    for index in [1, 2] {
-        let all = with_copies(|at, copy| {
-            if at == 0 {
-                copy.is_clean = true;
-                copy.messages = 1;
-                copy.tail.as_mut().unwrap().extent.last.1 = index;
-            }
-        });
-        assert_eq!(with_choice(all, |it| it.copy.unwrap().is_clean), index == 2);
-    }
-}
-
-#[test]
 fn stream_with_a_part_of_a_batch_is_in_doubt() {
-    for is_in_batch in [false, true] {
+    for (is_in_batch, ends_batch) in [(false, false), (true, false), (true, true)] {
         let all = with_copies(|_, copy| {
+            copy.end.record.ends_batch = ends_batch;
             copy.tail = Some(Tail {
                 last: 3,
                 time: copy.last_time,
@@ -195,6 +182,9 @@ fn stream_with_a_part_of_a_batch_is_in_doubt() {
                 ..Tail::default()
             });
         });
-        assert_eq!(with_choice(all, |it| it.doubt.is_some()), is_in_batch);
+        assert_eq!(
+            with_choice(all, |it| it.doubt.is_some()),
+            is_in_batch && !ends_batch
+        );
     }
 }

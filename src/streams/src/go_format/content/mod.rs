@@ -33,6 +33,7 @@ pub(super) type ConsumerGroups<'a> = BTreeMap<&'a str, GoGroup<'a>>;
 pub(crate) struct Content {
     pub(crate) last_sequence: u64,
     pub(crate) last_time: Nanos,
+    pub(super) last_record: LastRecord,
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
     pub(super) sources: Vec<(String, u64)>,
@@ -56,6 +57,15 @@ pub(crate) struct SavedConsumer {
     pub(crate) position: Position,
     pub(crate) unacknowledged: BTreeMap<u64, Unacknowledged>,
     pub(crate) deaths: BTreeMap<u64, Death>,
+}
+
+/// The last message in the blocks of nats-server, even if it is removed.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct LastRecord {
+    pub(super) sequence: u64,
+    pub(super) time: Nanos,
+    /// Whether it completes an atomic batch.
+    pub(super) ends_batch: bool,
 }
 
 impl SavedConsumer {

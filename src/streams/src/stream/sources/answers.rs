@@ -106,7 +106,7 @@ impl Sources {
         position.drop_start(now);
         log::warn!(
             "{} moves the opt_start_seq {start} of its source {:?} back to the end {last}, as \
-             nats-server does before 2.15",
+             nats-server does before 2.14",
             contents.name(),
             reader.key()
         );
