@@ -132,6 +132,12 @@ def killed_history(servers: list[Server]) -> dict[str, Any]:
     api(server, "STREAM.INFO.DRAINED", until=lambda it: it.get("state", {}).get("messages") == 3)
     add_consumer(server, "DRAINED", "worker")
     work(server, "DRAINED.worker", True, True, True)
+    define(server, "CREATE", "ROOMY", discard="new", max_bytes=100_000)
+    publish(server, "ROOMY", 3)
+    define(server, "CREATE", "INTEREST", retention="interest", max_msgs=3)
+    add_consumer(server, "INTEREST", "first", filter_subject="INTEREST.0")
+    time.sleep(1)
+    publish(server, "INTEREST", 7)
     # The log has this refused message, so its later sequences are too high.
     define(server, "CREATE", "SHIFTED")
     request(server, "SHIFTED.0", fields="Nats-Expected-Last-Msg-Id: none")

@@ -326,6 +326,8 @@ fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
         "LATEST",
         "PURGED",
         "MIRROR",
+        "ROOMY",
+        "INTEREST",
         "SHIFTED",
     ];
     // Only the first record has reached the blocks.
@@ -363,4 +365,21 @@ fn imported_stream_moves_to_the_members_that_its_placement_selects() {
         holders.contains(r#""n2""#) && !holders.contains(r#""n0""#)
     });
     expect_stream(&all[0], "PLACED", &expected);
+}
+
+#[test]
+fn copy_whose_index_is_ahead_of_its_blocks_gives_way() {
+    let (members, expected) = volumes_of("2.15.3");
+    let path = go_stream(&members, 1, "SPREAD/msgs/1.blk");
+    let block = fs::read(&path).unwrap();
+    fs::write(path, &block[..block[0].into()]).unwrap();
+    fs::remove_dir_all(go_stream(&members, 2, "SPREAD")).unwrap();
+    // The only other copy has its last messages in the log.
+    let path = go_stream(&members, 0, "SPREAD/msgs/1.blk");
+    fs::write(path, &block[..block[0].into()]).unwrap();
+    let state = members.start()[0].wait_stream("SPREAD", |_| true)["state"].take();
+    assert_eq!(
+        state["messages"],
+        expected["SPREAD"]["info"]["state"]["messages"]
+    );
 }

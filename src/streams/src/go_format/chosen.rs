@@ -12,7 +12,7 @@ use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
 use crate::api::source_keys::{source_key, time_keys};
-use crate::format::{NUMBER_MAX, Record};
+use crate::format::{NUMBER_MAX, Record, Runs};
 use crate::interface::Disk;
 
 /// Function that passes the messages of the tail to a sink, if they are imported.
@@ -91,8 +91,11 @@ pub(super) fn read(
     }
     read_tail(&mut keep)?;
     if let Some(tail) = choice.tail {
-        content.last_sequence = tail.last;
-        content.last_time = tail.time;
+        content.lost = content
+            .lost
+            .without(&Runs::from(copy.last + 1..tail.last + 1));
+        content.last_sequence = tail.last.max(content.last_sequence);
+        content.last_time = tail.time.max(content.last_time);
         content.warnings.push(format!(
             "the messages {} to {} come from the Raft log",
             copy.last + 1,
@@ -100,9 +103,13 @@ pub(super) fn read(
         ));
     }
     if let Some(group) = copy.tail.as_ref().and(group.as_ref()) {
-        let mut positions = logged_positions(group, config, copy.end, content.last_sequence)?;
-        for key in config.sources.iter().map(source_key) {
-            if let Some((position, time)) = positions.remove(&key) {
+        let last = choice.tail.map_or(copy.last, |it| it.last);
+        let mut positions = logged_positions(group, config, copy.end, last)?;
+        for source in &config.sources {
+            let key = source_key(source);
+            if let Some((position, time)) = positions.remove(&key)
+                && position + 1 >= source.opt_start_seq
+            {
                 let [_, bound] = time_keys(&key);
                 content.sources.extend([
                     (key, position),

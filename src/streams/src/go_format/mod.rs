@@ -7,7 +7,7 @@
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
 //! | `volume.rs`, `choice/`, `chosen.rs`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
-//! | `purges.rs` | the purges of single subjects in those logs |
+//! | `operations.rs`, `purges.rs` | the entries in the log of a stream, and its purges |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
@@ -32,6 +32,7 @@ mod index;
 mod input;
 mod last_copies;
 mod loss;
+mod operations;
 mod progress;
 mod purges;
 mod raft;

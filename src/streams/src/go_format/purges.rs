@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use super::operations::{Removal, kind};
 use super::raft::GoGroup;
-use super::tail::{Removal, kind};
 use crate::api::is_valid_pattern;
 use crate::format::Record;
 use crate::subjects::{Filter, FilterIndex};

@@ -236,6 +236,13 @@ impl Survey {
         self.index().end == self.end || self.last.0 == 0 && !self.suspects.has_damage()
     }
 
+    /// Returns whether the index counts messages that have not reached the blocks.
+    fn has_early_index(&self) -> bool {
+        self.index.as_ref().is_some_and(|it| {
+            it.end != self.end && it.last_sequence > self.last.0 && it.messages > 0
+        }) && !self.suspects.has_damage()
+    }
+
     /// Visits each record that has a message, and tells whether the files mark that as removed.
     fn scan(
         &self,
@@ -300,6 +307,7 @@ impl Survey {
                 false => last_sequence.max(self.suspects.last()).min(NUMBER_MAX),
             },
             last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
+            written_end: self.has_early_index().then_some(self.last),
             ..Content::default()
         };
         self.add_consumers(config, &ConsumerGroups::new(), &mut content)?;

@@ -8,30 +8,19 @@ use std::io;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::content::{Content, LastRecord, Sink, check_message};
-use super::input::{Input, invalid};
-use super::raft::{Extent, GoGroup, Place, expand, take_sized};
+use super::input::invalid;
+use super::operations::{Operation, Removal, kind, refusals_in, replay};
+use super::raft::{Extent, GoGroup};
 use crate::api::source_keys::CutKeys;
 use crate::api::{
-    Discard, PublishHeaders, PurgeRequest, Retention, StreamConfig, is_valid_literal,
+    Discard, PublishHeaders, Retention, StreamConfig, SubjectTransform, is_valid_literal,
     is_valid_pattern,
 };
 use crate::format::{Record, Runs};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
-
-/// Kinds of the operations in the log of a stream.
-pub(super) mod kind {
-    pub(super) const MESSAGE: u8 = 4;
-    pub(in crate::go_format) const PURGE: u8 = 5;
-    pub(super) const DELETE: u8 = 6;
-    pub(super) const COMPRESSED_MESSAGE: u8 = 14;
-    pub(super) const GAP: u8 = 15;
-    pub(super) const IN_BATCH: u8 = 16;
-    pub(super) const END_OF_BATCH: u8 = 17;
-}
 
 /// The end of a tail.
 #[derive(Default, Serialize, Deserialize)]
@@ -44,54 +33,60 @@ pub(super) struct Tail {
     pub(super) is_in_batch: bool,
     /// Whether nats-server would store each message as it is, and each removal is known.
     pub(super) is_plain: bool,
+    /// Whether the stream would exceed its limits if it kept all these messages.
+    pub(super) overflows: bool,
     /// The sequences that the log deletes or purges after the last stored message.
     pub(super) removed: Vec<Range<u64>>,
 }
 
-/// The JSON of a deletion or a purge.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Removal {
-    seq: u64,
-    last_seq: u64,
-    request: Option<PurgeRequest>,
+/// Messages as the limits of a stream count them.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Size {
+    messages: u64,
+    bytes: u64,
 }
 
-impl Removal {
-    /// Returns the filter of a purge, which may be empty, and the sequence before which it applies.
-    /// With `keep`, that sequence is unknown.
-    pub(super) fn purged(&self) -> Option<(&str, u64)> {
-        let end = self.last_seq.saturating_add(1);
-        match &self.request {
-            None => Some(("", end)),
-            Some(it) if it.keep > 0 => None,
-            Some(it) if (1..end).contains(&it.seq) => Some((&it.filter, it.seq)),
-            Some(it) => Some((&it.filter, end)),
-        }
+impl Size {
+    pub(super) fn add(&mut self, record: &Record) {
+        self.messages += 1;
+        self.bytes += record.length() as u64;
+    }
+
+    /// Returns whether the stream is full. nats-server 2.12 refuses the last byte, too.
+    fn exceeds(self, config: &StreamConfig) -> bool {
+        (1..self.messages).contains(&config.max_msgs.cast_unsigned())
+            || (1..=self.bytes).contains(&config.max_bytes.cast_unsigned())
     }
 }
 
 /// The last messages in the blocks of a stream.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct StoredEnd {
-    sequence: u64,
+    pub(super) sequence: u64,
+    pub(super) last_time: Nanos,
+    size: Size,
     /// A time that each later message exceeds, unless it shares the time of its atomic batch.
     time: Nanos,
     pub(super) record: LastRecord,
 }
 
 impl StoredEnd {
-    pub(super) fn new(config: &StreamConfig, content: &Content) -> Self {
+    pub(super) fn new(config: &StreamConfig, content: &Content, size: Size) -> Self {
+        let (sequence, last_time) = content
+            .written_end
+            .unwrap_or((content.last_sequence, content.last_time));
         let record = content.last_record;
         let time = match config.retention {
             // The sequences and times are those of the origin.
             _ if config.mirror.is_some() => 0,
             // A message without interest leaves the time of another clock.
             Retention::Interest => record.time,
-            _ => record.time.max(content.last_time),
+            _ => record.time.max(last_time),
         };
         Self {
-            sequence: content.last_sequence,
+            sequence,
+            last_time,
+            size,
             time,
             record,
         }
@@ -104,96 +99,28 @@ impl StoredEnd {
     }
 }
 
-/// An operation in the log of a stream.
-enum Operation<'a> {
-    Message {
-        record: Record<'a>,
-        is_in_batch: bool,
-    },
-    /// A message of a server before 2.12, which stores before it acknowledges.
-    StoredMessage,
-    Other {
-        kind: u8,
-        data: &'a [u8],
-    },
-}
-
-/// Visits the operations after a `place`, except flow control and the gaps of a mirror.
-fn replay(
-    group: &GoGroup,
-    place: Place,
-    mut visit: impl FnMut(Operation) -> io::Result<()>,
-) -> io::Result<Extent> {
-    group.replay(place, |_, mut kind, mut data| {
-        let is_in_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
-        if is_in_batch {
-            let _id = take_sized::<2>(&mut data)?;
-            let _number = data.unsigned()?;
-            [kind] = data.array()?;
-        }
-        let mut data = match kind {
-            kind::MESSAGE => data,
-            kind::COMPRESSED_MESSAGE => &expand(data)?,
-            kind::GAP => return Ok(()),
-            _ => return visit(Operation::Other { kind, data }),
-        };
-        let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
-        let time = i64::from_le_bytes(data.array()?);
-        let subject = take_sized::<2>(&mut data)?;
-        let _reply = take_sized::<2>(&mut data)?;
-        let headers = take_sized::<2>(&mut data)?;
-        let payload = take_sized::<4>(&mut data)?;
-        let record = Record {
-            sequence,
-            time,
-            subject,
-            headers,
-            payload,
-            ..Record::default()
-        };
-        // Newer servers write flags behind the payload.
-        match data {
-            _ if time == 0 => Ok(()),
-            [] => visit(Operation::StoredMessage),
-            _ => visit(Operation::Message {
-                record,
-                is_in_batch,
-            }),
-        }
-    })
-}
-
-/// Returns the number of refused messages in the snapshot of a stream.
-fn refusals_in(snapshot: &[u8]) -> Option<u64> {
-    match snapshot {
-        [42, 1 | 2, rest @ ..] => {
-            let [_messages, _bytes, _first, _last, refusals] = (&mut &*rest).numbers().ok()?;
-            Some(refusals)
-        }
-        _ => serde_json::from_slice::<Value>(snapshot).ok()?["clfs"].as_u64(),
-    }
-}
-
 /// Returns by how much the sequences in a log are too high, because they count refused messages.
-fn find_shift(group: &GoGroup, stored: LastRecord) -> io::Result<u64> {
+///
+/// The snapshot has an earlier count. A logged message with the time of a stored one tells more.
+fn find_shift(group: &GoGroup, stored: StoredEnd) -> io::Result<u64> {
     let (place, snapshot) = group.snapshot()?;
-    let least = refusals_in(&snapshot).unwrap_or(0);
-    let mut shift = None;
+    let mut shift = refusals_in(&snapshot).unwrap_or(0);
+    let mut sequences = BTreeMap::from([
+        (stored.record.time, stored.record.sequence),
+        (stored.last_time, stored.sequence),
+    ]);
     replay(group, place, |operation| {
         if let Operation::Message {
             record,
             is_in_batch: false,
         } = operation
-            && record.time == stored.time
+            && let Some(sequence) = sequences.remove(&record.time)
         {
-            shift = shift.or(record
-                .sequence
-                .checked_sub(stored.sequence)
-                .filter(|it| *it >= least));
+            shift = shift.max(record.sequence.saturating_sub(sequence));
         }
         Ok(())
     })?;
-    Ok(shift.unwrap_or(least))
+    Ok(shift)
 }
 
 /// Returns whether a logged message can still be refused, or has an effect that an import lacks.
@@ -211,10 +138,10 @@ fn has_conditions(record: &Record, config: &StreamConfig) -> bool {
     })
 }
 
-/// Returns whether nats-server can refuse a logged message, because the stream is full.
-fn may_be_full(config: &StreamConfig) -> bool {
-    config.discard == Discard::New
-        && (config.max_msgs > 0 || config.max_bytes > 0 || config.discard_new_per_subject)
+/// Returns whether a log with this `shift` can have messages that a full stream has refused.
+fn may_have_refused(config: &StreamConfig, shift: u64) -> bool {
+    let has_limit = config.max_msgs > 0 || config.max_bytes > 0;
+    config.discard_new_per_subject || (config.discard == Discard::New && has_limit && shift > 0)
 }
 
 /// Returns the position and the time of each source's last copy in the log, up to the sequence
@@ -226,13 +153,14 @@ pub(super) fn logged_positions(
     last: u64,
 ) -> io::Result<BTreeMap<String, (u64, Nanos)>> {
     let mut positions = BTreeMap::new();
-    if config.sources.is_empty() || may_be_full(config) {
+    if config.sources.is_empty() {
         return Ok(positions);
     }
-    let last = last.saturating_add(find_shift(group, stored.record)?);
+    let shift = find_shift(group, stored)?;
     replay(group, group.snapshot()?.0, |operation| {
         if let Operation::Message { record, .. } = operation
-            && record.sequence <= last
+            && !may_have_refused(config, shift)
+            && record.sequence.saturating_sub(shift) <= last
             && let Some((key, position)) = PublishHeaders::parse(record.headers).origin()
         {
             positions.insert(key, (position, record.time));
@@ -251,17 +179,17 @@ impl Tail {
         stored: StoredEnd,
         sink: Sink,
     ) -> io::Result<Self> {
-        // A mirror takes each message of its origin, with the same sequence.
         let is_mirror = config.mirror.is_some();
-        let shift = if is_mirror {
-            0
-        } else {
-            find_shift(group, stored.record)?
-        };
+        let shift = find_shift(group, stored)?;
+        let transform = config
+            .subject_transform
+            .as_ref()
+            .and_then(|it| it.compile().ok());
         let empty = || Self {
-            is_plain: (is_mirror || !may_be_full(config)) && config.subject_transform.is_none(),
+            is_plain: !may_have_refused(config, shift) && transform.is_none(),
             ..Self::default()
         };
+        let mut size = stored.size;
         let mut tail = empty();
         tail.extent = replay(group, group.snapshot()?.0, |operation| {
             let (mut record, is_in_batch) = match operation {
@@ -281,19 +209,47 @@ impl Tail {
             if tail.last == 0 && !stored.precedes(record.sequence, record.time, is_in_batch) {
                 tail = empty();
                 return Ok(());
-            } else if is_mirror && record.sequence <= tail.last {
-                return Ok(());
+            } else if is_mirror {
+                // After a refusal, the log has messages that the mirror has never taken.
+                if shift > 0 || record.sequence <= tail.last {
+                    return Ok(());
+                }
+                return tail.add_mirrored(record, transform.as_ref(), sink);
             }
             let is_next = record.sequence.checked_sub(1) == Some(tail.last.max(stored.sequence));
-            tail.is_plain &= check_message(&record).is_ok()
-                && (is_mirror || (is_next && !is_in_batch && !has_conditions(&record, config)));
+            size.add(&record);
+            tail.overflows = size.exceeds(config);
+            tail.is_plain &= is_next
+                && !(tail.overflows && config.discard == Discard::New)
+                && !is_in_batch
+                && !has_conditions(&record, config)
+                && check_message(&record).is_ok();
             tail.last = tail.last.max(record.sequence);
             tail.time = record.time;
             tail.is_in_batch = is_in_batch;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
+        tail.is_plain |= is_mirror;
         tail.removed = Runs::from_unordered(tail.removed).iter().collect();
         Ok(tail)
+    }
+
+    /// Passes a message on as a mirror would fetch it again. Its origin may have removed it.
+    fn add_mirrored(
+        &mut self,
+        record: Record,
+        transform: Option<&SubjectTransform>,
+        sink: Sink,
+    ) -> io::Result<()> {
+        let mut renamed = Vec::new();
+        let is_renamed =
+            transform.is_some_and(|it| it.apply(record.subject, record.sequence, &mut renamed));
+        let subject = if is_renamed { &renamed } else { record.subject };
+        let record = Record { subject, ..record };
+        check_message(&record)?;
+        self.last = record.sequence;
+        self.time = record.time;
+        sink(record)
     }
 
     /// Notes an operation that is no message. The blocks end with the sequence `stored`.

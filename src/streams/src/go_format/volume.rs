@@ -13,7 +13,7 @@ use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::GoGroup;
 use super::receipt::Receipt;
-use super::tail::{StoredEnd, Tail};
+use super::tail::{Size, StoredEnd, Tail};
 use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
 use crate::format::Runs;
@@ -143,16 +143,18 @@ impl Volume {
         let mut estimate = SizeEstimate::new(config.compression);
         let mut plain_bytes = 0;
         let mut ends = None;
+        let mut size = Size::default();
         let mut checksum = crc32fast::Hasher::new();
         let (content, receipt) = reader.read(&mut |record| {
             plain_bytes += record.length() as u64;
             let end = (record.sequence, record.time);
             ends.get_or_insert([end; 2])[1] = end;
             checksum.update(&record.sequence.to_le_bytes());
+            size.add(&record);
             progress.add(&record);
             estimate.add_message(record)
         })?;
-        let end = StoredEnd::new(config, &content);
+        let end = StoredEnd::new(config, &content, size);
         let tail = self
             .group(disk, &stream.key())
             .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())))
@@ -175,13 +177,18 @@ impl Volume {
             .max(tail.as_ref().map_or(0, |it| it.last));
         Ok(GoCopy {
             definition: reader.definition().clone(),
-            last: content.last_sequence,
-            last_time: content.last_time,
+            last: end.sequence,
+            last_time: end.last_time,
             end,
             messages: content.copied.count(),
             checksum: checksum.finalize(),
             ends,
-            first_lost: content.lost.iter().next().map(|it| it.start),
+            first_lost: content
+                .lost
+                .iter()
+                .next()
+                .map(|it| it.start)
+                .filter(|it| *it <= end.sequence),
             is_clean: reader.is_clean(),
             plain_bytes,
             stored_bytes: estimate.total()?,

@@ -18,7 +18,7 @@ use super::go_stream::GoStream;
 use super::go_stream::check_stored;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
-use crate::api::{SECOND, StreamConfig};
+use crate::api::{Retention, SECOND, StreamConfig};
 use crate::files::StreamDefinition;
 use crate::format::{Record, Runs};
 use crate::interface::{Member, Nanos};
@@ -69,10 +69,13 @@ impl Choice<'_> {
         let consumers = self.consumers.values();
         let consumers =
             Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
+        // The tail also has messages without interest, which must not displace others.
+        let needs_room = self.definition.config.retention == Retention::Interest
+            && self.tail.is_some_and(|it| it.overflows);
         move |record| {
             let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
             is_removed(record.sequence)
-                || (is_finished(record.sequence)
+                || ((needs_room || is_finished(record.sequence))
                     && matching.all(|it| it.0.has_passed(record.sequence)))
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct Content {
     pub(crate) last_sequence: u64,
     pub(crate) last_time: Nanos,
     pub(super) last_record: LastRecord,
+    /// The last sequence and time in the blocks, if their index was written ahead of them.
+    pub(super) written_end: Option<(u64, Nanos)>,
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
     pub(super) sources: Vec<(String, u64)>,

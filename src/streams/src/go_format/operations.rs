@@ -1,0 +1,115 @@
+//! The operations and the snapshot in the Raft group of a stream of nats-server.
+
+use std::io;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::input::Input;
+use super::raft::{Extent, GoGroup, Place, expand, take_sized};
+use crate::api::PurgeRequest;
+use crate::format::Record;
+
+/// Kinds of the operations in the log of a stream.
+pub(super) mod kind {
+    pub(super) const MESSAGE: u8 = 4;
+    pub(in crate::go_format) const PURGE: u8 = 5;
+    pub(in crate::go_format) const DELETE: u8 = 6;
+    pub(super) const COMPRESSED_MESSAGE: u8 = 14;
+    pub(super) const GAP: u8 = 15;
+    pub(super) const IN_BATCH: u8 = 16;
+    pub(super) const END_OF_BATCH: u8 = 17;
+}
+
+/// The JSON of a deletion or a purge.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Removal {
+    pub(super) seq: u64,
+    last_seq: u64,
+    request: Option<PurgeRequest>,
+}
+
+impl Removal {
+    /// Returns the filter of a purge, which may be empty, and the sequence before which it applies.
+    /// With `keep`, that sequence is unknown.
+    pub(super) fn purged(&self) -> Option<(&str, u64)> {
+        let end = self.last_seq.saturating_add(1);
+        match &self.request {
+            None => Some(("", end)),
+            Some(it) if it.keep > 0 => None,
+            Some(it) if (1..end).contains(&it.seq) => Some((&it.filter, it.seq)),
+            Some(it) => Some((&it.filter, end)),
+        }
+    }
+}
+
+/// An operation in the log of a stream.
+pub(super) enum Operation<'a> {
+    Message {
+        record: Record<'a>,
+        is_in_batch: bool,
+    },
+    /// A message of a server before 2.12, which stores before it acknowledges.
+    StoredMessage,
+    Other {
+        kind: u8,
+        data: &'a [u8],
+    },
+}
+
+/// Visits the operations after a `place`, except flow control and the gaps of a mirror.
+pub(super) fn replay(
+    group: &GoGroup,
+    place: Place,
+    mut visit: impl FnMut(Operation) -> io::Result<()>,
+) -> io::Result<Extent> {
+    group.replay(place, |_, mut kind, mut data| {
+        let is_in_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
+        if is_in_batch {
+            let _id = take_sized::<2>(&mut data)?;
+            let _number = data.unsigned()?;
+            [kind] = data.array()?;
+        }
+        let mut data = match kind {
+            kind::MESSAGE => data,
+            kind::COMPRESSED_MESSAGE => &expand(data)?,
+            kind::GAP => return Ok(()),
+            _ => return visit(Operation::Other { kind, data }),
+        };
+        let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
+        let time = i64::from_le_bytes(data.array()?);
+        let subject = take_sized::<2>(&mut data)?;
+        let _reply = take_sized::<2>(&mut data)?;
+        let headers = take_sized::<2>(&mut data)?;
+        let payload = take_sized::<4>(&mut data)?;
+        let record = Record {
+            sequence,
+            time,
+            subject,
+            headers,
+            payload,
+            ..Record::default()
+        };
+        // Newer servers write flags behind the payload.
+        match data {
+            _ if time == 0 => Ok(()),
+            [] => visit(Operation::StoredMessage),
+            _ => visit(Operation::Message {
+                record,
+                is_in_batch,
+            }),
+        }
+    })
+}
+
+/// Returns the number of refused messages in the snapshot of a stream.
+pub(super) fn refusals_in(snapshot: &[u8]) -> Option<u64> {
+    match snapshot {
+        [42, 1 | 2, rest @ ..] => {
+            let [_messages, _bytes, _first, _last, refusals] = (&mut &*rest).numbers().ok()?;
+            Some(refusals)
+        }
+        _ => serde_json::from_slice::<Value>(snapshot).ok()?["clfs"].as_u64(),
+    }
+}
