@@ -1,5 +1,6 @@
 //! Reading the chosen copy of a stream, with the changes that only the Raft logs have.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::choice::Choice;
@@ -11,9 +12,10 @@ use super::replaced::Replaced;
 use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
+use crate::api::StreamConfig;
 use crate::api::source_keys::{source_key, time_keys};
 use crate::format::{NUMBER_MAX, Record, Runs};
-use crate::interface::Disk;
+use crate::interface::{Disk, Nanos};
 
 /// Function that passes the messages of the tail to a sink, if they are imported.
 type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
@@ -42,6 +44,26 @@ fn find_replaced<'a>(
         Ok(())
     })?;
     Ok(Some(replaced))
+}
+
+/// Adds the [`logged_positions`], except those from before a start was set.
+fn add_positions(
+    config: &StreamConfig,
+    mut positions: BTreeMap<String, (u64, Nanos)>,
+    content: &mut Content,
+) {
+    for source in &config.sources {
+        let key = source_key(source);
+        if let Some((position, time)) = positions.remove(&key)
+            && position + 1 >= source.opt_start_seq
+        {
+            let [_, bound] = time_keys(&key);
+            content.sources.extend([
+                (key, position),
+                (bound, time.cast_unsigned().min(NUMBER_MAX)),
+            ]);
+        }
+    }
 }
 
 /// Passes the messages that remain to `sink`, and returns the rest of the stream.
@@ -104,19 +126,8 @@ pub(super) fn read(
     }
     if let Some(group) = copy.tail.as_ref().and(group.as_ref()) {
         let last = choice.tail.map_or(copy.last, |it| it.last);
-        let mut positions = logged_positions(group, config, copy.end, last)?;
-        for source in &config.sources {
-            let key = source_key(source);
-            if let Some((position, time)) = positions.remove(&key)
-                && position + 1 >= source.opt_start_seq
-            {
-                let [_, bound] = time_keys(&key);
-                content.sources.extend([
-                    (key, position),
-                    (bound, time.cast_unsigned().min(NUMBER_MAX)),
-                ]);
-            }
-        }
+        let positions = logged_positions(group, config, copy.end, last)?;
+        add_positions(config, positions, &mut content);
     }
     ends.finish(&mut consumers);
     content.consumers = consumers;

@@ -209,18 +209,19 @@ impl Tail {
             if tail.last == 0 && !stored.precedes(record.sequence, record.time, is_in_batch) {
                 tail = empty();
                 return Ok(());
-            } else if is_mirror {
-                // After a refusal, the log has messages that the mirror has never taken.
-                if shift > 0 || record.sequence <= tail.last {
+            }
+            size.add(&record);
+            let is_full = config.discard == Discard::New && size.exceeds(config);
+            if is_mirror {
+                let is_refused = shift > 0 && (is_full || config.discard_new_per_subject);
+                if is_refused || record.sequence <= tail.last {
                     return Ok(());
                 }
                 return tail.add_mirrored(record, transform.as_ref(), sink);
             }
-            let is_next = record.sequence.checked_sub(1) == Some(tail.last.max(stored.sequence));
-            size.add(&record);
             tail.overflows = size.exceeds(config);
-            tail.is_plain &= is_next
-                && !(tail.overflows && config.discard == Discard::New)
+            tail.is_plain &= record.sequence.checked_sub(1) == Some(tail.last.max(stored.sequence))
+                && !is_full
                 && !is_in_batch
                 && !has_conditions(&record, config)
                 && check_message(&record).is_ok();
@@ -229,7 +230,10 @@ impl Tail {
             tail.is_in_batch = is_in_batch;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
-        tail.is_plain |= is_mirror;
+        if is_mirror {
+            // After a refusal, its sequences are no longer those of the origin.
+            tail.is_plain = shift == 0;
+        }
         tail.removed = Runs::from_unordered(tail.removed).iter().collect();
         Ok(tail)
     }
