@@ -77,7 +77,7 @@ pub(super) struct LastCopies<'a> {
     found: BTreeMap<String, LastCopy>,
     /// For each origin of a source, the time of its last copy under a key that is not configured.
     edited: BTreeMap<String, Nanos>,
-    /// The same for each [`stream_name`], and for an API that is not configured.
+    /// For each name of an origin, the time of its last copy through an API that no source has now.
     rerouted: BTreeMap<String, Nanos>,
     /// Sequence of the last record.
     last: u64,
