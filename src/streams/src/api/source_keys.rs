@@ -24,6 +24,12 @@ pub(crate) fn source_key(source: &Source) -> String {
     )
 }
 
+/// Returns what the key in the header of a copy can mean. Its last word can be a subject that
+/// closes the braces which a destination has left open.
+pub(crate) fn readings(key: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(key).chain(key.rsplit_once(' ').map(|it| it.0))
+}
+
 /// The keys of the sources with a blank in a destination. A nats-server stores only the part before
 /// that blank, which several sources can share.
 pub(crate) struct CutKeys(BTreeMap<String, Vec<String>>);

@@ -115,17 +115,17 @@ pub(super) fn read(
     if let Some(tail) = choice.tail {
         content.lost = content
             .lost
-            .without(&Runs::from(copy.last + 1..tail.last + 1));
+            .without(&Runs::from(copy.end.sequence + 1..tail.last + 1));
         content.last_sequence = tail.last.max(content.last_sequence);
         content.last_time = tail.time.max(content.last_time);
         content.warnings.push(format!(
             "the messages {} to {} come from the Raft log",
-            copy.last + 1,
+            copy.end.sequence + 1,
             tail.last
         ));
     }
     if let Some(group) = copy.tail.as_ref().and(group.as_ref()) {
-        let last = choice.tail.map_or(copy.last, |it| it.last);
+        let last = choice.tail.map_or(copy.end.sequence, |it| it.last);
         let positions = logged_positions(group, config, copy.end, last)?;
         add_positions(config, positions, &mut content);
     }

@@ -10,7 +10,7 @@ use std::iter::zip;
 use super::content::Content;
 use super::index::StoredSource;
 use crate::api::source_keys::{
-    CutKeys, StartRule, doubt_keys, origin_keys, source_key, start_rule_key, time_keys,
+    CutKeys, StartRule, doubt_keys, origin_keys, readings, source_key, start_rule_key, time_keys,
 };
 use crate::api::{PublishHeaders, StreamConfig, SubjectTransform, Time, covers};
 use crate::format::{NUMBER_MAX, Record};
@@ -168,13 +168,8 @@ impl<'a> LastCopies<'a> {
             .whole_key(&key, position, record)
             .cloned()
             .unwrap_or(key);
-        // A subject can close the braces that a destination has left open.
-        let key = match key.rsplit_once(' ') {
-            Some((own, _)) if !self.found.contains_key(&key) && self.found.contains_key(own) => {
-                own.to_owned()
-            }
-            _ => key,
-        };
+        let configured = readings(&key).find(|it| self.found.contains_key(*it));
+        let key = configured.unwrap_or(&key).to_owned();
         // The copies of nats-server 2.9 name only their origin.
         let is_meant = |own: &str| own == key || origin_name(own) == key;
         let first = self.found.range_mut(key.clone()..).next();

@@ -16,7 +16,6 @@ pub(super) mod kind {
     pub(in crate::go_format) const PURGE: u8 = 5;
     pub(in crate::go_format) const DELETE: u8 = 6;
     pub(super) const COMPRESSED_MESSAGE: u8 = 14;
-    pub(super) const GAP: u8 = 15;
     pub(super) const IN_BATCH: u8 = 16;
     pub(super) const END_OF_BATCH: u8 = 17;
 }
@@ -58,7 +57,7 @@ pub(super) enum Operation<'a> {
     },
 }
 
-/// Visits the operations after a `place`, except flow control and the gaps of a mirror.
+/// Visits the operations after a `place`, except flow control.
 pub(super) fn replay(
     group: &GoGroup,
     place: Place,
@@ -74,7 +73,6 @@ pub(super) fn replay(
         let mut data = match kind {
             kind::MESSAGE => data,
             kind::COMPRESSED_MESSAGE => &expand(data)?,
-            kind::GAP => return Ok(()),
             _ => return visit(Operation::Other { kind, data }),
         };
         let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);

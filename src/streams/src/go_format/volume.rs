@@ -34,8 +34,6 @@ pub(crate) struct Volume {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct GoCopy {
     pub(super) definition: StreamDefinition,
-    pub(super) last: u64,
-    pub(super) last_time: Nanos,
     pub(super) end: StoredEnd,
     pub(super) messages: u64,
     /// Checksum of their sequences.
@@ -177,8 +175,6 @@ impl Volume {
             .max(tail.as_ref().map_or(0, |it| it.last));
         Ok(GoCopy {
             definition: reader.definition().clone(),
-            last: end.sequence,
-            last_time: end.last_time,
             end,
             messages: content.copied.count(),
             checksum: checksum.finalize(),

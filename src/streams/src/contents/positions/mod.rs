@@ -18,7 +18,7 @@ pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
 use self::position::TABLE_START;
-use crate::api::source_keys::source_key;
+use crate::api::source_keys::{readings, source_key};
 use crate::api::{Source, StreamConfig};
 use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX};
 use crate::interface::Nanos;
@@ -145,9 +145,8 @@ impl Positions {
         headers: &[u8],
         digest: u32,
     ) {
-        // A subject can close the braces that a destination has left open.
         let find = |key| self.current.iter().position(|it| it.key() == key);
-        match find(key).or_else(|| find(key.rsplit_once(' ')?.0)) {
+        match readings(key).find_map(find) {
             Some(index) => self.current[index].recover_copy(sequence, time, headers, digest),
             None => drop(self.former.insert(key.to_owned(), sequence)),
         }

@@ -60,7 +60,7 @@ impl Choice<'_> {
     fn last(&self) -> u64 {
         self.tail
             .map(|it| it.last)
-            .or(self.copy.map(|it| it.last))
+            .or(self.copy.map(|it| it.end.sequence))
             .unwrap_or(0)
     }
 

@@ -321,7 +321,7 @@ fn same_stream<'a>(
         .max()
         .unwrap_or(0);
     let is_same = |Candidate { volume, copy, .. }: &Candidate| {
-        let last_seen = copy.definition.created.max(copy.last_time);
+        let last_seen = copy.definition.created.max(copy.end.last_time);
         match (wanted, &volume.assignments) {
             (Some(wanted), Some(own)) => {
                 let is_leftover = own.recently_removed.contains(key)
@@ -359,7 +359,7 @@ fn remove_abandoned(
 ) -> Vec<String> {
     let current = copies
         .iter()
-        .filter(|it| last.is_some() && it.knows_group && it.copy.last > 0);
+        .filter(|it| last.is_some() && it.knows_group && it.copy.end.sequence > 0);
     let current = Vec::from_iter(current.map(|it| it.copy));
     let is_abandoned = |old: &mut Candidate| {
         let was_alone = old.copy.definition.config.replicas() == 1
@@ -404,12 +404,13 @@ fn rank(key: &str, copies: &mut [Candidate]) {
                         .is_some_and(|(own, other)| own.extent.is_behind(&other.extent))
                 });
             let agreeing = count(&all, |it| {
-                (it.last, it.messages, it.checksum) == (copy.last, copy.messages, copy.checksum)
+                (it.end.sequence, it.messages, it.checksum)
+                    == (copy.end.sequence, copy.messages, copy.checksum)
             });
             // This spreads the imports of equal copies over the members.
             let lot = crc32fast::hash(format!("{member}{key}").as_bytes());
             Reverse((
-                copy.last,
+                copy.end.sequence,
                 copy.first_lost.is_none(),
                 *knows_group,
                 2 * agreeing > all.len(),
@@ -466,7 +467,9 @@ fn doubt_about_messages(copies: &[Candidate], tail: Option<&Tail>) -> Option<Str
         );
     }
     let first_lost = copies[0].copy.first_lost?;
-    let other = copies[1..].iter().find(|it| first_lost <= it.copy.last)?;
+    let other = copies[1..]
+        .iter()
+        .find(|it| first_lost <= it.copy.end.sequence)?;
     Some(format!(
         "its newest copy is damaged, and {} may have the missing messages",
         other.member

@@ -33,11 +33,11 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
     let copy = times.map(|times| {
         let last = times.len() as u64;
         let mut copy = GoCopy {
-            last,
             messages: last,
             ends: times.last().map(|it| [(1, times[0]), (last, *it)]),
             ..GoCopy::default()
         };
+        copy.end.sequence = last;
         copy.definition.config.num_replicas = peers.len().try_into().unwrap();
         (KEY.to_owned(), Ok(copy))
     });
@@ -177,7 +177,7 @@ fn stream_with_a_part_of_a_batch_is_in_doubt() {
             copy.end.record.ends_batch = ends_batch;
             copy.tail = Some(Tail {
                 last: 3,
-                time: copy.last_time,
+                time: copy.end.last_time,
                 is_in_batch,
                 ..Tail::default()
             });
