@@ -103,6 +103,29 @@ def differing_history(servers: list[Server]) -> dict[str, Any]:
     return expected
 
 
+def with_replaced_messages(server: Server) -> None:
+    """Fills streams whose first message would be displaced by any removed one that returns."""
+    names = ["HISTORY", "ERASED", "CUT", "RAISED"]
+    for name in names:
+        define(server, "CREATE", name, max_msgs_per_subject=2, max_msgs=3, duplicate_window=9 * 10**18)
+    define(server, "CREATE", "EXPIRED", max_msgs=2, allow_msg_ttl=True)
+    publish(server, "EXPIRED", 1)
+    request(server, "EXPIRED.1", fields="Nats-TTL: 1")
+    time.sleep(3)
+    request(server, "EXPIRED.2")
+    for name in names:
+        publish(server, name, 1)
+        for number in range(3):
+            request(server, f"{name}.1", fields=f"Nats-Msg-Id: {number}")
+    api(server, "STREAM.MSG.DELETE.HISTORY", {"seq": 3, "no_erase": True})
+    api(server, "STREAM.MSG.DELETE.ERASED", {"seq": 3})
+    api(server, "STREAM.PURGE.CUT", {"filter": "CUT.1", "keep": 1})
+    define(server, "UPDATE", "RAISED", max_msgs=4)
+    time.sleep(1)
+    for name in names:
+        request(server, f"{name}.2")
+
+
 def killed_history(servers: list[Server]) -> dict[str, Any]:
     server = servers[2]
     define(server, "CREATE", "ROLLED_UP", max_msgs_per_subject=2, allow_rollup_hdrs=True)
@@ -142,6 +165,7 @@ def killed_history(servers: list[Server]) -> dict[str, Any]:
     define(server, "CREATE", "SHIFTED")
     request(server, "SHIFTED.0", fields="Nats-Expected-Last-Msg-Id: none")
     publish(server, "SHIFTED", 3)
+    with_replaced_messages(server)
     return {}
 
 

@@ -312,8 +312,30 @@ fn kill_of_all_servers_brings_nothing_back() {
         "BATCH",
         "CANCELLED",
         "SHIFTED",
+        "HISTORY",
+        "CUT",
+        "EXPIRED",
     ] {
         expect_stream(&all[0], name, &expected);
+    }
+}
+
+#[test]
+fn messages_that_may_have_returned_displace_no_others() {
+    let (members, expected) = volumes_of("2.12.4-killed");
+    let all = members.start();
+    for (name, change) in [("ERASED", "from 3 to 4"), ("RAISED", "from 4 to 5")] {
+        expect_doubt(&all[0], name, change);
+        let client = &mut login(&all[0], "");
+        request(client, &format!("$JS.API.STREAM.ACCEPT.{name}"), "");
+        all[0].wait_stream(name, |_| true);
+        let first = request(
+            client,
+            &format!("$JS.API.STREAM.MSG.GET.{name}"),
+            r#"{"seq":1}"#,
+        );
+        assert_eq!(first["message"]["seq"], 1, "{name}: {first}");
+        assert_eq!(first["message"], expected[name]["messages"][0]);
     }
 }
 
@@ -329,6 +351,9 @@ fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
         "ROOMY",
         "INTEREST",
         "SHIFTED",
+        "HISTORY",
+        "CUT",
+        "EXPIRED",
     ];
     // Only the first record has reached the blocks.
     for (at, name) in (0..3).flat_map(|at| names.map(|name| (at, name))) {
@@ -342,6 +367,12 @@ fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
         expect_stream(&all[0], name, &expected);
     }
     let client = &mut login(&all[0], "");
+    client.send("HPUB HISTORY.1 r 28 28\r\nNATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n\r\n");
+    let retry: Value = serde_json::from_slice(&client.message().payload).unwrap();
+    assert_eq!(
+        (&retry["seq"], &retry["duplicate"]),
+        (&json!(3), &json!(true))
+    );
     all[0].wait_stream("PLACED", |_| true);
     assert_eq!(request(client, "PLACED.0", "next")["seq"], 4);
     all[0].wait_stream("DRAINED", |it| it["state"]["messages"] != 0);

@@ -10,8 +10,8 @@ use super::rewrite::save_index;
 use crate::api::Compression;
 use crate::api::PublishHeaders;
 use crate::format::{
-    Batch, Death, FileKind, GAIN_BYTES_MIN, Packer, Packing, Position, Record, Runs, SEGMENT_BYTES,
-    SEQUENCE_MAX, Salt, SegmentIndex, Unacknowledged, Version,
+    Batch, Death, FileKind, GAIN_BYTES_MIN, Packer, Packing, Position, Record, RemovedId, Runs,
+    SEGMENT_BYTES, SEQUENCE_MAX, Salt, SegmentIndex, Unacknowledged, Version,
 };
 use crate::interface::{Disk, Nanos};
 
@@ -156,6 +156,13 @@ impl<'a> Builder<'a> {
     /// Notes when the repeating schedule with this sequence runs next.
     pub(crate) fn add_next_run(&mut self, sequence: u64, time: Nanos) {
         self.batch.next_run(sequence, time);
+    }
+
+    /// Lets the stream know the ids of removed messages, by their sequences.
+    pub(crate) fn add_removed_ids(&mut self, ids: &BTreeMap<u64, RemovedId>) {
+        for (sequence, removed) in ids {
+            self.batch.removed_id(*sequence, removed.time, &removed.id);
+        }
     }
 
     /// Returns the positions of the sources, which the messages so far have told.

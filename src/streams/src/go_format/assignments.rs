@@ -45,6 +45,10 @@ pub(super) struct Assignment {
     pub(super) created: Nanos,
     pub(super) group: Group,
     pub(super) consumers: BTreeMap<String, AssignedConsumer>,
+    /// The last `max_msgs_per_subject`.
+    subject_limit: i64,
+    /// Whether an update in the log has raised or removed that limit.
+    pub(super) has_raised_subject_limit: bool,
 }
 
 /// One consumer of the cluster.
@@ -93,8 +97,9 @@ struct Client {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct Config {
     name: String,
+    max_msgs_per_subject: i64,
 }
 
 impl Group {
@@ -157,11 +162,14 @@ impl Assignments {
         )
     }
 
-    fn put(&mut self, item: Item<Named>) {
+    fn put(&mut self, item: Item<Config>) {
         let stream = self
             .streams
             .entry(item.client.key(&item.stream.name))
             .or_default();
+        let limit = item.stream.max_msgs_per_subject;
+        let former = std::mem::replace(&mut stream.subject_limit, limit);
+        stream.has_raised_subject_limit |= former > 0 && !(1..=former).contains(&limit);
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();
@@ -176,7 +184,7 @@ impl Assignments {
     fn apply(&mut self, kind: u8, data: &[u8]) -> io::Result<()> {
         let consumer: Item<String> = match kind {
             kind::ADD_STREAM | kind::UPDATE_STREAM | kind::REMOVE_STREAM => {
-                let item: Item<Named> = serde_json::from_slice(data)?;
+                let item: Item<Config> = serde_json::from_slice(data)?;
                 let key = item.client.key(&item.stream.name);
                 if kind == kind::REMOVE_STREAM {
                     self.streams.remove(&key);

@@ -57,6 +57,7 @@ pub(super) fn build(
         );
     }
     content.correct_positions(&CutKeys::new(&definition.config), builder.sources());
+    builder.add_removed_ids(&content.removed_ids);
     builder.add_lost(&content.lost);
     let unused = definition.config.first_seq.saturating_sub(1);
     let last = if content.last_sequence == 0 {

@@ -8,42 +8,66 @@ use super::content::{Content, Sink};
 use super::go_stream::{GoStream, Reader};
 use super::progress::ImportProgress;
 use super::purges::Purges;
-use super::replaced::Replaced;
+use super::replaced::{Cut, Deletions, Evidence, Replaced};
 use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
-use crate::api::StreamConfig;
 use crate::api::source_keys::{source_key, time_keys};
-use crate::format::{NUMBER_MAX, Record, Runs};
+use crate::api::{PublishHeaders, StreamConfig};
+use crate::format::{NUMBER_MAX, Record, RemovedId, Runs};
 use crate::interface::{Disk, Nanos};
 
 /// Function that passes the messages of the tail to a sink, if they are imported.
-type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
+type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<Deletions>;
 
 /// Finds what has been replaced by the tail, or by messages whose removal only a log has.
-fn find_replaced<'a>(
-    reader: &'a Reader,
+fn find_replaced(
+    reader: &Reader,
     choice: &Choice,
     read_tail: ReadTail,
-    is_removed: impl Fn(&Record) -> bool,
-) -> io::Result<Option<Replaced<'a>>> {
-    let Some(mut replaced) = Replaced::new(&reader.definition().config, reader.configured_at())
-    else {
-        return Ok(None);
-    };
-    if !reader.is_clean() && choice.has_removals() {
-        reader.read(&mut |record| {
-            if is_removed(&record) {
-                replaced.pass(&record, true);
-            }
-            Ok(())
-        })?;
+    cuts: &[Cut],
+) -> io::Result<Replaced> {
+    if choice.tail.is_none() && !choice.has_removals() && cuts.is_empty() {
+        return Ok(Replaced::default());
     }
-    read_tail(&mut |record| {
-        replaced.pass(&record, is_removed(&record));
-        Ok(())
-    })?;
-    Ok(Some(replaced))
+    let is_removed = choice.removals();
+    let stored = choice.copy.map_or(0, |it| it.end.sequence);
+    let evidence = Evidence {
+        config: &reader.definition().config,
+        since: reader.configured_at(),
+        settled: reader.indexed().min(stored),
+        deletions: &read_tail(&mut |_| Ok(()))?,
+        cuts,
+    };
+    evidence.conclude(&|visit| {
+        let sink: Sink = &mut |record| {
+            visit(&record, is_removed(&record));
+            Ok(())
+        };
+        reader.read(sink)?;
+        read_tail(sink).map(drop)
+    })
+}
+
+/// Returns the id of a removed message, unless its duplicate window had ended at the time `end`.
+fn removed_id(record: &Record, config: &StreamConfig, end: Nanos) -> Option<(u64, RemovedId)> {
+    let id = PublishHeaders::parse(record.headers).id;
+    let time = record.time;
+    (!id.is_empty() && end.saturating_sub(time) < config.duplicate_window).then(|| {
+        let id = id.to_vec();
+        (record.sequence, RemovedId { time, id })
+    })
+}
+
+/// Lets the stream end with its `tail`, which starts at the sequence `first`.
+fn add_tail(tail: &Tail, first: u64, content: &mut Content) {
+    content.lost = content.lost.without(&Runs::from(first..tail.last + 1));
+    content.last_sequence = tail.last.max(content.last_sequence);
+    content.last_time = tail.time.max(content.last_time);
+    content.warnings.push(format!(
+        "the messages {first} to {} come from the Raft log",
+        tail.last
+    ));
 }
 
 /// Adds the [`logged_positions`], except those from before a start was set.
@@ -80,16 +104,19 @@ pub(super) fn read(
     let config = &copy.definition.config;
     let reader = GoStream::of_key(choice.key).open(disk)?;
     let group = volume.group(disk, choice.key);
-    let read_tail = |sink: Sink| match choice.tail.and(group.as_ref()) {
-        Some(group) => Tail::read(group, config, copy.end, sink).map(drop),
-        None => Ok(()),
+    let log = copy.tail.as_ref().and(group.as_ref());
+    let read_tail = |sink: Sink| match (log, choice.tail) {
+        (Some(log), Some(_)) => Ok(Tail::read(log, config, copy.end, sink)?.1),
+        (Some(log), None) => Ok(Tail::read(log, config, copy.end, &mut |_| Ok(()))?.1),
+        (None, _) => Ok(Deletions::default()),
     };
     let mut purges = match &group {
         Some(group) if choice.confirmed > 0 => Purges::read(group, choice.confirmed)?,
         _ => Purges::default(),
     };
     let removals = choice.removals();
-    let replaced = find_replaced(&reader, choice, &read_tail, &removals)?;
+    let replaced = find_replaced(&reader, choice, &read_tail, purges.cuts())?;
+    let mut removed_ids = BTreeMap::new();
     let mut consumers = choice.consumers.clone();
     let is_restarted = |name| choice.restarted.contains::<String>(name);
     let mut ends = HistoryEnds::new(choice.consumers.iter().filter(|it| !is_restarted(it.0)));
@@ -97,8 +124,9 @@ pub(super) fn read(
     let mut restarts = Restarts::new(restarted.map(|it| it.1));
     let mut keep = |record: Record| {
         progress.add(&record);
-        let is_replaced = replaced.as_ref().is_some_and(|it| it.contains(&record));
-        if is_replaced || removals(&record) || purges.cover(&record) {
+        if replaced.contains(&record) || removals(&record) || purges.cover(&record) {
+            let tail = choice.tail.filter(|_| record.sequence > copy.end.sequence);
+            removed_ids.extend(tail.and_then(|it| removed_id(&record, config, it.time)));
             return Ok(());
         }
         restarts.pass(&record);
@@ -113,23 +141,15 @@ pub(super) fn read(
     }
     read_tail(&mut keep)?;
     if let Some(tail) = choice.tail {
-        content.lost = content
-            .lost
-            .without(&Runs::from(copy.end.sequence + 1..tail.last + 1));
-        content.last_sequence = tail.last.max(content.last_sequence);
-        content.last_time = tail.time.max(content.last_time);
-        content.warnings.push(format!(
-            "the messages {} to {} come from the Raft log",
-            copy.end.sequence + 1,
-            tail.last
-        ));
+        add_tail(tail, copy.end.sequence + 1, &mut content);
     }
-    if let Some(group) = copy.tail.as_ref().and(group.as_ref()) {
+    if let Some(group) = log {
         let last = choice.tail.map_or(copy.end.sequence, |it| it.last);
         let positions = logged_positions(group, config, copy.end, last)?;
         add_positions(config, positions, &mut content);
     }
     ends.finish(&mut consumers);
+    content.removed_ids = removed_ids;
     content.consumers = consumers;
     Ok(content)
 }

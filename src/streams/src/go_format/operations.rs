@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::input::Input;
 use super::raft::{Extent, GoGroup, Place, expand, take_sized};
-use crate::api::PurgeRequest;
+use super::replaced::Cut;
+use crate::api::{PurgeRequest, is_valid_literal};
 use crate::format::Record;
 
 /// Kinds of the operations in the log of a stream.
@@ -30,6 +31,16 @@ pub(super) struct Removal {
 }
 
 impl Removal {
+    /// Returns the purge if it has `keep` and concerns one subject.
+    pub(super) fn cut(&self) -> Option<Cut> {
+        let request = self.request.as_ref()?;
+        (request.keep > 0 && is_valid_literal(&request.filter)).then(|| Cut {
+            subject: request.filter.clone(),
+            last: self.last_seq,
+            keep: request.keep,
+        })
+    }
+
     /// Returns the filter of a purge, which may be empty, and the sequence before which it applies.
     /// With `keep`, that sequence is unknown.
     pub(super) fn purged(&self) -> Option<(&str, u64)> {

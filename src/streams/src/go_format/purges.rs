@@ -9,6 +9,7 @@ use std::io;
 
 use super::operations::{Removal, kind};
 use super::raft::GoGroup;
+use super::replaced::Cut;
 use crate::api::is_valid_pattern;
 use crate::format::Record;
 use crate::subjects::{Filter, FilterIndex};
@@ -19,19 +20,26 @@ pub(super) struct Purges {
     /// Each filter, with the sequence before which its messages are purged.
     ends: FilterIndex,
     found: Vec<u64>,
+    cuts: Vec<Cut>,
 }
 
 impl Purges {
     /// Reads the log up to the index `confirmed`.
     pub(super) fn read(group: &GoGroup, confirmed: u64) -> io::Result<Self> {
         let mut ends = BTreeMap::new();
+        let mut cuts = Vec::new();
         group.replay(group.snapshot()?.0, |(_, index), kind, data| {
             if kind == kind::PURGE && index <= confirmed {
-                add(&mut ends, &serde_json::from_slice(data)?);
+                let removal = serde_json::from_slice(data)?;
+                add(&mut ends, &removal);
+                cuts.extend(removal.cut());
             }
             Ok(())
         })?;
-        Ok(Self::new(ends))
+        Ok(Self {
+            cuts,
+            ..Self::new(ends)
+        })
     }
 
     fn new(ends: BTreeMap<String, u64>) -> Self {
@@ -40,6 +48,11 @@ impl Purges {
             purges.ends.set(&Filter::new([filter]), end, true);
         }
         purges
+    }
+
+    /// Returns the purges with `keep`, which [`cover`](Self::cover) leaves out.
+    pub(super) fn cuts(&self) -> &[Cut] {
+        &self.cuts
     }
 
     pub(super) fn cover(&mut self, record: &Record) -> bool {

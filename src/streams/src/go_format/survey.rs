@@ -3,7 +3,7 @@
 //! The first pass learns what was removed, because later files tell this. The second one copies
 //! the remaining messages. Each holds one block in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 
@@ -21,7 +21,7 @@ use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
-use super::replaced::Replaced;
+use super::replaced::{Deletions, Evidence, Replaced};
 use super::schedules::{Schedules, StoredRuns};
 use super::starts::{HistoryEnds, Starts};
 use super::tree::{Visitor, number_of};
@@ -92,6 +92,8 @@ pub(super) struct Survey {
     /// The indexes of single blocks, which count only without `index`.
     old_index: Index,
     tombstones: Bitmap,
+    /// The places of the tombstones in a store.
+    deletions: Deletions,
     sources: BTreeMap<String, StoredSource>,
     runs: StoredRuns,
     /// The time since which the configuration is unchanged, if that is known.
@@ -213,6 +215,9 @@ impl Survey {
             let sequence = record.sequence & NUMBER_MAX;
             self.last = self.last.max((sequence, record.time));
             self.suspects.add_damage(damage);
+            if is_tolerant && record.sequence & TOMBSTONE != 0 {
+                self.deletions.add(sequence, self.last.0);
+            }
             if record.sequence & TOMBSTONE != 0 {
                 return self.tombstones.insert(sequence);
             }
@@ -272,22 +277,61 @@ impl Survey {
         })
     }
 
-    fn find_replaced<'a>(
-        &self,
-        config: &'a StreamConfig,
-        walk: Walk,
-    ) -> io::Result<Option<Replaced<'a>>> {
-        let is_needed = self.origin == Origin::Store && !self.has_current_index();
-        let mut replaced = Replaced::new(config, self.configured_at).filter(|_| is_needed);
-        if let Some(replaced) = &mut replaced {
-            self.scan(walk, |record, is_removed| {
-                if record.sequence > self.index().last_sequence {
-                    replaced.pass(&record, is_removed);
-                }
-                Ok(())
-            })?;
+    fn find_replaced(&self, config: &StreamConfig, walk: Walk) -> io::Result<Replaced> {
+        if self.origin == Origin::Archive || self.has_current_index() {
+            return Ok(Replaced::default());
         }
-        Ok(replaced)
+        let evidence = Evidence {
+            config,
+            since: self.configured_at,
+            settled: self.indexed(),
+            deletions: &self.deletions,
+            cuts: &[],
+        };
+        evidence.conclude(&|visit| {
+            self.scan(walk, |record, is_removed| {
+                visit(&record, is_removed);
+                Ok(())
+            })
+        })
+    }
+
+    /// Returns the last sequence that the index knows.
+    pub(super) fn indexed(&self) -> u64 {
+        self.index().last_sequence
+    }
+
+    /// Notes the deletions after the index. The `unseen` ones have left no record.
+    fn add_deletions(&self, unseen: &BTreeSet<u64>, content: &mut Content) {
+        let indexed = self.indexed();
+        let first = content
+            .copied
+            .iter()
+            .next()
+            .map_or(NUMBER_MAX, |it| it.start);
+        let changes = &mut content.unindexed;
+        changes.has_deletions = self.deletions.after(indexed).next().is_some();
+        changes.has_erasures = !self.has_current_index()
+            && (unseen.last() > Some(&first)
+                || self.deletions.has_forgotten(indexed)
+                || self
+                    .suspects
+                    .erased()
+                    .overlaps(first.max(indexed) + 1..u64::MAX));
+    }
+
+    /// Returns a content that knows only where the stream ends.
+    fn empty_content(&self) -> Content {
+        let (last_sequence, time) = self.last.max((self.indexed(), self.index().last_time));
+        Content {
+            last_sequence: match self.has_current_index() {
+                true => last_sequence,
+                false => last_sequence.max(self.suspects.last()).min(NUMBER_MAX),
+            },
+            last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
+            written_end: self.has_early_index().then_some(self.last),
+            ..Content::default()
+        }
     }
 
     /// Reads all files again, and passes on the messages that remain. The caller must apply the
@@ -299,17 +343,7 @@ impl Survey {
         sink: Sink,
     ) -> io::Result<Content> {
         let index = self.index();
-        let is_current = self.has_current_index();
-        let (last_sequence, time) = self.last.max((index.last_sequence, index.last_time));
-        let mut content = Content {
-            last_sequence: match is_current {
-                true => last_sequence,
-                false => last_sequence.max(self.suspects.last()).min(NUMBER_MAX),
-            },
-            last_time: time.clamp(0, NUMBER_MAX.cast_signed()),
-            written_end: self.has_early_index().then_some(self.last),
-            ..Content::default()
-        };
+        let mut content = self.empty_content();
         self.add_consumers(config, &ConsumerGroups::new(), &mut content)?;
         let mut ends = HistoryEnds::new(content.consumers.iter());
         let consumers = content.consumers.iter_mut();
@@ -319,10 +353,15 @@ impl Survey {
         let mut refused = Vec::new();
         let mut copies = LastCopies::new(config);
         let mut schedules = Schedules::default();
+        let mut unseen = BTreeSet::from_iter(self.deletions.after(index.last_sequence));
         let replaced = self.find_replaced(config, walk)?;
         self.scan(walk, |record, is_removed| {
             let sequence = record.sequence;
-            let is_removed = is_removed || replaced.as_ref().is_some_and(|it| it.contains(&record));
+            let is_removed = is_removed || replaced.contains(&record);
+            unseen.remove(&sequence);
+            if sequence > index.last_sequence {
+                content.unindexed.first_time.get_or_insert(record.time);
+            }
             content.last_record = LastRecord {
                 sequence,
                 time: record.time,
@@ -350,6 +389,7 @@ impl Survey {
         content.next_runs = schedules.next_runs_in(&self.runs);
         starts.finish();
         ends.finish(&mut content.consumers);
+        self.add_deletions(&unseen, &mut content);
         self.add_losses(&mut content, refused);
         copies.add_positions(&self.sources, index.is_before_2_14, &mut content);
         if self.origin == Origin::Store {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
-use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
+use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer, Unindexed};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::GoGroup;
@@ -44,6 +44,9 @@ pub(super) struct GoCopy {
     pub(super) first_lost: Option<u64>,
     /// Whether the index has all records, as after an orderly stop.
     pub(super) is_clean: bool,
+    pub(super) unindexed: Unindexed,
+    /// The time since which the configuration is unchanged, if that is known.
+    pub(super) configured_at: Option<Nanos>,
     /// Bytes of the records without compression, as a catch-up stores them.
     pub(super) plain_bytes: u64,
     /// Bytes that an import writes.
@@ -155,7 +158,7 @@ impl Volume {
         let end = StoredEnd::new(config, &content, size);
         let tail = self
             .group(disk, &stream.key())
-            .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())))
+            .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())).map(|it| it.0))
             .transpose();
         let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?
             .ok()
@@ -186,6 +189,8 @@ impl Volume {
                 .map(|it| it.start)
                 .filter(|it| *it <= end.sequence),
             is_clean: reader.is_clean(),
+            unindexed: content.unindexed,
+            configured_at: reader.configured_at(),
             plain_bytes,
             stored_bytes: estimate.total()?,
             consumers: reader.consumers(last, &groups)?,

@@ -2,6 +2,7 @@
 //! CLUSTER.md in this crate has the rules.
 
 mod consumers;
+mod room;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +19,7 @@ use super::go_stream::GoStream;
 use super::go_stream::check_stored;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
-use crate::api::{Retention, SECOND, StreamConfig};
+use crate::api::{PublishHeaders, Retention, SECOND, StreamConfig, Ttl};
 use crate::files::StreamDefinition;
 use crate::format::{Record, Runs};
 use crate::interface::{Member, Nanos};
@@ -70,15 +71,26 @@ impl Choice<'_> {
         let consumers =
             Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
         // The tail also has messages without interest, which must not displace others.
-        let needs_room = self.definition.config.retention == Retention::Interest
-            && self.tail.is_some_and(|it| it.overflows);
+        let config = &self.definition.config;
+        let needs_room = config.retention == Retention::Interest
+            && config.mirror.is_none()
+            && self.tail.is_some_and(|it| it.size.exceeds(config));
+        // Without markers, the log lacks the expiry of messages.
+        let has_lifetimes = config.allow_msg_ttl && config.subject_delete_marker_ttl == 0;
+        let end = self.tail.filter(|_| has_lifetimes).map(|it| it.time);
         move |record| {
             let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
             is_removed(record.sequence)
+                || end.is_some_and(|it| has_expired(record, it))
                 || ((needs_room || is_finished(record.sequence))
                     && matching.all(|it| it.0.has_passed(record.sequence)))
         }
     }
+}
+
+fn has_expired(record: &Record, time: Nanos) -> bool {
+    let lifetime = Ttl::parse(PublishHeaders::parse(record.headers).ttl);
+    matches!(lifetime, Ok(Ttl::After(it)) if record.time.saturating_add(it) <= time)
 }
 
 #[derive(Clone, Copy)]
@@ -234,6 +246,7 @@ impl<'a> Volumes<'a> {
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
+        choice.make_room(&copies);
         choice
     }
 

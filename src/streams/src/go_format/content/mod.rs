@@ -16,7 +16,7 @@ use crate::api::{
     is_valid_name,
 };
 use crate::files::{ConsumerDefinition, Rollbacks};
-use crate::format::{Death, NUMBER_MAX, Position, Record, Runs, Unacknowledged};
+use crate::format::{Death, NUMBER_MAX, Position, Record, RemovedId, Runs, Unacknowledged};
 use crate::interface::Nanos;
 
 /// Limit for the definitions and states of all consumers in an archive.
@@ -36,6 +36,9 @@ pub(crate) struct Content {
     pub(super) last_record: LastRecord,
     /// The last sequence and time in the blocks, if their index was written ahead of them.
     pub(super) written_end: Option<(u64, Nanos)>,
+    pub(super) unindexed: Unindexed,
+    /// The ids of removed messages, by their sequences.
+    pub(super) removed_ids: BTreeMap<u64, RemovedId>,
     pub(crate) consumers: BTreeMap<String, SavedConsumer>,
     /// The last copied sequence of each source, if a file has it.
     pub(super) sources: Vec<(String, u64)>,
@@ -68,6 +71,16 @@ pub(super) struct LastRecord {
     pub(super) time: Nanos,
     /// Whether it completes an atomic batch.
     pub(super) ends_batch: bool,
+}
+
+/// The changes in the blocks of nats-server that their index lacks.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Unindexed {
+    /// Time of the first message.
+    pub(super) first_time: Option<Nanos>,
+    pub(super) has_deletions: bool,
+    /// Whether one of those hides what its message had replaced, because its record is gone.
+    pub(super) has_erasures: bool,
 }
 
 impl SavedConsumer {
