@@ -105,9 +105,9 @@ def differing_history(servers: list[Server]) -> dict[str, Any]:
 
 def with_replaced_messages(server: Server) -> None:
     """Fills streams whose first message would be displaced by any removed one that returns."""
-    names = ["HISTORY", "ERASED", "CUT", "RAISED"]
+    names = ["HISTORY", "ERASED", "RAISED"]
     for name in names:
-        define(server, "CREATE", name, max_msgs_per_subject=2, max_msgs=3, duplicate_window=9 * 10**18)
+        define(server, "CREATE", name, max_msgs_per_subject=2, max_msgs=3)
     define(server, "CREATE", "EXPIRED", max_msgs=2, allow_msg_ttl=True)
     publish(server, "EXPIRED", 1)
     request(server, "EXPIRED.1", fields="Nats-TTL: 1")
@@ -119,7 +119,12 @@ def with_replaced_messages(server: Server) -> None:
             request(server, f"{name}.1", fields=f"Nats-Msg-Id: {number}")
     api(server, "STREAM.MSG.DELETE.HISTORY", {"seq": 3, "no_erase": True})
     api(server, "STREAM.MSG.DELETE.ERASED", {"seq": 3})
-    api(server, "STREAM.PURGE.CUT", {"filter": "CUT.1", "keep": 1})
+    define(server, "CREATE", "UNDONE", max_msgs_per_subject=2, duplicate_window=9 * 10**18)
+    for sequence in range(1, 4):
+        request(server, "UNDONE.0", fields=f"Nats-Msg-Id: {sequence}")
+        # The first deletion fails.
+        api(server, "STREAM.MSG.DELETE.UNDONE", {"seq": 4 if sequence == 1 else sequence, "no_erase": True}, bool)
+    request(server, "UNDONE.1")
     define(server, "UPDATE", "RAISED", max_msgs=4)
     time.sleep(1)
     for name in names:

@@ -304,6 +304,17 @@ fn members_with_unchanged_streams_notice_a_later_election_of_nats_server() {
 #[test]
 fn kill_of_all_servers_brings_nothing_back() {
     let (members, expected) = volumes_of("2.12.4-killed");
+    // This stream loses its tombstones, which have 30 bytes each.
+    for at in 0..3 {
+        let path = go_stream(&members, at, "UNDONE/msgs/1.blk");
+        let mut rest = &fs::read(&path).unwrap()[..];
+        let records = std::iter::from_fn(|| rest.split_off(..usize::from(*rest.first()?)));
+        fs::write(
+            path,
+            Vec::from_iter(records.filter(|it| it.len() > 30)).concat(),
+        )
+        .unwrap();
+    }
     let all = members.start();
     for name in [
         "ROLLED_UP",
@@ -312,8 +323,7 @@ fn kill_of_all_servers_brings_nothing_back() {
         "BATCH",
         "CANCELLED",
         "SHIFTED",
-        "HISTORY",
-        "CUT",
+        "UNDONE",
         "EXPIRED",
     ] {
         expect_stream(&all[0], name, &expected);
@@ -324,11 +334,16 @@ fn kill_of_all_servers_brings_nothing_back() {
 fn messages_that_may_have_returned_displace_no_others() {
     let (members, expected) = volumes_of("2.12.4-killed");
     let all = members.start();
-    for (name, change) in [("ERASED", "from 3 to 4"), ("RAISED", "from 4 to 5")] {
-        expect_doubt(&all[0], name, change);
+    for (name, limit) in [
+        ("HISTORY", "max_msgs 3"),
+        ("ERASED", "max_msgs 3"),
+        ("RAISED", "max_msgs 4"),
+    ] {
+        expect_doubt(&all[0], name, limit);
         let client = &mut login(&all[0], "");
         request(client, &format!("$JS.API.STREAM.ACCEPT.{name}"), "");
         all[0].wait_stream(name, |_| true);
+        assert_eq!(request(client, &format!("{name}.3"), "")["seq"], 6);
         let first = request(
             client,
             &format!("$JS.API.STREAM.MSG.GET.{name}"),
@@ -351,8 +366,7 @@ fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
         "ROOMY",
         "INTEREST",
         "SHIFTED",
-        "HISTORY",
-        "CUT",
+        "UNDONE",
         "EXPIRED",
     ];
     // Only the first record has reached the blocks.
@@ -367,7 +381,7 @@ fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
         expect_stream(&all[0], name, &expected);
     }
     let client = &mut login(&all[0], "");
-    client.send("HPUB HISTORY.1 r 28 28\r\nNATS/1.0\r\nNats-Msg-Id: 1\r\n\r\n\r\n");
+    client.send("HPUB UNDONE.0 r 28 28\r\nNATS/1.0\r\nNats-Msg-Id: 3\r\n\r\n\r\n");
     let retry: Value = serde_json::from_slice(&client.message().payload).unwrap();
     assert_eq!(
         (&retry["seq"], &retry["duplicate"]),

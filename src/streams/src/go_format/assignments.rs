@@ -47,8 +47,9 @@ pub(super) struct Assignment {
     pub(super) consumers: BTreeMap<String, AssignedConsumer>,
     /// The last `max_msgs_per_subject`.
     subject_limit: i64,
-    /// Whether an update in the log has raised or removed that limit.
-    pub(super) has_raised_subject_limit: bool,
+    /// Whether an update in the log has raised or removed that limit. `None` if only the snapshot
+    /// has the stream.
+    pub(super) is_subject_limit_raised: Option<bool>,
 }
 
 /// One consumer of the cluster.
@@ -140,7 +141,7 @@ impl Assignments {
         let (place, data) = group.snapshot()?;
         if !data.is_empty() {
             let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
-            streams.into_iter().for_each(|it| all.put(it));
+            streams.into_iter().for_each(|it| all.put(it, false));
         }
         all.place = group
             .replay(place, |_, kind, data| {
@@ -162,14 +163,17 @@ impl Assignments {
         )
     }
 
-    fn put(&mut self, item: Item<Config>) {
+    fn put(&mut self, item: Item<Config>, is_logged: bool) {
         let stream = self
             .streams
             .entry(item.client.key(&item.stream.name))
             .or_default();
         let limit = item.stream.max_msgs_per_subject;
         let former = std::mem::replace(&mut stream.subject_limit, limit);
-        stream.has_raised_subject_limit |= former > 0 && !(1..=former).contains(&limit);
+        if is_logged {
+            *stream.is_subject_limit_raised.get_or_insert_default() |=
+                former > 0 && !(1..=former).contains(&limit);
+        }
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();
@@ -190,7 +194,7 @@ impl Assignments {
                     self.streams.remove(&key);
                     self.recently_removed.insert(key);
                 } else if kind == kind::ADD_STREAM || self.streams.contains_key(&key) {
-                    self.put(item);
+                    self.put(item, true);
                 }
                 return Ok(());
             }

@@ -5,55 +5,70 @@ use std::io;
 
 use super::choice::Choice;
 use super::content::{Content, Sink};
+use super::deletions::Deletions;
 use super::go_stream::{GoStream, Reader};
 use super::progress::ImportProgress;
 use super::purges::Purges;
-use super::replaced::{Cut, Deletions, Evidence, Replaced};
+use super::replaced::Replaced;
 use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
 use crate::api::source_keys::{source_key, time_keys};
-use crate::api::{PublishHeaders, StreamConfig};
+use crate::api::{PublishHeaders, StreamConfig, Ttl};
 use crate::format::{NUMBER_MAX, Record, RemovedId, Runs};
 use crate::interface::{Disk, Nanos};
 
 /// Function that passes the messages of the tail to a sink, if they are imported.
-type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<Deletions>;
+type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
 
 /// Finds what has been replaced by the tail, or by messages whose removal only a log has.
-fn find_replaced(
-    reader: &Reader,
-    choice: &Choice,
+fn find_replaced<'a>(
+    reader: &'a Reader,
+    has_removals: bool,
     read_tail: ReadTail,
-    cuts: &[Cut],
-) -> io::Result<Replaced> {
-    if choice.tail.is_none() && !choice.has_removals() && cuts.is_empty() {
-        return Ok(Replaced::default());
-    }
-    let is_removed = choice.removals();
-    let stored = choice.copy.map_or(0, |it| it.end.sequence);
-    let evidence = Evidence {
-        config: &reader.definition().config,
-        since: reader.configured_at(),
-        settled: reader.indexed().min(stored),
-        deletions: &read_tail(&mut |_| Ok(()))?,
-        cuts,
+    is_removed: impl Fn(&Record) -> bool,
+) -> io::Result<Option<Replaced<'a>>> {
+    let Some(mut replaced) = Replaced::new(&reader.definition().config, reader.configured_at())
+    else {
+        return Ok(None);
     };
-    evidence.conclude(&|visit| {
-        let sink: Sink = &mut |record| {
-            visit(&record, is_removed(&record));
+    if !reader.is_clean() && has_removals {
+        reader.read(&mut |record| {
+            if is_removed(&record) {
+                replaced.pass(&record, true);
+            }
             Ok(())
-        };
-        reader.read(sink)?;
-        read_tail(sink).map(drop)
-    })
+        })?;
+    }
+    read_tail(&mut |record| {
+        replaced.pass(&record, is_removed(&record));
+        Ok(())
+    })?;
+    Ok(Some(replaced))
 }
 
-/// Returns the id of a removed message, unless its duplicate window had ended at the time `end`.
-fn removed_id(record: &Record, config: &StreamConfig, end: Nanos) -> Option<(u64, RemovedId)> {
+/// Returns whether a message had expired at a `time` without a trace in any log, and could displace
+/// one that lives longer.
+fn has_expired(record: &Record, config: &StreamConfig, time: Nanos) -> bool {
+    if !config.allow_msg_ttl || config.subject_delete_marker_ttl > 0 {
+        return false;
+    }
+    let lifetime = match Ttl::parse(PublishHeaders::parse(record.headers).ttl) {
+        Ok(Ttl::After(lifetime)) => lifetime,
+        Ok(Ttl::Unset) => config.max_age,
+        _ => 0,
+    };
+    (1..time.saturating_sub(record.time)).contains(&lifetime)
+}
+
+/// Returns the id of a removed message of the tail, unless its duplicate window has ended.
+fn removed_id(record: &Record, choice: &Choice) -> Option<(u64, RemovedId)> {
+    let stored = choice.copy?.end.sequence;
+    let end = choice.tail.filter(|_| record.sequence > stored)?.time;
+    let window = choice.definition.config.duplicate_window;
     let id = PublishHeaders::parse(record.headers).id;
     let time = record.time;
-    (!id.is_empty() && end.saturating_sub(time) < config.duplicate_window).then(|| {
+    (!id.is_empty() && end.saturating_sub(time) < window).then(|| {
         let id = id.to_vec();
         (record.sequence, RemovedId { time, id })
     })
@@ -105,17 +120,28 @@ pub(super) fn read(
     let reader = GoStream::of_key(choice.key).open(disk)?;
     let group = volume.group(disk, choice.key);
     let log = copy.tail.as_ref().and(group.as_ref());
-    let read_tail = |sink: Sink| match (log, choice.tail) {
-        (Some(log), Some(_)) => Ok(Tail::read(log, config, copy.end, sink)?.1),
-        (Some(log), None) => Ok(Tail::read(log, config, copy.end, &mut |_| Ok(()))?.1),
-        (None, _) => Ok(Deletions::default()),
+    let read_tail = |sink: Sink| match choice.tail.and(log) {
+        Some(group) => Tail::read(group, config, copy.end, sink).map(drop),
+        None => Ok(()),
     };
-    let mut purges = match &group {
-        Some(group) if choice.confirmed > 0 => Purges::read(group, choice.confirmed)?,
-        _ => Purges::default(),
+    let confirmed = log.filter(|_| choice.confirmed > 0);
+    let mut purges = match confirmed {
+        Some(group) => Purges::read(group, choice.confirmed)?,
+        None => Purges::default(),
+    };
+    let deletions = match confirmed {
+        Some(group) if !copy.is_clean => Deletions::read(group, choice.confirmed)?,
+        _ => Deletions::default(),
     };
     let removals = choice.removals();
-    let replaced = find_replaced(&reader, choice, &read_tail, purges.cuts())?;
+    let is_killed = !copy.is_clean || choice.tail.is_some();
+    let is_removed = |it: &Record| {
+        removals(it)
+            || deletions.contains(it)
+            || (is_killed && has_expired(it, config, choice.last_time()))
+    };
+    let has_removals = choice.has_removals() || !deletions.is_empty() || config.allow_msg_ttl;
+    let replaced = find_replaced(&reader, has_removals, &read_tail, is_removed)?;
     let mut removed_ids = BTreeMap::new();
     let mut consumers = choice.consumers.clone();
     let is_restarted = |name| choice.restarted.contains::<String>(name);
@@ -124,9 +150,9 @@ pub(super) fn read(
     let mut restarts = Restarts::new(restarted.map(|it| it.1));
     let mut keep = |record: Record| {
         progress.add(&record);
-        if replaced.contains(&record) || removals(&record) || purges.cover(&record) {
-            let tail = choice.tail.filter(|_| record.sequence > copy.end.sequence);
-            removed_ids.extend(tail.and_then(|it| removed_id(&record, config, it.time)));
+        let is_replaced = replaced.as_ref().is_some_and(|it| it.contains(&record));
+        if is_replaced || is_removed(&record) || purges.cover(&record) {
+            removed_ids.extend(removed_id(&record, choice));
             return Ok(());
         }
         restarts.pass(&record);

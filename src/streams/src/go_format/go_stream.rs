@@ -77,11 +77,6 @@ impl Reader<'_> {
         self.survey.has_current_index()
     }
 
-    /// See [`Survey::indexed`].
-    pub(super) fn indexed(&self) -> u64 {
-        self.survey.indexed()
-    }
-
     /// Returns the time since which the configuration is unchanged, if that is known.
     pub(super) fn configured_at(&self) -> Option<Nanos> {
         self.survey.configured_at()

@@ -49,7 +49,7 @@ impl Bitmap {
     }
 
     /// Adds a stored tree, whose nodes each have a first sequence, bits and a height.
-    fn read_tree(&mut self, file: &mut dyn Read) -> io::Result<()> {
+    pub(super) fn read_tree(&mut self, file: &mut dyn Read) -> io::Result<()> {
         let [magic, version, a, b, c, d, ..] = file.array::<10>()?;
         ensure(magic == 22 && matches!(version, 1 | 2), "unknown version")?;
         for _ in 0..u32::from_le_bytes([a, b, c, d]) {

@@ -7,12 +7,13 @@
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
 //! | `volume.rs`, `choice/`, `chosen.rs`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
-//! | `operations.rs`, `purges.rs` | the entries in the log of a stream, and its purges |
+//! | `operations.rs`, `purges.rs`, `deletions.rs` | the entries in the log of a stream |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
 //! | `block.rs`, `index.rs`, `loss.rs`, `content/` | messages, their fate, and consumers |
 //! | `replaced.rs`, `schedules.rs` | what later messages have done to earlier ones |
+//! | `unindexed.rs`, `room.rs` | what a kill leaves unknown, and what that means for the limits |
 //! | `feeds.rs` | the consumers of mirrors and sources |
 //! | `starts.rs`, `last_copies.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
@@ -24,6 +25,7 @@ mod build;
 mod choice;
 mod chosen;
 mod content;
+mod deletions;
 mod feeds;
 pub(crate) mod fuzzing;
 mod go_stream;
@@ -39,6 +41,7 @@ mod raft;
 mod receipt;
 mod replaced;
 mod restore;
+mod room;
 mod s2;
 mod schedules;
 mod starts;
@@ -48,6 +51,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unindexed;
 mod volume;
 
 pub(crate) use archive::ArchiveWriter;

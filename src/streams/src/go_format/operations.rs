@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::input::Input;
 use super::raft::{Extent, GoGroup, Place, expand, take_sized};
-use super::replaced::Cut;
-use crate::api::{PurgeRequest, is_valid_literal};
+use crate::api::PurgeRequest;
 use crate::format::Record;
+use crate::interface::Nanos;
 
 /// Kinds of the operations in the log of a stream.
 pub(super) mod kind {
@@ -31,16 +31,6 @@ pub(super) struct Removal {
 }
 
 impl Removal {
-    /// Returns the purge if it has `keep` and concerns one subject.
-    pub(super) fn cut(&self) -> Option<Cut> {
-        let request = self.request.as_ref()?;
-        (request.keep > 0 && is_valid_literal(&request.filter)).then(|| Cut {
-            subject: request.filter.clone(),
-            last: self.last_seq,
-            keep: request.keep,
-        })
-    }
-
     /// Returns the filter of a purge, which may be empty, and the sequence before which it applies.
     /// With `keep`, that sequence is unknown.
     pub(super) fn purged(&self) -> Option<(&str, u64)> {
@@ -61,8 +51,9 @@ pub(super) enum Operation<'a> {
         is_in_batch: bool,
     },
     /// A message of a server before 2.12, which stores before it acknowledges.
-    StoredMessage,
+    StoredMessage { time: Nanos },
     Other {
+        index: u64,
         kind: u8,
         data: &'a [u8],
     },
@@ -74,7 +65,7 @@ pub(super) fn replay(
     place: Place,
     mut visit: impl FnMut(Operation) -> io::Result<()>,
 ) -> io::Result<Extent> {
-    group.replay(place, |_, mut kind, mut data| {
+    group.replay(place, |(_, index), mut kind, mut data| {
         let is_in_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
         if is_in_batch {
             let _id = take_sized::<2>(&mut data)?;
@@ -84,7 +75,7 @@ pub(super) fn replay(
         let mut data = match kind {
             kind::MESSAGE => data,
             kind::COMPRESSED_MESSAGE => &expand(data)?,
-            _ => return visit(Operation::Other { kind, data }),
+            _ => return visit(Operation::Other { index, kind, data }),
         };
         let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
         let time = i64::from_le_bytes(data.array()?);
@@ -103,7 +94,7 @@ pub(super) fn replay(
         // Newer servers write flags behind the payload.
         match data {
             _ if time == 0 => Ok(()),
-            [] => visit(Operation::StoredMessage),
+            [] => visit(Operation::StoredMessage { time }),
             _ => visit(Operation::Message {
                 record,
                 is_in_batch,

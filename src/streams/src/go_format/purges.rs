@@ -9,7 +9,6 @@ use std::io;
 
 use super::operations::{Removal, kind};
 use super::raft::GoGroup;
-use super::replaced::Cut;
 use crate::api::is_valid_pattern;
 use crate::format::Record;
 use crate::subjects::{Filter, FilterIndex};
@@ -20,26 +19,19 @@ pub(super) struct Purges {
     /// Each filter, with the sequence before which its messages are purged.
     ends: FilterIndex,
     found: Vec<u64>,
-    cuts: Vec<Cut>,
 }
 
 impl Purges {
     /// Reads the log up to the index `confirmed`.
     pub(super) fn read(group: &GoGroup, confirmed: u64) -> io::Result<Self> {
         let mut ends = BTreeMap::new();
-        let mut cuts = Vec::new();
         group.replay(group.snapshot()?.0, |(_, index), kind, data| {
             if kind == kind::PURGE && index <= confirmed {
-                let removal = serde_json::from_slice(data)?;
-                add(&mut ends, &removal);
-                cuts.extend(removal.cut());
+                add(&mut ends, &serde_json::from_slice(data)?);
             }
             Ok(())
         })?;
-        Ok(Self {
-            cuts,
-            ..Self::new(ends)
-        })
+        Ok(Self::new(ends))
     }
 
     fn new(ends: BTreeMap<String, u64>) -> Self {
@@ -48,11 +40,6 @@ impl Purges {
             purges.ends.set(&Filter::new([filter]), end, true);
         }
         purges
-    }
-
-    /// Returns the purges with `keep`, which [`cover`](Self::cover) leaves out.
-    pub(super) fn cuts(&self) -> &[Cut] {
-        &self.cuts
     }
 
     pub(super) fn cover(&mut self, record: &Record) -> bool {

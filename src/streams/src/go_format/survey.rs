@@ -3,7 +3,7 @@
 //! The first pass learns what was removed, because later files tell this. The second one copies
 //! the remaining messages. Each holds one block in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 
@@ -21,10 +21,11 @@ use super::index::{Bitmap, Index, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
-use super::replaced::{Deletions, Evidence, Replaced};
+use super::replaced::Replaced;
 use super::schedules::{Schedules, StoredRuns};
 use super::starts::{HistoryEnds, Starts};
 use super::tree::{Visitor, number_of};
+use super::unindexed::Changes;
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::{NUMBER_MAX, Record};
@@ -92,8 +93,8 @@ pub(super) struct Survey {
     /// The indexes of single blocks, which count only without `index`.
     old_index: Index,
     tombstones: Bitmap,
-    /// The places of the tombstones in a store.
-    deletions: Deletions,
+    /// The highest sequence before the last tombstone.
+    deleted_at: u64,
     sources: BTreeMap<String, StoredSource>,
     runs: StoredRuns,
     /// The time since which the configuration is unchanged, if that is known.
@@ -215,10 +216,8 @@ impl Survey {
             let sequence = record.sequence & NUMBER_MAX;
             self.last = self.last.max((sequence, record.time));
             self.suspects.add_damage(damage);
-            if is_tolerant && record.sequence & TOMBSTONE != 0 {
-                self.deletions.add(sequence, self.last.0);
-            }
             if record.sequence & TOMBSTONE != 0 {
+                self.deleted_at = self.last.0;
                 return self.tombstones.insert(sequence);
             }
             self.suspects
@@ -277,52 +276,28 @@ impl Survey {
         })
     }
 
-    fn find_replaced(&self, config: &StreamConfig, walk: Walk) -> io::Result<Replaced> {
-        if self.origin == Origin::Archive || self.has_current_index() {
-            return Ok(Replaced::default());
-        }
-        let evidence = Evidence {
-            config,
-            since: self.configured_at,
-            settled: self.indexed(),
-            deletions: &self.deletions,
-            cuts: &[],
-        };
-        evidence.conclude(&|visit| {
+    fn find_replaced<'a>(
+        &self,
+        config: &'a StreamConfig,
+        walk: Walk,
+    ) -> io::Result<Option<Replaced<'a>>> {
+        let is_needed = self.origin == Origin::Store && !self.has_current_index();
+        let mut replaced = Replaced::new(config, self.configured_at).filter(|_| is_needed);
+        if let Some(replaced) = &mut replaced {
             self.scan(walk, |record, is_removed| {
-                visit(&record, is_removed);
+                if record.sequence > self.index().last_sequence {
+                    replaced.pass(&record, is_removed);
+                }
                 Ok(())
-            })
-        })
-    }
-
-    /// Returns the last sequence that the index knows.
-    pub(super) fn indexed(&self) -> u64 {
-        self.index().last_sequence
-    }
-
-    /// Notes the deletions after the index. The `unseen` ones have left no record.
-    fn add_deletions(&self, unseen: &BTreeSet<u64>, content: &mut Content) {
-        let indexed = self.indexed();
-        let first = content
-            .copied
-            .iter()
-            .next()
-            .map_or(NUMBER_MAX, |it| it.start);
-        let changes = &mut content.unindexed;
-        changes.has_deletions = self.deletions.after(indexed).next().is_some();
-        changes.has_erasures = !self.has_current_index()
-            && (unseen.last() > Some(&first)
-                || self.deletions.has_forgotten(indexed)
-                || self
-                    .suspects
-                    .erased()
-                    .overlaps(first.max(indexed) + 1..u64::MAX));
+            })?;
+        }
+        Ok(replaced)
     }
 
     /// Returns a content that knows only where the stream ends.
     fn empty_content(&self) -> Content {
-        let (last_sequence, time) = self.last.max((self.indexed(), self.index().last_time));
+        let index = self.index();
+        let (last_sequence, time) = self.last.max((index.last_sequence, index.last_time));
         Content {
             last_sequence: match self.has_current_index() {
                 true => last_sequence,
@@ -353,15 +328,12 @@ impl Survey {
         let mut refused = Vec::new();
         let mut copies = LastCopies::new(config);
         let mut schedules = Schedules::default();
-        let mut unseen = BTreeSet::from_iter(self.deletions.after(index.last_sequence));
+        let mut changes = Changes::new(index.last_sequence);
         let replaced = self.find_replaced(config, walk)?;
         self.scan(walk, |record, is_removed| {
             let sequence = record.sequence;
-            let is_removed = is_removed || replaced.contains(&record);
-            unseen.remove(&sequence);
-            if sequence > index.last_sequence {
-                content.unindexed.first_time.get_or_insert(record.time);
-            }
+            let is_removed = is_removed || replaced.as_ref().is_some_and(|it| it.contains(&record));
+            changes.pass(&record, is_removed);
             content.last_record = LastRecord {
                 sequence,
                 time: record.time,
@@ -389,7 +361,12 @@ impl Survey {
         content.next_runs = schedules.next_runs_in(&self.runs);
         starts.finish();
         ends.finish(&mut content.consumers);
-        self.add_deletions(&unseen, &mut content);
+        if !self.has_current_index() {
+            // nats-server 2.9 writes no tombstones.
+            let is_old = self.index.is_none() && index.is_before_2_14;
+            content.unindexed = changes.finish(self.last.0, self.deleted_at > index.last_sequence);
+            content.unindexed.has_gaps |= is_old;
+        }
         self.add_losses(&mut content, refused);
         copies.add_positions(&self.sources, index.is_before_2_14, &mut content);
         if self.origin == Origin::Store {

@@ -13,7 +13,6 @@ use super::content::{Content, LastRecord, Sink, check_message};
 use super::input::invalid;
 use super::operations::{Operation, Removal, kind, refusals_in, replay};
 use super::raft::{Extent, GoGroup};
-use super::replaced::Deletions;
 use crate::api::source_keys::CutKeys;
 use crate::api::{
     Discard, PublishHeaders, Retention, StreamConfig, SubjectTransform, is_valid_literal,
@@ -36,8 +35,8 @@ pub(super) struct Tail {
     pub(super) is_in_batch: bool,
     /// Whether nats-server would store each message as it is, and each removal is known.
     pub(super) is_plain: bool,
-    /// The stream with all these messages.
-    pub(super) size: Size,
+    /// Whether the stream would exceed its limits if it kept all these messages.
+    pub(super) overflows: bool,
     /// The sequences that the log deletes or purges after the last stored message.
     pub(super) removed: Vec<Range<u64>>,
 }
@@ -45,8 +44,8 @@ pub(super) struct Tail {
 /// Messages as the limits of a stream count them.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Size {
-    pub(super) messages: u64,
-    pub(super) bytes: u64,
+    messages: u64,
+    bytes: u64,
 }
 
 impl Size {
@@ -56,7 +55,7 @@ impl Size {
     }
 
     /// Returns whether the stream is full. nats-server 2.12 refuses the last byte, too.
-    pub(super) fn exceeds(self, config: &StreamConfig) -> bool {
+    fn exceeds(self, config: &StreamConfig) -> bool {
         (1..self.messages).contains(&config.max_msgs.cast_unsigned())
             || (1..=self.bytes).contains(&config.max_bytes.cast_unsigned())
     }
@@ -67,7 +66,7 @@ impl Size {
 pub(super) struct StoredEnd {
     pub(super) sequence: u64,
     pub(super) last_time: Nanos,
-    pub(super) size: Size,
+    size: Size,
     /// A time that each later message exceeds, unless it shares the time of its atomic batch.
     time: Nanos,
     pub(super) record: LastRecord,
@@ -176,13 +175,12 @@ pub(super) fn logged_positions(
 
 impl Tail {
     /// Reads the tail behind the `stored` messages. `sink` gets its messages while it is plain.
-    /// Also returns the places of its deletions.
     pub(super) fn read(
         group: &GoGroup,
         config: &StreamConfig,
         stored: StoredEnd,
         sink: Sink,
-    ) -> io::Result<(Self, Deletions)> {
+    ) -> io::Result<Self> {
         let is_mirror = config.mirror.is_some();
         let shift = find_shift(group, stored)?;
         let transform = config
@@ -191,10 +189,9 @@ impl Tail {
             .and_then(|it| it.compile().ok());
         let empty = || Self {
             is_plain: !may_have_refused(config, shift) && transform.is_none(),
-            size: stored.size,
             ..Self::default()
         };
-        let mut deletions = Deletions::default();
+        let mut size = stored.size;
         let mut tail = empty();
         tail.extent = replay(group, group.snapshot()?.0, |operation| {
             let (mut record, is_in_batch) = match operation {
@@ -202,26 +199,23 @@ impl Tail {
                     record,
                     is_in_batch,
                 } => (record, is_in_batch),
-                Operation::Other { kind, data } => {
-                    return tail.add_other(kind, data, stored.sequence, &mut deletions);
+                Operation::Other { kind, data, .. } => {
+                    return tail.add_other(kind, data, stored.sequence);
                 }
-                Operation::StoredMessage => {
+                Operation::StoredMessage { .. } => {
                     tail = empty();
-                    deletions = Deletions::default();
                     return Ok(());
                 }
             };
             record.sequence = record.sequence.saturating_sub(shift);
             if tail.last == 0 && !stored.precedes(record.sequence, record.time, is_in_batch) {
                 tail = empty();
-                deletions = Deletions::default();
                 return Ok(());
-            }
-            if tail.last == 0 {
+            } else if tail.last == 0 {
                 tail.first_time = record.time;
             }
-            tail.size.add(&record);
-            let is_full = config.discard == Discard::New && tail.size.exceeds(config);
+            size.add(&record);
+            let is_full = config.discard == Discard::New && size.exceeds(config);
             if is_mirror {
                 let is_refused = shift > 0 && (is_full || config.discard_new_per_subject);
                 if is_refused || record.sequence <= tail.last {
@@ -229,6 +223,7 @@ impl Tail {
                 }
                 return tail.add_mirrored(record, transform.as_ref(), sink);
             }
+            tail.overflows = size.exceeds(config);
             tail.is_plain &= record.sequence.checked_sub(1) == Some(tail.last.max(stored.sequence))
                 && !is_full
                 && !is_in_batch
@@ -244,7 +239,7 @@ impl Tail {
             tail.is_plain = shift == 0;
         }
         tail.removed = Runs::from_unordered(tail.removed).iter().collect();
-        Ok((tail, deletions))
+        Ok(tail)
     }
 
     /// Passes a message on as a mirror would fetch it again. Its origin may have removed it.
@@ -266,13 +261,7 @@ impl Tail {
     }
 
     /// Notes an operation that is no message. The blocks end with the sequence `stored`.
-    fn add_other(
-        &mut self,
-        kind: u8,
-        data: &[u8],
-        stored: u64,
-        deletions: &mut Deletions,
-    ) -> io::Result<()> {
+    fn add_other(&mut self, kind: u8, data: &[u8], stored: u64) -> io::Result<()> {
         if !matches!(kind, kind::DELETE | kind::PURGE) {
             self.is_plain = false;
             return Ok(());
@@ -282,14 +271,11 @@ impl Tail {
         match (kind, removal.purged()) {
             // Such a deletion fails, and leaves a later message with its sequence alone.
             (kind::DELETE, _) if sequence > self.last.max(stored) => {}
-            (kind::DELETE, _) => {
-                self.removed.push(sequence..sequence.saturating_add(1));
-                deletions.add(sequence, self.last.max(stored));
-            }
+            (kind::DELETE, _) => self.removed.push(sequence..sequence.saturating_add(1)),
             (_, Some(("", end))) => self.removed.push(0..end),
             // The importing member reads these by itself.
             (_, Some((filter, _))) if is_valid_pattern(filter) => {}
-            _ => self.is_plain &= removal.cut().is_some(),
+            _ => self.is_plain = false,
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
 use super::raft::Place;
+use super::room::make_room;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
 use crate::interface::{Disk, Member};
@@ -126,7 +127,20 @@ pub(crate) fn take_over(
         .expect("the own volume")
         .1;
     let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
-    let choices = volumes.choose_all(&terms.domain);
+    let mut choices = volumes.choose_all(&terms.domain);
+    let own_choices = choices
+        .iter_mut()
+        .filter(|it| it.holders.first() == Some(own));
+    for choice in own_choices {
+        make_room(choice, |choice, sink| {
+            progress.begin(format!(
+                "measures {:?}",
+                GoStream::of_key(choice.key).path()
+            ));
+            chosen::read(disk, choice, volume, progress, sink).map(drop)
+        })
+        .map_err(|error| io::Error::other(format!("it cannot read {:?}: {error}", choice.key)))?;
+    }
     let mut wanted = Vec::from_iter(
         choices
             .iter()
@@ -156,25 +170,8 @@ pub(crate) fn take_over(
     check_space(disk, own, &choices, &wanted, terms.spare_bytes)?;
     files::rescue::write(disk, FILE, Some(&takings))?;
     for (at, (directory, choice)) in wanted.iter().enumerate() {
-        let path = GoStream::of_key(choice.key).path();
-        let size = choice.copy.map_or(0, |it| it.plain_bytes >> 20);
-        progress.begin(format!(
-            "copies {path:?} with {size} MiB ({} of {})",
-            at + 1,
-            wanted.len()
-        ));
-        let content = build(disk, directory, &choice.definition, |sink| {
-            chosen::read(disk, choice, volume, progress, sink)
-        })
-        .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;
-        for warning in content
-            .warnings
-            .iter()
-            .chain(&choice.warnings)
-            .chain(&choice.doubt)
-        {
-            log::warn!("Import of {path:?}: {warning}");
-        }
+        let place = format!("{} of {}", at + 1, wanted.len());
+        import(disk, directory, choice, volume, progress, &place)?;
     }
     for key in volumes.assigned("memory") {
         log::warn!("Import leaves out the stream {key:?}, which was in memory");
@@ -182,6 +179,33 @@ pub(crate) fn take_over(
     write_receipts(disk, volume)?;
     takings.digest = volume.digest();
     files::rescue::write(disk, FILE, Some(&takings))
+}
+
+/// Copies one stream, whose `place` among all is shown in the progress.
+fn import(
+    disk: &dyn Disk,
+    directory: &Directory,
+    choice: &Choice,
+    volume: &Volume,
+    progress: &ImportProgress,
+    place: &str,
+) -> io::Result<()> {
+    let path = GoStream::of_key(choice.key).path();
+    let size = choice.copy.map_or(0, |it| it.plain_bytes >> 20);
+    progress.begin(format!("copies {path:?} with {size} MiB ({place})"));
+    let content = build(disk, directory, &choice.definition, |sink| {
+        chosen::read(disk, choice, volume, progress, sink)
+    })
+    .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;
+    for warning in content
+        .warnings
+        .iter()
+        .chain(&choice.warnings)
+        .chain(&choice.doubt)
+    {
+        log::warn!("Import of {path:?}: {warning}");
+    }
+    Ok(())
 }
 
 fn write_receipts(disk: &dyn Disk, volume: &Volume) -> io::Result<()> {

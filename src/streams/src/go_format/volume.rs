@@ -8,12 +8,13 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
-use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer, Unindexed};
+use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::GoGroup;
 use super::receipt::Receipt;
 use super::tail::{Size, StoredEnd, Tail};
+use super::unindexed::Unindexed;
 use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
 use crate::format::Runs;
@@ -45,8 +46,8 @@ pub(super) struct GoCopy {
     /// Whether the index has all records, as after an orderly stop.
     pub(super) is_clean: bool,
     pub(super) unindexed: Unindexed,
-    /// The time since which the configuration is unchanged, if that is known.
-    pub(super) configured_at: Option<Nanos>,
+    /// The time since which the configuration is surely unchanged.
+    pub(super) configured_at: Nanos,
     /// Bytes of the records without compression, as a catch-up stores them.
     pub(super) plain_bytes: u64,
     /// Bytes that an import writes.
@@ -158,7 +159,7 @@ impl Volume {
         let end = StoredEnd::new(config, &content, size);
         let tail = self
             .group(disk, &stream.key())
-            .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())).map(|it| it.0))
+            .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())))
             .transpose();
         let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?
             .ok()
@@ -190,7 +191,7 @@ impl Volume {
                 .filter(|it| *it <= end.sequence),
             is_clean: reader.is_clean(),
             unindexed: content.unindexed,
-            configured_at: reader.configured_at(),
+            configured_at: reader.configured_at().unwrap_or(Nanos::MAX),
             plain_bytes,
             stored_bytes: estimate.total()?,
             consumers: reader.consumers(last, &groups)?,

@@ -2,7 +2,7 @@
 //! CLUSTER.md in this crate has the rules.
 
 mod consumers;
-mod room;
+mod extras;
 #[cfg(test)]
 mod tests;
 
@@ -19,13 +19,13 @@ use super::go_stream::GoStream;
 use super::go_stream::check_stored;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
-use crate::api::{PublishHeaders, Retention, SECOND, StreamConfig, Ttl};
+use crate::api::{Retention, SECOND, StreamConfig};
 use crate::files::StreamDefinition;
 use crate::format::{Record, Runs};
 use crate::interface::{Member, Nanos};
 use crate::subjects::Filter;
 
-/// Time by which the creation times of two copies may differ, if nothing else identifies them.
+/// Time by which the creation times of two copies may differ.
 const CREATION_SPREAD: Nanos = 2 * SECOND;
 
 /// What becomes of one stream.
@@ -48,12 +48,20 @@ pub(super) struct Choice<'a> {
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// Names of the consumers whose state is lost.
     pub(super) restarted: BTreeSet<String>,
+    /// See [`extras`].
+    pub(super) may_have_extras: bool,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Choice<'_> {
+    /// Returns the time of the last message.
+    pub(super) fn last_time(&self) -> Nanos {
+        let stored = self.copy.map_or(0, |it| it.end.last_time);
+        self.tail.map_or(stored, |it| it.time)
+    }
+
     pub(super) fn has_removals(&self) -> bool {
         !self.removed.is_empty() || !self.finished.is_empty()
     }
@@ -71,26 +79,15 @@ impl Choice<'_> {
         let consumers =
             Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
         // The tail also has messages without interest, which must not displace others.
-        let config = &self.definition.config;
-        let needs_room = config.retention == Retention::Interest
-            && config.mirror.is_none()
-            && self.tail.is_some_and(|it| it.size.exceeds(config));
-        // Without markers, the log lacks the expiry of messages.
-        let has_lifetimes = config.allow_msg_ttl && config.subject_delete_marker_ttl == 0;
-        let end = self.tail.filter(|_| has_lifetimes).map(|it| it.time);
+        let needs_room = self.definition.config.retention == Retention::Interest
+            && self.tail.is_some_and(|it| it.overflows);
         move |record| {
             let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
             is_removed(record.sequence)
-                || end.is_some_and(|it| has_expired(record, it))
                 || ((needs_room || is_finished(record.sequence))
                     && matching.all(|it| it.0.has_passed(record.sequence)))
         }
     }
-}
-
-fn has_expired(record: &Record, time: Nanos) -> bool {
-    let lifetime = Ttl::parse(PublishHeaders::parse(record.headers).ttl);
-    matches!(lifetime, Ok(Ttl::After(it)) if record.time.saturating_add(it) <= time)
 }
 
 #[derive(Clone, Copy)]
@@ -246,7 +243,7 @@ impl<'a> Volumes<'a> {
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
-        choice.make_room(&copies);
+        choice.may_have_extras = choice.suspects_extras(&copies);
         choice
     }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::logged::ConsumerLog;
 use super::input::{Input, ensure, invalid, signed};
 use super::raft::GoGroup;
+use super::unindexed::Unindexed;
 use crate::api::source_keys::CutKeys;
 use crate::api::{
     AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, SECOND, StreamConfig,
@@ -71,16 +72,6 @@ pub(super) struct LastRecord {
     pub(super) time: Nanos,
     /// Whether it completes an atomic batch.
     pub(super) ends_batch: bool,
-}
-
-/// The changes in the blocks of nats-server that their index lacks.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Unindexed {
-    /// Time of the first message.
-    pub(super) first_time: Option<Nanos>,
-    pub(super) has_deletions: bool,
-    /// Whether one of those hides what its message had replaced, because its record is gone.
-    pub(super) has_erasures: bool,
 }
 
 impl SavedConsumer {

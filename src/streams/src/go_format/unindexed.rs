@@ -1,0 +1,79 @@
+//! What has happened to a stream of nats-server between its last index and a kill.
+
+use serde::{Deserialize, Serialize};
+
+use crate::format::Record;
+use crate::interface::Nanos;
+
+/// The changes in the blocks of nats-server that their index lacks.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Unindexed {
+    /// Time of the first message.
+    pub(super) first_time: Option<Nanos>,
+    pub(super) has_deletions: bool,
+    /// Whether a record or a tombstone may be missing, which hides what was removed.
+    pub(super) has_gaps: bool,
+}
+
+/// Observer of the records, which finds what is [`Unindexed`].
+pub(super) struct Changes {
+    found: Unindexed,
+    /// The last sequence of the index, or of a later record.
+    last: u64,
+    /// Whether a message remains so far. Before that, a gap cannot have replaced any.
+    has_message: bool,
+}
+
+impl Changes {
+    /// Starts for an index with this `last` sequence.
+    pub(super) fn new(last: u64) -> Self {
+        Self {
+            found: Unindexed::default(),
+            last,
+            has_message: false,
+        }
+    }
+
+    pub(super) fn pass(&mut self, record: &Record, is_removed: bool) {
+        if record.sequence > self.last {
+            self.found.first_time.get_or_insert(record.time);
+            self.found.has_gaps |= self.has_message && record.sequence > self.last + 1;
+            self.last = record.sequence;
+        }
+        self.has_message |= !is_removed;
+    }
+
+    /// Ends at the `last` sequence of the blocks.
+    pub(super) fn finish(mut self, last: u64, has_deletions: bool) -> Unindexed {
+        self.found.has_gaps |= self.has_message && last > self.last;
+        Unindexed {
+            has_deletions,
+            ..self.found
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gap_counts_behind_a_message_unless_the_index_knows_it() {
+        for (sequences, expected) in [
+            (&[1, 4, 5, 6][..], false),
+            (&[1, 4, 6], true),
+            (&[1, 4, 5], true),
+            (&[2, 6], false),
+        ] {
+            let mut changes = Changes::new(3);
+            for &sequence in sequences {
+                let record = Record {
+                    sequence,
+                    ..Record::default()
+                };
+                changes.pass(&record, sequence == 2);
+            }
+            assert_eq!(changes.finish(6, false).has_gaps, expected, "{sequences:?}");
+        }
+    }
+}
