@@ -47,9 +47,10 @@ pub(super) struct Assignment {
     pub(super) consumers: BTreeMap<String, AssignedConsumer>,
     /// The last `max_msgs_per_subject`.
     subject_limit: i64,
-    /// Whether an update in the log has raised or removed that limit. `None` if only the snapshot
-    /// has the stream.
-    pub(super) is_subject_limit_raised: Option<bool>,
+    /// Whether an update in the log has raised or removed that limit.
+    pub(super) has_raised_subject_limit: bool,
+    /// Whether the stream is older than the log.
+    pub(super) is_in_snapshot: bool,
 }
 
 /// One consumer of the cluster.
@@ -141,7 +142,10 @@ impl Assignments {
         let (place, data) = group.snapshot()?;
         if !data.is_empty() {
             let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
-            streams.into_iter().for_each(|it| all.put(it, false));
+            streams.into_iter().for_each(|it| all.put(it));
+            all.streams
+                .values_mut()
+                .for_each(|it| it.is_in_snapshot = true);
         }
         all.place = group
             .replay(place, |_, kind, data| {
@@ -163,17 +167,14 @@ impl Assignments {
         )
     }
 
-    fn put(&mut self, item: Item<Config>, is_logged: bool) {
+    fn put(&mut self, item: Item<Config>) {
         let stream = self
             .streams
             .entry(item.client.key(&item.stream.name))
             .or_default();
         let limit = item.stream.max_msgs_per_subject;
         let former = std::mem::replace(&mut stream.subject_limit, limit);
-        if is_logged {
-            *stream.is_subject_limit_raised.get_or_insert_default() |=
-                former > 0 && !(1..=former).contains(&limit);
-        }
+        stream.has_raised_subject_limit |= former > 0 && !(1..=former).contains(&limit);
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();
@@ -194,7 +195,7 @@ impl Assignments {
                     self.streams.remove(&key);
                     self.recently_removed.insert(key);
                 } else if kind == kind::ADD_STREAM || self.streams.contains_key(&key) {
-                    self.put(item, true);
+                    self.put(item);
                 }
                 return Ok(());
             }

@@ -9,6 +9,7 @@ use super::deletions::Deletions;
 use super::go_stream::{GoStream, Reader};
 use super::progress::ImportProgress;
 use super::purges::Purges;
+use super::raft::GoGroup;
 use super::replaced::Replaced;
 use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
@@ -20,6 +21,22 @@ use crate::interface::{Disk, Nanos};
 
 /// Function that passes the messages of the tail to a sink, if they are imported.
 type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
+
+/// Reads the removals in a `log` up to the index `confirmed`. A clean copy has all deletions.
+fn read_removals(
+    log: Option<&GoGroup>,
+    confirmed: u64,
+    is_clean: bool,
+) -> io::Result<(Purges, Deletions)> {
+    let Some(log) = log.filter(|_| confirmed > 0) else {
+        return Ok(Default::default());
+    };
+    let deletions = match is_clean {
+        true => Deletions::default(),
+        false => Deletions::read(log, confirmed)?,
+    };
+    Ok((Purges::read(log, confirmed)?, deletions))
+}
 
 /// Finds what has been replaced by the tail, or by messages whose removal only a log has.
 fn find_replaced<'a>(
@@ -124,24 +141,16 @@ pub(super) fn read(
         Some(group) => Tail::read(group, config, copy.end, sink).map(drop),
         None => Ok(()),
     };
-    let confirmed = log.filter(|_| choice.confirmed > 0);
-    let mut purges = match confirmed {
-        Some(group) => Purges::read(group, choice.confirmed)?,
-        None => Purges::default(),
-    };
-    let deletions = match confirmed {
-        Some(group) if !copy.is_clean => Deletions::read(group, choice.confirmed)?,
-        _ => Deletions::default(),
-    };
+    let (mut purges, deletions) = read_removals(log, choice.confirmed, copy.is_clean)?;
     let removals = choice.removals();
-    let is_killed = !copy.is_clean || choice.tail.is_some();
     let is_removed = |it: &Record| {
         removals(it)
             || deletions.contains(it)
-            || (is_killed && has_expired(it, config, choice.last_time()))
+            || (choice.is_inexact() && has_expired(it, config, choice.last_time()))
     };
     let has_removals = choice.has_removals() || !deletions.is_empty() || config.allow_msg_ttl;
     let replaced = find_replaced(&reader, has_removals, &read_tail, is_removed)?;
+    let mut has_logged_removals = false;
     let mut removed_ids = BTreeMap::new();
     let mut consumers = choice.consumers.clone();
     let is_restarted = |name| choice.restarted.contains::<String>(name);
@@ -152,6 +161,7 @@ pub(super) fn read(
         progress.add(&record);
         let is_replaced = replaced.as_ref().is_some_and(|it| it.contains(&record));
         if is_replaced || is_removed(&record) || purges.cover(&record) {
+            has_logged_removals = true;
             removed_ids.extend(removed_id(&record, choice));
             return Ok(());
         }
@@ -175,6 +185,7 @@ pub(super) fn read(
         add_positions(config, positions, &mut content);
     }
     ends.finish(&mut consumers);
+    content.has_logged_removals = has_logged_removals;
     content.removed_ids = removed_ids;
     content.consumers = consumers;
     Ok(content)

@@ -1,6 +1,6 @@
 //! The removed messages that the snapshot and the log of a stream's Raft group name.
 //!
-//! Before 2.14, nats-server deletes an empty block with its tombstones. After a kill, those
+//! nats-server can delete an empty block with its tombstones. After a kill, those
 //! messages seem to exist, and would displace older ones of their subjects.
 
 use std::collections::BTreeMap;

@@ -25,7 +25,7 @@ use super::replaced::Replaced;
 use super::schedules::{Schedules, StoredRuns};
 use super::starts::{HistoryEnds, Starts};
 use super::tree::{Visitor, number_of};
-use super::unindexed::Changes;
+use super::unindexed::{Changes, Unindexed};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
 use crate::format::{NUMBER_MAX, Record};
@@ -95,6 +95,8 @@ pub(super) struct Survey {
     tombstones: Bitmap,
     /// The highest sequence before the last tombstone.
     deleted_at: u64,
+    /// Number of the last block that is missing, and the highest sequence before it.
+    missing_block: (u64, u64),
     sources: BTreeMap<String, StoredSource>,
     runs: StoredRuns,
     /// The time since which the configuration is unchanged, if that is known.
@@ -211,6 +213,9 @@ impl Survey {
         ensure(number > self.end.0, "the blocks are out of order")?;
         let block = self.block(number, file, length)?;
         let is_tolerant = self.origin == Origin::Store;
+        if number > self.end.0 + 1 {
+            self.missing_block = (number - 1, self.last.0);
+        }
         self.end = (number, block.last_hash());
         let rest = block.scan(is_tolerant, |record, damage| {
             let sequence = record.sequence & NUMBER_MAX;
@@ -294,6 +299,24 @@ impl Survey {
         Ok(replaced)
     }
 
+    /// Completes what the records have told about the time after the index.
+    fn unindexed(&self, changes: Changes) -> Unindexed {
+        let index = self.index();
+        let (block, before) = self.missing_block;
+        let found = Unindexed {
+            is_everything: index.last_sequence == 0,
+            ..changes.finish(self.last.0)
+        };
+        if self.has_current_index() {
+            return found;
+        }
+        Unindexed {
+            has_deletions: self.deleted_at > index.last_sequence,
+            unsure_until: if block >= index.end.0 { before } else { 0 },
+            ..found
+        }
+    }
+
     /// Returns a content that knows only where the stream ends.
     fn empty_content(&self) -> Content {
         let index = self.index();
@@ -361,12 +384,7 @@ impl Survey {
         content.next_runs = schedules.next_runs_in(&self.runs);
         starts.finish();
         ends.finish(&mut content.consumers);
-        if !self.has_current_index() {
-            // nats-server 2.9 writes no tombstones.
-            let is_old = self.index.is_none() && index.is_before_2_14;
-            content.unindexed = changes.finish(self.last.0, self.deleted_at > index.last_sequence);
-            content.unindexed.has_gaps |= is_old;
-        }
+        content.unindexed = self.unindexed(changes);
         self.add_losses(&mut content, refused);
         copies.add_positions(&self.sources, index.is_before_2_14, &mut content);
         if self.origin == Origin::Store {

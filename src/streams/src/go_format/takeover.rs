@@ -137,7 +137,7 @@ pub(crate) fn take_over(
                 "measures {:?}",
                 GoStream::of_key(choice.key).path()
             ));
-            chosen::read(disk, choice, volume, progress, sink).map(drop)
+            chosen::read(disk, choice, volume, progress, sink)
         })
         .map_err(|error| io::Error::other(format!("it cannot read {:?}: {error}", choice.key)))?;
     }

@@ -11,8 +11,12 @@ pub(super) struct Unindexed {
     /// Time of the first message.
     pub(super) first_time: Option<Nanos>,
     pub(super) has_deletions: bool,
-    /// Whether a record or a tombstone may be missing, which hides what was removed.
+    /// Whether a record is gone or erased, which hides what its message had replaced.
     pub(super) has_gaps: bool,
+    /// The last sequence before a block that nats-server has deleted with its tombstones, or 0.
+    pub(super) unsure_until: u64,
+    /// Whether the index has no message at all.
+    pub(super) is_everything: bool,
 }
 
 /// Observer of the records, which finds what is [`Unindexed`].
@@ -44,12 +48,9 @@ impl Changes {
     }
 
     /// Ends at the `last` sequence of the blocks.
-    pub(super) fn finish(mut self, last: u64, has_deletions: bool) -> Unindexed {
+    pub(super) fn finish(mut self, last: u64) -> Unindexed {
         self.found.has_gaps |= self.has_message && last > self.last;
-        Unindexed {
-            has_deletions,
-            ..self.found
-        }
+        self.found
     }
 }
 
@@ -73,7 +74,7 @@ mod tests {
                 };
                 changes.pass(&record, sequence == 2);
             }
-            assert_eq!(changes.finish(6, false).has_gaps, expected, "{sequences:?}");
+            assert_eq!(changes.finish(6).has_gaps, expected, "{sequences:?}");
         }
     }
 }

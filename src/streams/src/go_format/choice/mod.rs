@@ -2,9 +2,9 @@
 //! CLUSTER.md in this crate has the rules.
 
 mod consumers;
-mod extras;
 #[cfg(test)]
 mod tests;
+mod updates;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use serde::Serialize;
 
+pub(super) use self::updates::Updates;
 use super::assignments::{Assignment, Assignments};
 use super::content::SavedConsumer;
 use super::feeds::go_copy;
@@ -48,14 +49,24 @@ pub(super) struct Choice<'a> {
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// Names of the consumers whose state is lost.
     pub(super) restarted: BTreeSet<String>,
-    /// See [`extras`].
-    pub(super) may_have_extras: bool,
+    pub(super) updates: Updates,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Choice<'_> {
+    /// Returns whether the stream has changed after the index of its copy, as before a kill.
+    pub(super) fn is_inexact(&self) -> bool {
+        self.tail.is_some() || self.copy.is_some_and(|it| !it.is_clean)
+    }
+
+    /// Returns the time of the first message that this index lacks.
+    pub(super) fn unindexed_since(&self) -> Option<Nanos> {
+        let stored = self.copy?.unindexed.first_time;
+        stored.or(self.tail.map(|it| it.first_time))
+    }
+
     /// Returns the time of the last message.
     pub(super) fn last_time(&self) -> Nanos {
         let stored = self.copy.map_or(0, |it| it.end.last_time);
@@ -243,7 +254,7 @@ impl<'a> Volumes<'a> {
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
-        choice.may_have_extras = choice.suspects_extras(&copies);
+        choice.updates = choice.judge_updates(&copies);
         choice
     }
 

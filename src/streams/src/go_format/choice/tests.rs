@@ -191,25 +191,24 @@ fn stream_with_a_part_of_a_batch_is_in_doubt() {
 
 #[test]
 fn update_after_the_index_may_hide_a_lower_limit() {
-    for (seconds, logged, expected) in [
-        ([8, 8, 8], Some(true), false),
-        ([11, 11, 11], None, true),
-        ([11, 11, 11], Some(false), false),
-        ([11, 11, 9], None, false),
-        ([999, 999, 999], None, false),
-        ([999, 999, 999], Some(true), true),
+    for (seconds, is_in_snapshot, is_raised, expected) in [
+        ([11, 11, 11], true, false, Updates::Unknown),
+        ([11, 11, 11], false, false, Updates::Harmless),
+        ([11, 11, 9], true, false, Updates::Harmless),
+        ([999, 999, 999], true, false, Updates::Harmless),
+        ([999, 999, 999], true, true, Updates::RaisedLimit),
     ] {
         let mut all = with_copies(|at, copy| {
             copy.unindexed.first_time = Some(10 * SECOND);
             copy.end.last_time = 10 * SECOND;
             copy.configured_at = seconds[at] * SECOND;
         });
-        let streams = &mut all[0].assignments.as_mut().unwrap().streams;
-        streams.get_mut(KEY).unwrap().is_subject_limit_raised = logged;
-        assert_eq!(
-            with_choice(all, |it| it.may_have_extras),
-            expected,
-            "{seconds:?}"
-        );
+        for volume in &mut all {
+            let streams = &mut volume.assignments.as_mut().unwrap().streams;
+            let stream = streams.get_mut(KEY).unwrap();
+            stream.is_in_snapshot = is_in_snapshot;
+            stream.has_raised_subject_limit = is_raised;
+        }
+        assert_eq!(with_choice(all, |it| it.updates), expected, "{seconds:?}");
     }
 }
