@@ -200,6 +200,7 @@ impl Takeover {
                 domain: self.cluster.services().options().domain.clone(),
                 spare_bytes: headroom_bytes(self.cluster.services()),
                 are_others_overdue: self.last_arrival + PATIENCE <= now,
+                time_of_day: self.cluster.services().runtime().time_of_day(),
             };
             self.compared.clear();
             self.spawn(move |disk, progress| {

@@ -19,6 +19,15 @@ use crate::api::{PublishHeaders, StreamConfig, Ttl};
 use crate::format::{NUMBER_MAX, Record, RemovedId, Runs};
 use crate::interface::{Disk, Nanos};
 
+/// Where and when a member imports.
+#[derive(Clone, Copy)]
+pub(super) struct Site<'a> {
+    pub(super) disk: &'a dyn Disk,
+    pub(super) volume: &'a Volume,
+    pub(super) progress: &'a ImportProgress,
+    pub(super) now: Nanos,
+}
+
 /// Function that passes the messages of the tail to a sink, if they are imported.
 type ReadTail<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
 
@@ -71,6 +80,7 @@ fn has_expired(record: &Record, config: &StreamConfig, time: Nanos) -> bool {
         return false;
     }
     let lifetime = match Ttl::parse(PublishHeaders::parse(record.headers).ttl) {
+        Ok(Ttl::After(lifetime)) if config.max_age > 0 => lifetime.min(config.max_age),
         Ok(Ttl::After(lifetime)) => lifetime,
         Ok(Ttl::Unset) => config.max_age,
         _ => 0,
@@ -123,16 +133,11 @@ fn add_positions(
 }
 
 /// Passes the messages that remain to `sink`, and returns the rest of the stream.
-pub(super) fn read(
-    disk: &dyn Disk,
-    choice: &Choice,
-    volume: &Volume,
-    progress: &ImportProgress,
-    sink: Sink,
-) -> io::Result<Content> {
+pub(super) fn read(site: Site, choice: &Choice, sink: Sink) -> io::Result<Content> {
     let Some(copy) = choice.copy else {
         return Ok(Content::default());
     };
+    let Site { disk, volume, .. } = site;
     let config = &copy.definition.config;
     let reader = GoStream::of_key(choice.key).open(disk)?;
     let group = volume.group(disk, choice.key);
@@ -143,10 +148,12 @@ pub(super) fn read(
     };
     let (mut purges, deletions) = read_removals(log, choice.confirmed, copy.is_clean)?;
     let removals = choice.removals();
+    // The last message can have the time of a wrong clock.
+    let passed = choice.last_time().min(site.now);
     let is_removed = |it: &Record| {
         removals(it)
             || deletions.contains(it)
-            || (choice.is_inexact() && has_expired(it, config, choice.last_time()))
+            || (choice.is_inexact() && has_expired(it, config, passed))
     };
     let has_removals = choice.has_removals() || !deletions.is_empty() || config.allow_msg_ttl;
     let replaced = find_replaced(&reader, has_removals, &read_tail, is_removed)?;
@@ -158,7 +165,7 @@ pub(super) fn read(
     let restarted = consumers.iter_mut().filter(|it| is_restarted(it.0));
     let mut restarts = Restarts::new(restarted.map(|it| it.1));
     let mut keep = |record: Record| {
-        progress.add(&record);
+        site.progress.add(&record);
         let is_replaced = replaced.as_ref().is_some_and(|it| it.contains(&record));
         if is_replaced || is_removed(&record) || purges.cover(&record) {
             has_logged_removals = true;

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use serde::Deserialize;
-
 use super::index::Bitmap;
 use super::input::Input;
 use super::operations::{Operation, Removal, kind, replay};
@@ -19,38 +17,23 @@ use crate::interface::Nanos;
 /// First byte of a range in a snapshot. Its other parts are trees.
 const RANGE: u8 = 33;
 
-/// The state of a stream in a snapshot. nats-server 2.9 writes it as JSON.
-#[derive(Deserialize)]
-struct Snapshot {
-    messages: u64,
-    first_seq: u64,
-    last_seq: u64,
-    #[serde(default)]
-    deleted: Vec<u64>,
-}
-
-/// Returns the removed sequences of a snapshot, if they agree with its number of messages.
+/// Returns the removed sequences of a snapshot, if they agree with its number of messages. The JSON
+/// of nats-server 2.9 does not count, because that version can use such sequences again.
 fn removed_in(data: &[u8]) -> Option<Runs> {
+    let mut rest = data.strip_prefix(&[42, 1])?;
+    let [messages, _bytes, first, last, _refusals, _deleted] = rest.numbers().ok()?;
     let mut ranges = Vec::new();
-    let [messages, first, last] = if let Some(mut rest) = data.strip_prefix(&[42, 1]) {
-        let [messages, _bytes, first, last, _refusals, _deleted] = rest.numbers().ok()?;
-        let mut trees = Bitmap::default();
-        while let Some((&kind, after)) = rest.split_first() {
-            if kind == RANGE {
-                rest = after;
-                let [start, count] = rest.numbers().ok()?;
-                ranges.push(start..start.checked_add(count)?);
-            } else {
-                trees.read_tree(&mut rest).ok()?;
-            }
+    let mut trees = Bitmap::default();
+    while let Some((&kind, after)) = rest.split_first() {
+        if kind == RANGE {
+            rest = after;
+            let [start, count] = rest.numbers().ok()?;
+            ranges.push(start..start.checked_add(count)?);
+        } else {
+            trees.read_tree(&mut rest).ok()?;
         }
-        ranges.extend(trees.runs().iter());
-        [messages, first, last]
-    } else {
-        let state: Snapshot = serde_json::from_slice(data).ok()?;
-        ranges.extend(state.deleted.iter().map(|it| *it..it.saturating_add(1)));
-        [state.messages, state.first_seq, state.last_seq]
-    };
+    }
+    ranges.extend(trees.runs().iter());
     let end = last.checked_add(1)?;
     let kept = Runs::from(first.clamp(1, end)..end).without(&Runs::from_unordered(ranges));
     (kept.count() == messages).then(|| kept.gaps(1..end))
@@ -61,6 +44,8 @@ fn removed_in(data: &[u8]) -> Option<Runs> {
 pub(super) struct Deletions {
     /// What the snapshot lacks, in order.
     earlier: Vec<Range<u64>>,
+    /// Time of the first message after the snapshot.
+    first_time: Option<Nanos>,
     /// For each logged deletion, the time of the next message. The deletion of a message that is
     /// not older has failed.
     logged: BTreeMap<u64, Nanos>,
@@ -71,6 +56,7 @@ impl Deletions {
     pub(super) fn read(group: &GoGroup, confirmed: u64) -> io::Result<Self> {
         let (place, snapshot) = group.snapshot()?;
         let mut logged = BTreeMap::new();
+        let mut first_time = None;
         let mut latest = Vec::new();
         replay(group, place, |operation| {
             match operation {
@@ -79,6 +65,7 @@ impl Deletions {
                     ..
                 }
                 | Operation::StoredMessage { time } => {
+                    first_time.get_or_insert(time);
                     logged.extend(latest.drain(..).map(|it| (it, time)));
                 }
                 Operation::Other {
@@ -95,6 +82,7 @@ impl Deletions {
         logged.extend(latest.into_iter().map(|it| (it, Nanos::MAX)));
         Ok(Self {
             earlier: removed_in(&snapshot).unwrap_or_default().iter().collect(),
+            first_time,
             logged,
         })
     }
@@ -106,7 +94,8 @@ impl Deletions {
     pub(super) fn contains(&self, record: &Record) -> bool {
         let sequence = record.sequence;
         let at = self.earlier.partition_point(|it| it.end <= sequence);
-        self.earlier.get(at).is_some_and(|it| it.start <= sequence)
+        let is_early = self.first_time.is_none_or(|it| record.time < it);
+        (is_early && self.earlier.get(at).is_some_and(|it| it.start <= sequence))
             || Some(&record.time) < self.logged.get(&sequence)
     }
 }
@@ -122,13 +111,8 @@ mod tests {
         for (messages, expected) in [(5, Some(vec![1..2, 4..6, 7..8])), (6, None)] {
             let head = [42, 1, messages, 0, 2, 9, 0, 3, RANGE, 4, 2];
             let binary = [&head[..], &[22, 2, 1, 0, 0, 0, 1, 0, 0, 0], &node].concat();
-            let json = format!(
-                r#"{{"messages":{messages},"first_seq":2,"last_seq":9,"deleted":[4,5,7]}}"#
-            );
-            for data in [&binary, json.as_bytes()] {
-                assert_eq!(removed_in(data).map(|it| it.iter().collect()), expected);
-                assert!(removed_in(&data[..data.len() - 1]).is_none());
-            }
+            assert_eq!(removed_in(&binary).map(|it| it.iter().collect()), expected);
+            assert!(removed_in(&binary[..binary.len() - 1]).is_none());
         }
     }
 }

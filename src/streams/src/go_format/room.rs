@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use super::choice::{Choice, Updates};
+use super::choice::Choice;
 use super::content::{Content, Sink};
 use super::volume::GoCopy;
 use crate::api::{Discard, Retention};
@@ -17,7 +17,7 @@ use crate::format::Record;
 #[derive(Default)]
 struct Subject {
     count: u64,
-    /// Number of those whose tombstones could have been in a missing block.
+    /// Number of those whose tombstones can be missing.
     unsure: u64,
     /// The lengths of those within the limit, if there is one.
     lengths: VecDeque<u32>,
@@ -80,14 +80,9 @@ impl Census {
         let by_removed_message = (changes.has_deletions || content.has_logged_removals)
             && may_be_limited
             && (self.limit > 1 || choice.unindexed_since() <= Some(copy.configured_at));
-        let by_former_limit = match choice.updates {
-            Updates::Harmless => false,
-            // A limit that has been at work has left holes in the index.
-            Updates::Unknown => holes > 0 || changes.is_everything,
-            Updates::RaisedLimit => true,
-        };
         // With one subject, the replaced messages are the oldest ones.
-        self.subjects.len() > 1 && (by_missing_message || by_removed_message || by_former_limit)
+        self.subjects.len() > 1
+            && (by_missing_message || by_removed_message || choice.may_be_raised)
     }
 }
 
@@ -164,14 +159,14 @@ mod tests {
 
     /// Returns `max_msgs`, which was 3, and the `limit` for each subject after an import. Each
     /// letter is a message with that subject, and a dot is a removed one.
-    fn limits(subjects: &str, limit: i64, updates: Updates, unsure_until: u64) -> [i64; 2] {
+    fn limits(subjects: &str, limit: i64, may_be_raised: bool, unsure_until: u64) -> [i64; 2] {
         let mut copy = GoCopy::default();
         copy.unindexed.first_time = Some(1);
         copy.unindexed.has_deletions = subjects.contains('.');
         copy.unindexed.unsure_until = unsure_until;
         let mut choice = Choice::default();
         choice.copy = Some(&copy);
-        choice.updates = updates;
+        choice.may_be_raised = may_be_raised;
         choice.definition.config.max_msgs = 3;
         choice.definition.config.max_msgs_per_subject = limit;
         make_room(&mut choice, |_, sink| {
@@ -196,19 +191,17 @@ mod tests {
 
     #[test]
     fn replaced_message_needs_room_only_if_it_can_displace_a_valid_one() {
-        for (subjects, limit, updates, expected) in [
-            ("abb.c", 2, Updates::Harmless, -1),
-            ("abb.c", 3, Updates::Harmless, 3),
-            ("abbbc", 2, Updates::Harmless, 3),
-            ("abb.b", 2, Updates::Harmless, 3),
-            ("ab.cd", 1, Updates::Harmless, 3),
-            ("abbb", -1, Updates::RaisedLimit, -1),
-            ("bbbb", -1, Updates::RaisedLimit, 3),
-            ("abbb", -1, Updates::Unknown, 3),
-            ("a.bbb", -1, Updates::Unknown, -1),
+        for (subjects, limit, may_be_raised, expected) in [
+            ("abb.c", 2, false, -1),
+            ("abb.c", 3, false, 3),
+            ("abbbc", 2, false, 3),
+            ("abb.b", 2, false, 3),
+            ("ab.cd", 1, false, 3),
+            ("abbb", -1, true, -1),
+            ("bbbb", -1, true, 3),
         ] {
             assert_eq!(
-                limits(subjects, limit, updates, 0),
+                limits(subjects, limit, may_be_raised, 0),
                 [expected, limit],
                 "{subjects}"
             );
@@ -224,11 +217,7 @@ mod tests {
             ("aa.aa", 2, [3, 2]),
             ("ab.aa", 2, [3, 2]),
         ] {
-            assert_eq!(
-                limits(subjects, limit, Updates::Harmless, 2),
-                expected,
-                "{subjects}"
-            );
+            assert_eq!(limits(subjects, limit, false, 2), expected, "{subjects}");
         }
     }
 }

@@ -300,19 +300,25 @@ impl Survey {
     }
 
     /// Completes what the records have told about the time after the index.
-    fn unindexed(&self, changes: Changes) -> Unindexed {
+    fn unindexed(&self, config: &StreamConfig, changes: Changes) -> Unindexed {
         let index = self.index();
-        let (block, before) = self.missing_block;
         let found = Unindexed {
-            is_everything: index.last_sequence == 0,
+            indexed_until: index.last_time,
             ..changes.finish(self.last.0)
         };
         if self.has_current_index() {
             return found;
         }
+        // nats-server 2.9 has an index for each block, and only its Raft log has all deletions.
+        let is_2_9 = self.index.is_none() && index.last_sequence > 0;
+        let unsure_until = match self.missing_block {
+            _ if is_2_9 && config.replicas() == 1 => self.last.0,
+            (block, before) if block >= index.end.0 => before,
+            _ => 0,
+        };
         Unindexed {
             has_deletions: self.deleted_at > index.last_sequence,
-            unsure_until: if block >= index.end.0 { before } else { 0 },
+            unsure_until,
             ..found
         }
     }
@@ -384,7 +390,7 @@ impl Survey {
         content.next_runs = schedules.next_runs_in(&self.runs);
         starts.finish();
         ends.finish(&mut content.consumers);
-        content.unindexed = self.unindexed(changes);
+        content.unindexed = self.unindexed(config, changes);
         self.add_losses(&mut content, refused);
         copies.add_positions(&self.sources, index.is_before_2_14, &mut content);
         if self.origin == Origin::Store {

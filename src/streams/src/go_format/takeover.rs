@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use super::assignments::Assignments;
 use super::build::build;
 use super::choice::{Choice, Volumes};
-use super::chosen;
+use super::chosen::{self, Site};
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
@@ -21,7 +21,7 @@ use super::raft::Place;
 use super::room::make_room;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
-use crate::interface::{Disk, Member};
+use crate::interface::{Disk, Member, Nanos};
 
 /// Name of the file with the [`Takings`].
 const FILE: &str = "takeover";
@@ -65,6 +65,7 @@ pub(crate) struct Terms {
     pub(crate) spare_bytes: u64,
     /// Whether the servers that have not come as members may be taken for lost.
     pub(crate) are_others_overdue: bool,
+    pub(crate) time_of_day: Nanos,
 }
 
 impl Takings {
@@ -128,19 +129,16 @@ pub(crate) fn take_over(
         .1;
     let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
     let mut choices = volumes.choose_all(&terms.domain);
-    let own_choices = choices
+    let site = Site {
+        disk,
+        volume,
+        progress,
+        now: terms.time_of_day,
+    };
+    choices
         .iter_mut()
-        .filter(|it| it.holders.first() == Some(own));
-    for choice in own_choices {
-        make_room(choice, |choice, sink| {
-            progress.begin(format!(
-                "measures {:?}",
-                GoStream::of_key(choice.key).path()
-            ));
-            chosen::read(disk, choice, volume, progress, sink)
-        })
-        .map_err(|error| io::Error::other(format!("it cannot read {:?}: {error}", choice.key)))?;
-    }
+        .filter(|it| it.holders.first() == Some(own))
+        .try_for_each(|it| measure(site, it))?;
     let mut wanted = Vec::from_iter(
         choices
             .iter()
@@ -171,7 +169,7 @@ pub(crate) fn take_over(
     files::rescue::write(disk, FILE, Some(&takings))?;
     for (at, (directory, choice)) in wanted.iter().enumerate() {
         let place = format!("{} of {}", at + 1, wanted.len());
-        import(disk, directory, choice, volume, progress, &place)?;
+        import(site, directory, choice, &place)?;
     }
     for key in volumes.assigned("memory") {
         log::warn!("Import leaves out the stream {key:?}, which was in memory");
@@ -181,20 +179,24 @@ pub(crate) fn take_over(
     files::rescue::write(disk, FILE, Some(&takings))
 }
 
+/// [Makes room](make_room) in one stream.
+fn measure(site: Site, choice: &mut Choice) -> io::Result<()> {
+    let path = GoStream::of_key(choice.key).path();
+    make_room(choice, |choice, sink| {
+        site.progress.begin(format!("measures {path:?}"));
+        chosen::read(site, choice, sink)
+    })
+    .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
+}
+
 /// Copies one stream, whose `place` among all is shown in the progress.
-fn import(
-    disk: &dyn Disk,
-    directory: &Directory,
-    choice: &Choice,
-    volume: &Volume,
-    progress: &ImportProgress,
-    place: &str,
-) -> io::Result<()> {
+fn import(site: Site, directory: &Directory, choice: &Choice, place: &str) -> io::Result<()> {
     let path = GoStream::of_key(choice.key).path();
     let size = choice.copy.map_or(0, |it| it.plain_bytes >> 20);
-    progress.begin(format!("copies {path:?} with {size} MiB ({place})"));
-    let content = build(disk, directory, &choice.definition, |sink| {
-        chosen::read(disk, choice, volume, progress, sink)
+    site.progress
+        .begin(format!("copies {path:?} with {size} MiB ({place})"));
+    let content = build(site.disk, directory, &choice.definition, |sink| {
+        chosen::read(site, choice, sink)
     })
     .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;
     for warning in content

@@ -8,15 +8,15 @@ use crate::interface::Nanos;
 /// The changes in the blocks of nats-server that their index lacks.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Unindexed {
-    /// Time of the first message.
+    /// Time of the last message in the index.
+    pub(super) indexed_until: Nanos,
+    /// Time of the first later message.
     pub(super) first_time: Option<Nanos>,
     pub(super) has_deletions: bool,
     /// Whether a record is gone or erased, which hides what its message had replaced.
     pub(super) has_gaps: bool,
-    /// The last sequence before a block that nats-server has deleted with its tombstones, or 0.
+    /// The sequence up to which tombstones can be missing, as after a deleted block, or 0.
     pub(super) unsure_until: u64,
-    /// Whether the index has no message at all.
-    pub(super) is_everything: bool,
 }
 
 /// Observer of the records, which finds what is [`Unindexed`].

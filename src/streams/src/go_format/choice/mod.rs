@@ -12,7 +12,6 @@ use std::ops::Range;
 
 use serde::Serialize;
 
-pub(super) use self::updates::Updates;
 use super::assignments::{Assignment, Assignments};
 use super::content::SavedConsumer;
 use super::feeds::go_copy;
@@ -49,7 +48,8 @@ pub(super) struct Choice<'a> {
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// Names of the consumers whose state is lost.
     pub(super) restarted: BTreeSet<String>,
-    pub(super) updates: Updates,
+    /// Whether an update since the index may have raised the limit for each subject.
+    pub(super) may_be_raised: bool,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -254,7 +254,7 @@ impl<'a> Volumes<'a> {
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
-        choice.updates = choice.judge_updates(&copies);
+        choice.may_be_raised = choice.suspects_lower_limit(&copies);
         choice
     }
 
@@ -486,6 +486,21 @@ fn doubt_about_messages(copies: &[Candidate], tail: Option<&Tail>) -> Option<Str
         return Some(
             "it lacks its last messages, which only a restart of nats-server can store".to_owned(),
         );
+    }
+    let GoCopy { ends, end, .. } = copies[0].copy;
+    // The time of a removed message can be missing, or come from another clock.
+    let removed =
+        (end.last_time > 0).then(|| (end.sequence, end.last_time.saturating_add(CREATION_SPREAD)));
+    let last = ends.map(|[_, last]| last).or(removed);
+    let has_reused_sequence = |other: &GoCopy| {
+        let both = last.zip(other.ends);
+        both.is_some_and(|(own, [_, other])| other.0 <= own.0 && other.1 > own.1)
+    };
+    if 2 * count(copies, has_reused_sequence) > copies.len() {
+        return Some(format!(
+            "its longest copy is on {}, but the others have younger messages",
+            copies[0].member
+        ));
     }
     let first_lost = copies[0].copy.first_lost?;
     let other = copies[1..]

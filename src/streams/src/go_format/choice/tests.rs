@@ -192,15 +192,14 @@ fn stream_with_a_part_of_a_batch_is_in_doubt() {
 #[test]
 fn update_after_the_index_may_hide_a_lower_limit() {
     for (seconds, is_in_snapshot, is_raised, expected) in [
-        ([11, 11, 11], true, false, Updates::Unknown),
-        ([11, 11, 11], false, false, Updates::Harmless),
-        ([11, 11, 9], true, false, Updates::Harmless),
-        ([999, 999, 999], true, false, Updates::Harmless),
-        ([999, 999, 999], true, true, Updates::RaisedLimit),
+        ([11, 11, 11], true, false, true),
+        ([11, 11, 11], false, false, false),
+        ([11, 11, 9], true, false, false),
+        ([11, 11, 11], false, true, true),
     ] {
         let mut all = with_copies(|at, copy| {
             copy.unindexed.first_time = Some(10 * SECOND);
-            copy.end.last_time = 10 * SECOND;
+            copy.unindexed.indexed_until = 10 * SECOND;
             copy.configured_at = seconds[at] * SECOND;
         });
         for volume in &mut all {
@@ -209,6 +208,18 @@ fn update_after_the_index_may_hide_a_lower_limit() {
             stream.is_in_snapshot = is_in_snapshot;
             stream.has_raised_subject_limit = is_raised;
         }
-        assert_eq!(with_choice(all, |it| it.updates), expected, "{seconds:?}");
+        assert_eq!(
+            with_choice(all, |it| it.may_be_raised),
+            expected,
+            "{seconds:?}"
+        );
+    }
+}
+
+#[test]
+fn longest_copy_is_in_doubt_if_the_others_have_used_its_sequences_again() {
+    for (others, expected) in [([1, 2], false), ([7, 8], true)] {
+        let all = [&[1, 2, 3][..], &others, &others].map(|it| volume(1, "abc", Some(it)));
+        assert_eq!(with_choice(all, |it| it.doubt.is_some()), expected);
     }
 }
