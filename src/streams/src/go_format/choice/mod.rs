@@ -457,7 +457,7 @@ fn longest_tail<'a>(copies: &[Candidate<'a>], replicas: usize) -> Option<(usize,
     let possible = ahead.len().max(replicas.saturating_sub(others.len()));
     ahead
         .into_iter()
-        .max_by_key(|(_, it)| (it.extent.last, it.is_plain))
+        .max_by_key(|(at, it)| (it.extent.last, it.is_plain, Reverse(*at)))
         .filter(|_| 2 * possible > replicas)
 }
 

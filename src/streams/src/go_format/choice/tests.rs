@@ -164,8 +164,14 @@ fn with_copies(change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
 
 #[test]
 fn copy_with_other_messages_is_outvoted_even_if_it_has_as_many() {
-    for odd in 0..3 {
-        let all = with_copies(|at, copy| copy.checksum = (at == odd).into());
+    for (odd, tail_end) in (0..3).flat_map(|it| [(it, 0), (it, 3)]) {
+        let all = with_copies(|at, copy| {
+            copy.checksum = (at == odd).into();
+            let tail = copy.tail.as_mut().unwrap();
+            tail.last = tail_end;
+            tail.time = 3;
+            tail.is_plain = true;
+        });
         assert_eq!(with_choice(all, |it| it.copy.unwrap().checksum), 0);
     }
 }
