@@ -168,7 +168,8 @@ pub(super) fn read(site: Site, choice: &Choice, sink: Sink) -> io::Result<Conten
         site.progress.add(&record);
         let is_replaced = replaced.as_ref().is_some_and(|it| it.contains(&record));
         if is_replaced || is_removed(&record) || purges.cover(&record) {
-            has_logged_removals = true;
+            // A rollup or a purge takes all earlier messages of its subjects along.
+            has_logged_removals |= !is_replaced && !purges.cover(&record);
             removed_ids.extend(removed_id(&record, choice));
             return Ok(());
         }

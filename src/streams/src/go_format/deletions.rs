@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
 use super::index::Bitmap;
 use super::input::Input;
 use super::operations::{Operation, Removal, kind, replay};
@@ -37,6 +40,17 @@ fn removed_in(data: &[u8]) -> Option<Runs> {
     let end = last.checked_add(1)?;
     let kept = Runs::from(first.clamp(1, end)..end).without(&Runs::from_unordered(ranges));
     (kept.count() == messages).then(|| kept.gaps(1..end))
+}
+
+/// Returns the last sequence of a snapshot of nats-server 2.9, if that lists deleted messages.
+pub(super) fn unproven_until(snapshot: &[u8]) -> Option<u64> {
+    #[derive(Deserialize)]
+    struct State {
+        last_seq: u64,
+        deleted: Option<IgnoredAny>,
+    }
+    let state: State = serde_json::from_slice(snapshot).ok()?;
+    state.deleted.map(|_| state.last_seq)
 }
 
 /// The removals of one stream, except the purges in its log.
@@ -103,6 +117,14 @@ impl Deletions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn snapshot_of_2_9_removes_nothing_but_can_be_a_sign() {
+        let json = br#"{"messages":2,"first_seq":1,"last_seq":3,"deleted":[2]}"#;
+        assert!(removed_in(json).is_none());
+        assert_eq!(unproven_until(json), Some(3));
+        assert_eq!(unproven_until(br#"{"last_seq":3}"#), None);
+    }
 
     #[test]
     fn snapshot_counts_only_if_its_numbers_agree() {

@@ -102,10 +102,9 @@ pub(super) fn make_room(
         ..Census::default()
     };
     let discards = config.discard == Discard::Old && config.max_msgs.max(config.max_bytes) > 0;
-    // With several replicas, the Raft group has the deletions.
     let has_unsure_history = census.limit > 1
         && census.unsure_until > 0
-        && config.replicas() == 1
+        && !copy.unindexed.has_logged_deletions
         && !config.discard_new_per_subject
         && (!config.deny_delete || config.retention != Retention::Limits);
     if !discards && !has_unsure_history {

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::deletions::unproven_until;
+use super::raft::GoGroup;
 use crate::format::Record;
 use crate::interface::Nanos;
 
@@ -17,6 +19,20 @@ pub(super) struct Unindexed {
     pub(super) has_gaps: bool,
     /// The sequence up to which tombstones can be missing, as after a deleted block, or 0.
     pub(super) unsure_until: u64,
+    /// Whether the Raft group makes up for those tombstones.
+    pub(super) has_logged_deletions: bool,
+}
+
+impl Unindexed {
+    /// Adds what the Raft `group` tells about a copy with an outdated index.
+    pub(super) fn with_group(mut self, group: Option<GoGroup>) -> Self {
+        if let Some(Ok((_, snapshot))) = group.map(|it| it.snapshot()) {
+            let unproven = unproven_until(&snapshot);
+            self.unsure_until = self.unsure_until.max(unproven.unwrap_or(0));
+            self.has_logged_deletions = unproven.is_none();
+        }
+        self
+    }
 }
 
 /// Observer of the records, which finds what is [`Unindexed`].

@@ -74,6 +74,23 @@ fn tolerate<T>(what: &str, result: io::Result<T>) -> io::Result<Result<T, String
     }
 }
 
+/// Returns the readable logs, and the [finished](GoCopy::finished) jobs in them.
+fn read_consumer_logs(
+    groups: &ConsumerGroups,
+    retention: Retention,
+) -> (BTreeMap<String, ConsumerLog>, Runs) {
+    let mut finished = Vec::new();
+    let logs = BTreeMap::from_iter(groups.iter().filter_map(|(name, it)| {
+        let log = ConsumerLog::read(it, |sequence| {
+            if retention == Retention::WorkQueue {
+                finished.push(sequence..sequence.saturating_add(1));
+            }
+        });
+        Some(((*name).to_owned(), log.ok()?))
+    }));
+    (logs, Runs::from_unordered(finished))
+}
+
 impl Volume {
     /// Reads all messages of the `streams`.
     pub(crate) fn read(
@@ -157,23 +174,17 @@ impl Volume {
             estimate.add_message(record)
         })?;
         let end = StoredEnd::new(config, &content, size);
-        let tail = self
-            .group(disk, &stream.key())
-            .map(|it| Tail::read(&it, config, end, &mut |_| Ok(())))
+        let group = self.group(disk, &stream.key());
+        let tail = group
+            .as_ref()
+            .map(|it| Tail::read(it, config, end, &mut |_| Ok(())))
             .transpose();
         let tail = tolerate(&format!("the Raft log of {:?}", stream.path()), tail)?
             .ok()
             .flatten();
         let groups = self.consumer_groups(disk, &stream.key());
-        let mut finished = Vec::new();
-        let consumer_logs = BTreeMap::from_iter(groups.iter().filter_map(|(name, it)| {
-            let log = ConsumerLog::read(it, |sequence| {
-                if config.retention == Retention::WorkQueue {
-                    finished.push(sequence..sequence.saturating_add(1));
-                }
-            });
-            Some(((*name).to_owned(), log.ok()?))
-        }));
+        let (consumer_logs, finished) = read_consumer_logs(&groups, config.retention);
+        let log = group.filter(|_| tail.is_some() && config.replicas() > 1 && !reader.is_clean());
         let last = content
             .last_sequence
             .max(tail.as_ref().map_or(0, |it| it.last));
@@ -190,14 +201,14 @@ impl Volume {
                 .map(|it| it.start)
                 .filter(|it| *it <= end.sequence),
             is_clean: reader.is_clean(),
-            unindexed: content.unindexed,
+            unindexed: content.unindexed.with_group(log),
             configured_at: reader.configured_at().unwrap_or(Nanos::MAX),
             plain_bytes,
             stored_bytes: estimate.total()?,
             consumers: reader.consumers(last, &groups)?,
             tail,
             consumer_logs,
-            finished: Runs::from_unordered(finished).iter().collect(),
+            finished: finished.iter().collect(),
             receipt,
         })
     }

@@ -38,7 +38,7 @@ pub(crate) struct Content {
     /// The last sequence and time in the blocks, if their index was written ahead of them.
     pub(super) written_end: Option<(u64, Nanos)>,
     pub(super) unindexed: Unindexed,
-    /// Whether messages were left out whose removal the blocks lack.
+    /// Whether single messages were left out whose removal the blocks lack.
     pub(super) has_logged_removals: bool,
     /// The ids of removed messages, by their sequences.
     pub(super) removed_ids: BTreeMap<u64, RemovedId>,
