@@ -149,6 +149,14 @@ impl<L> Resolver<L> {
         self.request(&requests::lookup_subject(&system), &system, Vec::new());
     }
 
+    fn ask_new_peer(&mut self) {
+        self.tenants.seek_missing();
+        // An administrator whom the peer has revoked must not push until the next sync.
+        if self.shares && self.tenants.jwt(self.store.system_account()).is_some() {
+            self.seek_system_account();
+        }
+    }
+
     /// Returns the subscriptions that the resolver needs, some with a queue group.
     pub fn subjects(&self) -> Vec<String> {
         let mut subjects = requests::subjects(self.store.has_directory());
@@ -172,13 +180,7 @@ impl<L> Resolver<L> {
                 self.await_file(&account.clone(), Waiting::Login(account, login), now)
             }
             Input::Announced(account) => self.tenants.announce(&account),
-            Input::NewPeer => {
-                self.tenants.seek_missing();
-                // An administrator whom the peer has revoked must not push until the next sync.
-                if self.shares && self.tenants.jwt(self.store.system_account()).is_some() {
-                    self.seek_system_account();
-                }
-            }
+            Input::NewPeer => self.ask_new_peer(),
             Input::Message(message) => self.receive(message, now),
             Input::Disk(result) => {
                 for error in self.store.end_job(result, now) {
@@ -194,8 +196,7 @@ impl<L> Resolver<L> {
 
     /// Applies the inputs since the last step, and the passing of time.
     pub fn step(&mut self, now: Moment, network: &Network<'_>) -> Effects<L> {
-        let shares = self.shares;
-        let peers = LazyCell::new(|| if shares { (network.count_peers)() } else { 0 });
+        let peers = LazyCell::new(network.count_peers);
         let peers = || *peers;
         self.run_timers(now);
         if self.next_system_lookup().is_some_and(|due| due <= now.time) {
@@ -322,13 +323,20 @@ impl<L> Resolver<L> {
                         }
                         None => self.found.push((account, login)),
                     },
-                    Err(denial) if peers() == 0 => self.decided.push((login, Err(denial))),
+                    Err(denial) if !self.shares || peers() == 0 => {
+                        self.decided.push((login, Err(denial)))
+                    }
                     Err(_) => self.look_up(&account, Some(login), peers(), now),
                 },
                 Waiting::Loaded(account, login) => self.found.push((account, login)),
                 Waiting::Lookup(account, reply) => self.answer_lookup(&account, reply),
                 Waiting::Reload(settings) => {
+                    let was_alone = !self.shares;
                     self.configure(&settings, now);
+                    // The shards reload earlier, so the first peer can be connected already.
+                    if was_alone && self.shares && peers() > 0 {
+                        self.ask_new_peer();
+                    }
                     if settings.has_peers && self.has_stand_in() {
                         self.load_stand_in(false);
                     }
@@ -394,7 +402,7 @@ impl<L> Resolver<L> {
             self.refresh(&account);
             match self.load(&account, now) {
                 Ok(()) => {}
-                Err(_) if peers() > 0 && self.lookups.count() < LOOKUPS_MAX => {
+                Err(_) if self.shares && peers() > 0 && self.lookups.count() < LOOKUPS_MAX => {
                     self.look_up(&account, None, peers(), now)
                 }
                 Err(_) if self.tenants.terms(&account).is_some() => {}

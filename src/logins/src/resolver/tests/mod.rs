@@ -202,6 +202,27 @@ fn reload_that_adds_a_hub_closes_the_stand_in() {
 }
 
 #[test]
+fn hub_that_connects_before_the_end_of_its_reload_is_asked() {
+    let mut member = Member::start_with(0, [].into(), at(0), |it, _| it.has_peers = false);
+    let mut settings = member.settings.take().unwrap();
+    settings.has_peers = true;
+    member.peers = 1;
+    for input in [
+        Input::Announced(account(0)),
+        Input::NewPeer,
+        Input::Reload(settings.into()),
+    ] {
+        member.resolver.handle(input, at(0));
+        member.step(at(0));
+    }
+    (0..3).for_each(|_| member.tick(at(0)));
+    let asked = Vec::from_iter(member.sent.iter().map(|it| &*it.subject));
+    for number in [0, 3] {
+        assert!(asked.contains(&requests::lookup_subject(&account(number)).as_bytes()));
+    }
+}
+
+#[test]
 fn damaged_file_is_reported_and_closes_its_account_at_the_next_reload() {
     let mut member = loaded();
     member.files.get_mut(&account(0)).unwrap().jwt = "damaged".into();
