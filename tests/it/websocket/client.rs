@@ -97,6 +97,8 @@ pub(super) struct WebClient {
     pub(super) wire_bytes: usize,
     pub(super) pongs: usize,
     close: Option<u16>,
+    /// Whether the PING can still come that measures the round-trip time after 2 s.
+    awaits_first_ping: bool,
 }
 
 impl WebClient {
@@ -125,6 +127,7 @@ impl WebClient {
             wire_bytes: 0,
             pongs: 0,
             close: None,
+            awaits_first_ping: false,
         };
         assert!(
             client.line().starts_with("INFO ") && client.unread.is_empty(),
@@ -145,7 +148,9 @@ impl WebClient {
         self.send(format!(
             "CONNECT {{\"verbose\":false,\"protocol\":1{comma}{members}}}\r\nPING\r\n"
         ));
-        self.line()
+        let answer = self.line();
+        self.awaits_first_ping = answer == "PONG";
+        answer
     }
 
     /// Logs in, and subscribes to `subject` with the id 1.
@@ -215,6 +220,11 @@ impl WebClient {
         loop {
             match parse_piece(&self.unread) {
                 Piece::Partial => assert!(self.read_frame(), "closed with {:?}", self.close),
+                Piece::Line(line, len) if line == "PING" && self.awaits_first_ping => {
+                    self.awaits_first_ping = false;
+                    self.unread.drain(..len);
+                    self.send("PONG\r\n");
+                }
                 piece @ (Piece::Line(_, len) | Piece::Message(_, len)) => {
                     self.unread.drain(..len);
                     return piece;
@@ -257,8 +267,9 @@ impl WebClient {
     /// Reads until the server closes the socket. Returns the unread text and the close code.
     pub(super) fn end(mut self) -> (String, Option<u16>) {
         while self.read_frame() {}
+        let text = String::from_utf8_lossy(&self.unread);
         (
-            String::from_utf8_lossy(&self.unread).into_owned(),
+            text.replacen("PING\r\n", "", self.awaits_first_ping.into()),
             self.close,
         )
     }
