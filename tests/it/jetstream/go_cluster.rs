@@ -41,6 +41,14 @@ fn go_stream(members: &Members, at: usize, name: &str) -> PathBuf {
     members.store(at).join("jetstream/$G/streams").join(name)
 }
 
+/// Removes the other records from the first block of a stream. All must be below 256 bytes.
+fn keep_records(members: &Members, at: usize, name: &str, is_kept: impl Fn(&&[u8]) -> bool) {
+    let path = go_stream(members, at, name).join("msgs/1.blk");
+    let mut rest = &fs::read(&path).unwrap()[..];
+    let records = std::iter::from_fn(|| rest.split_off(..usize::from(*rest.first()?)));
+    fs::write(path, Vec::from_iter(records.filter(is_kept)).concat()).unwrap();
+}
+
 /// Returns the files of nats-server below a path with their contents.
 fn go_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = match path.read_dir() {
@@ -306,14 +314,7 @@ fn kill_of_all_servers_brings_nothing_back() {
     let (members, expected) = volumes_of("2.12.4-killed");
     // This stream loses its tombstones, which have 30 bytes each.
     for at in 0..3 {
-        let path = go_stream(&members, at, "UNDONE/msgs/1.blk");
-        let mut rest = &fs::read(&path).unwrap()[..];
-        let records = std::iter::from_fn(|| rest.split_off(..usize::from(*rest.first()?)));
-        fs::write(
-            path,
-            Vec::from_iter(records.filter(|it| it.len() > 30)).concat(),
-        )
-        .unwrap();
+        keep_records(&members, at, "UNDONE", |it| it.len() > 30);
     }
     let all = members.start();
     for name in [
@@ -427,4 +428,34 @@ fn copy_whose_index_is_ahead_of_its_blocks_gives_way() {
         state["messages"],
         expected["SPREAD"]["info"]["state"]["messages"]
     );
+}
+
+#[test]
+fn messages_that_only_one_current_copy_has_are_kept_unless_its_log_removes_them() {
+    let (members, expected) = volumes_of("2.12.4-killed");
+    let lost = [("ROOMY", 2), ("JOBS", 2), ("ROLLED_UP", 5)];
+    for at in [0, 1] {
+        for (name, sequence) in lost {
+            keep_records(&members, at, name, |it| it[4] != sequence);
+        }
+        keep_records(&members, at, "EXPIRED", |it| it[4] != 2);
+    }
+    // The removed messages of these streams return on one member.
+    let removed = ["UNDONE", "PURGED", "LATEST", "EXPIRED"];
+    for name in removed {
+        keep_records(&members, 2, name, |it| it.len() > 30);
+    }
+    let all = members.start();
+    for name in removed {
+        expect_stream(&all[0], name, &expected);
+    }
+    for (name, sequence) in lost {
+        expect_doubt(&all[0], name, &format!("n2 has the messages {sequence},"));
+        request(
+            &mut login(&all[0], ""),
+            &format!("$JS.API.STREAM.ACCEPT.{name}"),
+            "",
+        );
+        expect_stream(&all[0], name, &expected);
+    }
 }

@@ -185,10 +185,11 @@ impl Takeover {
             return None;
         }
         let system = self.cluster.services().options().system_account.clone();
+        let time_of_day = self.cluster.services().runtime().time_of_day();
         if self.own.is_none() && is_asked {
             let streams = self.store.streams.clone();
             self.spawn(move |disk, progress| {
-                Volume::read(disk, system, &streams, progress).map(Done::Read)
+                Volume::read(disk, system, &streams, time_of_day, progress).map(Done::Read)
             });
         } else if !self.may_found() {
             let processes = self.processes();
@@ -200,7 +201,7 @@ impl Takeover {
                 domain: self.cluster.services().options().domain.clone(),
                 spare_bytes: headroom_bytes(self.cluster.services()),
                 are_others_overdue: self.last_arrival + PATIENCE <= now,
-                time_of_day: self.cluster.services().runtime().time_of_day(),
+                time_of_day,
             };
             self.compared.clear();
             self.spawn(move |disk, progress| {

@@ -23,7 +23,7 @@ pub(crate) use journal::{
 };
 pub(crate) use ledger::Ledger;
 pub(crate) use notes::{ConsumerNote, Losses, RemovedId};
-pub(crate) use numbers::{Reader, Runs, put, put_all, put_bytes};
+pub(crate) use numbers::{Reader, Runs, Searcher, put, put_all, put_bytes};
 pub(crate) use packed::{GAIN_BYTES_MIN, Packer, Unpacked, Unpacker};
 pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, NUMBER_MAX, PAGE_BYTES, Record, Records,

@@ -2,6 +2,9 @@
 
 use std::ops::Range;
 
+use data_encoding::BASE64;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 /// Appends a number with seven bits in each byte, the lowest first.
 pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
@@ -123,7 +126,16 @@ impl Runs {
 
     /// Returns the sequences that are in this set or in `other`.
     pub(crate) fn union(&self, other: &Self) -> Self {
-        Self::from_unordered(self.iter().chain(other.iter()).collect())
+        let mut all = Self::default();
+        let mut others = other.iter().peekable();
+        for run in self.iter() {
+            while let Some(earlier) = others.next_if(|it| it.start < run.start) {
+                all.push(earlier);
+            }
+            all.push(run);
+        }
+        others.for_each(|run| all.push(run));
+        all
     }
 
     /// Returns the sequences of this set that are not in `other`.
@@ -187,9 +199,45 @@ impl Runs {
         }
     }
 
+    /// Returns a test for membership in any order. It takes 16 bytes for each run.
+    pub(crate) fn searcher(&self) -> Searcher {
+        Searcher(self.iter().collect())
+    }
+
     /// Returns the number of sequences.
     pub(crate) fn count(&self) -> u64 {
         self.iter().map(|run| run.end - run.start).sum()
+    }
+}
+
+/// See [`Runs::searcher`].
+#[derive(Default)]
+pub(crate) struct Searcher(Vec<Range<u64>>);
+
+impl Searcher {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn contains(&self, sequence: u64) -> bool {
+        let at = self.0.partition_point(|run| run.end <= sequence);
+        self.0.get(at).is_some_and(|run| run.start <= sequence)
+    }
+}
+
+impl Serialize for Runs {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut bytes = Vec::new();
+        self.encode(&mut bytes);
+        serializer.serialize_str(&BASE64.encode(&bytes))
+    }
+}
+
+impl<'de> Deserialize<'de> for Runs {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let bytes = BASE64.decode(String::deserialize(deserializer)?.as_bytes());
+        let runs = bytes.ok().and_then(|it| Self::decode(&mut Reader(&it)));
+        runs.ok_or_else(|| de::Error::custom("invalid sequences"))
     }
 }
 

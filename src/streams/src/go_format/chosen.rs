@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::choice::Choice;
-use super::content::{Content, Sink};
+use super::content::{Content, Sink, has_expired};
 use super::deletions::Deletions;
 use super::go_stream::{GoStream, Reader};
 use super::progress::ImportProgress;
@@ -15,7 +15,7 @@ use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
 use crate::api::source_keys::{source_key, time_keys};
-use crate::api::{PublishHeaders, StreamConfig, Ttl};
+use crate::api::{PublishHeaders, StreamConfig};
 use crate::format::{NUMBER_MAX, Record, RemovedId, Runs};
 use crate::interface::{Disk, Nanos};
 
@@ -71,21 +71,6 @@ fn find_replaced<'a>(
         Ok(())
     })?;
     Ok(Some(replaced))
-}
-
-/// Returns whether a message had expired at a `time` without a trace in any log, and could displace
-/// one that lives longer.
-fn has_expired(record: &Record, config: &StreamConfig, time: Nanos) -> bool {
-    if !config.allow_msg_ttl || config.subject_delete_marker_ttl > 0 {
-        return false;
-    }
-    let lifetime = match Ttl::parse(PublishHeaders::parse(record.headers).ttl) {
-        Ok(Ttl::After(lifetime)) if config.max_age > 0 => lifetime.min(config.max_age),
-        Ok(Ttl::After(lifetime)) => lifetime,
-        Ok(Ttl::Unset) => config.max_age,
-        _ => 0,
-    };
-    (1..time.saturating_sub(record.time)).contains(&lifetime)
 }
 
 /// Returns the id of a removed message of the tail, unless its duplicate window has ended.
@@ -150,10 +135,11 @@ pub(super) fn read(site: Site, choice: &Choice, sink: Sink) -> io::Result<Conten
     let removals = choice.removals();
     // The last message can have the time of a wrong clock.
     let passed = choice.last_time().min(site.now);
+    // Such messages expire without a trace in any log, and could displace those that live longer.
+    let drops_expired =
+        choice.is_inexact() && config.allow_msg_ttl && config.subject_delete_marker_ttl <= 0;
     let is_removed = |it: &Record| {
-        removals(it)
-            || deletions.contains(it)
-            || (choice.is_inexact() && has_expired(it, config, passed))
+        removals(it) || deletions.contains(it) || (drops_expired && has_expired(it, config, passed))
     };
     let has_removals = choice.has_removals() || !deletions.is_empty() || config.allow_msg_ttl;
     let replaced = find_replaced(&reader, has_removals, &read_tail, is_removed)?;

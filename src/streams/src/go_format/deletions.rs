@@ -5,59 +5,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-
-use super::index::Bitmap;
-use super::input::Input;
 use super::operations::{Operation, Removal, kind, replay};
 use super::raft::GoGroup;
-use crate::format::{Record, Runs};
+use super::snapshot::Snapshot;
+use crate::format::{Record, Searcher};
 use crate::interface::Nanos;
-
-/// First byte of a range in a snapshot. Its other parts are trees.
-const RANGE: u8 = 33;
-
-/// Returns the removed sequences of a snapshot, if they agree with its number of messages. The JSON
-/// of nats-server 2.9 does not count, because that version can use such sequences again.
-fn removed_in(data: &[u8]) -> Option<Runs> {
-    let mut rest = data.strip_prefix(&[42, 1])?;
-    let [messages, _bytes, first, last, _refusals, _deleted] = rest.numbers().ok()?;
-    let mut ranges = Vec::new();
-    let mut trees = Bitmap::default();
-    while let Some((&kind, after)) = rest.split_first() {
-        if kind == RANGE {
-            rest = after;
-            let [start, count] = rest.numbers().ok()?;
-            ranges.push(start..start.checked_add(count)?);
-        } else {
-            trees.read_tree(&mut rest).ok()?;
-        }
-    }
-    ranges.extend(trees.runs().iter());
-    let end = last.checked_add(1)?;
-    let kept = Runs::from(first.clamp(1, end)..end).without(&Runs::from_unordered(ranges));
-    (kept.count() == messages).then(|| kept.gaps(1..end))
-}
-
-/// Returns the last sequence of a snapshot of nats-server 2.9, if that lists deleted messages.
-pub(super) fn unproven_until(snapshot: &[u8]) -> Option<u64> {
-    #[derive(Deserialize)]
-    struct State {
-        last_seq: u64,
-        deleted: Option<IgnoredAny>,
-    }
-    let state: State = serde_json::from_slice(snapshot).ok()?;
-    state.deleted.map(|_| state.last_seq)
-}
 
 /// The removals of one stream, except the purges in its log.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// What the snapshot lacks, in order.
-    earlier: Vec<Range<u64>>,
+    /// What the snapshot lacks.
+    earlier: Searcher,
     /// Time of the first message after the snapshot.
     first_time: Option<Nanos>,
     /// For each logged deletion, the time of the next message. The deletion of a message that is
@@ -78,7 +37,7 @@ impl Deletions {
                     record: Record { time, .. },
                     ..
                 }
-                | Operation::StoredMessage { time } => {
+                | Operation::StoredMessage(Record { time, .. }) => {
                     first_time.get_or_insert(time);
                     logged.extend(latest.drain(..).map(|it| (it, time)));
                 }
@@ -95,7 +54,10 @@ impl Deletions {
         })?;
         logged.extend(latest.into_iter().map(|it| (it, Nanos::MAX)));
         Ok(Self {
-            earlier: removed_in(&snapshot).unwrap_or_default().iter().collect(),
+            earlier: Snapshot::decode(&snapshot)
+                .proven()
+                .unwrap_or_default()
+                .searcher(),
             first_time,
             logged,
         })
@@ -107,34 +69,8 @@ impl Deletions {
 
     pub(super) fn contains(&self, record: &Record) -> bool {
         let sequence = record.sequence;
-        let at = self.earlier.partition_point(|it| it.end <= sequence);
         let is_early = self.first_time.is_none_or(|it| record.time < it);
-        (is_early && self.earlier.get(at).is_some_and(|it| it.start <= sequence))
+        (is_early && self.earlier.contains(sequence))
             || Some(&record.time) < self.logged.get(&sequence)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn snapshot_of_2_9_removes_nothing_but_can_be_a_sign() {
-        let json = br#"{"messages":2,"first_seq":1,"last_seq":3,"deleted":[2]}"#;
-        assert!(removed_in(json).is_none());
-        assert_eq!(unproven_until(json), Some(3));
-        assert_eq!(unproven_until(br#"{"last_seq":3}"#), None);
-    }
-
-    #[test]
-    fn snapshot_counts_only_if_its_numbers_agree() {
-        let mut node = [0; 266];
-        node[8] = 1 << 7;
-        for (messages, expected) in [(5, Some(vec![1..2, 4..6, 7..8])), (6, None)] {
-            let head = [42, 1, messages, 0, 2, 9, 0, 3, RANGE, 4, 2];
-            let binary = [&head[..], &[22, 2, 1, 0, 0, 0, 1, 0, 0, 0], &node].concat();
-            assert_eq!(removed_in(&binary).map(|it| it.iter().collect()), expected);
-            assert!(removed_in(&binary[..binary.len() - 1]).is_none());
-        }
     }
 }

@@ -7,7 +7,8 @@
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
 //! | `volume.rs`, `choice/`, `chosen.rs`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
-//! | `operations.rs`, `purges.rs`, `deletions.rs` | the entries in the log of a stream |
+//! | `snapshot.rs`, `operations.rs`, `purges.rs`, `deletions.rs` | the Raft group of a stream |
+//! | `lasting/` | the messages of a copy that the other copies should have, too |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
@@ -33,6 +34,7 @@ mod import;
 mod index;
 mod input;
 mod last_copies;
+mod lasting;
 mod loss;
 mod operations;
 mod progress;
@@ -44,6 +46,7 @@ mod restore;
 mod room;
 mod s2;
 mod schedules;
+mod snapshot;
 mod starts;
 mod survey;
 mod tail;

@@ -1,15 +1,13 @@
-//! The operations and the snapshot in the Raft group of a stream of nats-server.
+//! The operations in the Raft log of a stream of nats-server.
 
 use std::io;
 
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::input::Input;
 use super::raft::{Extent, GoGroup, Place, expand, take_sized};
-use crate::api::PurgeRequest;
+use crate::api::{PurgeRequest, SubjectTransform};
 use crate::format::Record;
-use crate::interface::Nanos;
 
 /// Kinds of the operations in the log of a stream.
 pub(super) mod kind {
@@ -42,6 +40,15 @@ impl Removal {
             Some(it) => Some((&it.filter, end)),
         }
     }
+
+    /// Returns a pattern and a sequence that cover at least what a purge has removed.
+    pub(super) fn purged_at_most(&self) -> (&str, u64) {
+        let filter = self.request.as_ref().map(|it| &*it.filter);
+        let end = self
+            .purged()
+            .map_or(self.last_seq.saturating_add(1), |it| it.1);
+        (filter.filter(|it| !it.is_empty()).unwrap_or(">"), end)
+    }
 }
 
 /// An operation in the log of a stream.
@@ -51,7 +58,7 @@ pub(super) enum Operation<'a> {
         is_in_batch: bool,
     },
     /// A message of a server before 2.12, which stores before it acknowledges.
-    StoredMessage { time: Nanos },
+    StoredMessage(Record<'a>),
     Other {
         index: u64,
         kind: u8,
@@ -94,7 +101,7 @@ pub(super) fn replay(
         // Newer servers write flags behind the payload.
         match data {
             _ if time == 0 => Ok(()),
-            [] => visit(Operation::StoredMessage { time }),
+            [] => visit(Operation::StoredMessage(record)),
             _ => visit(Operation::Message {
                 record,
                 is_in_batch,
@@ -103,13 +110,17 @@ pub(super) fn replay(
     })
 }
 
-/// Returns the number of refused messages in the snapshot of a stream.
-pub(super) fn refusals_in(snapshot: &[u8]) -> Option<u64> {
-    match snapshot {
-        [42, 1 | 2, rest @ ..] => {
-            let [_messages, _bytes, _first, _last, refusals] = (&mut &*rest).numbers().ok()?;
-            Some(refusals)
-        }
-        _ => serde_json::from_slice::<Value>(snapshot).ok()?["clfs"].as_u64(),
+/// Returns a logged message with the subject under which its stream stores it.
+pub(super) fn renamed<'a>(
+    record: Record<'a>,
+    transform: Option<&SubjectTransform>,
+    buffer: &'a mut Vec<u8>,
+) -> Record<'a> {
+    match transform.is_some_and(|it| it.apply(record.subject, record.sequence, buffer)) {
+        true => Record {
+            subject: buffer,
+            ..record
+        },
+        false => record,
     }
 }

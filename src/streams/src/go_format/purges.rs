@@ -26,15 +26,26 @@ impl Purges {
     pub(super) fn read(group: &GoGroup, confirmed: u64) -> io::Result<Self> {
         let mut ends = BTreeMap::new();
         group.replay(group.snapshot()?.0, |(_, index), kind, data| {
-            if kind == kind::PURGE && index <= confirmed {
-                add(&mut ends, &serde_json::from_slice(data)?);
+            if kind == kind::PURGE
+                && index <= confirmed
+                && let Some(purged) = serde_json::from_slice::<Removal>(data)?.purged()
+            {
+                Self::add(&mut ends, purged);
             }
             Ok(())
         })?;
         Ok(Self::new(ends))
     }
 
-    fn new(ends: BTreeMap<String, u64>) -> Self {
+    /// Adds a filter with its end to the input for [`new`](Self::new).
+    pub(super) fn add(ends: &mut BTreeMap<String, u64>, (filter, end): (&str, u64)) {
+        if is_valid_pattern(filter) {
+            let known = ends.entry(filter.to_owned()).or_default();
+            *known = end.max(*known);
+        }
+    }
+
+    pub(super) fn new(ends: BTreeMap<String, u64>) -> Self {
         let mut purges = Self::default();
         for (filter, end) in ends {
             purges.ends.set(&Filter::new([filter]), end, true);
@@ -45,13 +56,6 @@ impl Purges {
     pub(super) fn cover(&mut self, record: &Record) -> bool {
         self.ends.find(record.subject, &mut self.found);
         self.found.iter().any(|end| record.sequence < *end)
-    }
-}
-
-fn add(ends: &mut BTreeMap<String, u64>, removal: &Removal) {
-    if let Some((filter, end)) = removal.purged().filter(|it| is_valid_pattern(it.0)) {
-        let known = ends.entry(filter.to_owned()).or_default();
-        *known = end.max(*known);
     }
 }
 
@@ -69,7 +73,8 @@ mod tests {
             "",
         ] {
             let entry = format!(r#"{{"last_seq": 3, "request": {{{request}}}}}"#);
-            add(&mut ends, &serde_json::from_str(&entry).unwrap());
+            let removal: Removal = serde_json::from_str(&entry).unwrap();
+            Purges::add(&mut ends, removal.purged().unwrap_or_default());
         }
         let mut purges = Purges::new(ends);
         let last = ["a", "b.x", "c"].map(str::as_bytes).map(|subject| {

@@ -27,6 +27,8 @@ pub(super) struct Extent {
     pub(super) last: Place,
     /// An index that is committed.
     pub(super) committed: u64,
+    /// The index of the last operation, or else of the snapshot.
+    pub(super) changed: u64,
 }
 
 impl Extent {
@@ -38,6 +40,29 @@ impl Extent {
     /// Returns whether this log ends before the `other` one, or in an earlier term.
     pub(super) fn is_older(&self, other: &Self) -> bool {
         self.group == other.group && self.last.1 > 0 && self.last < other.last
+    }
+
+    /// Returns whether this one of `all` logs has each operation that a group with so many
+    /// `replicas` can have committed. A missing log may have had any entry.
+    pub(super) fn has_all_operations(&self, all: &[&Self], replicas: usize) -> bool {
+        let is_ahead = |other: &Self| {
+            // The first entry of a term only lists the peers.
+            let harmless = match other.last.0 == self.last.0 {
+                true => self.last.1,
+                false if other.last.1 == self.committed + 1 && self.committed == self.last.1 => {
+                    other.last.1
+                }
+                false => self.committed,
+            };
+            self.is_older(other) && other.changed > harmless
+        };
+        let (ahead, others): (Vec<&Self>, _) = all
+            .iter()
+            .filter(|it| it.last.1 > 0)
+            .partition(|it| is_ahead(it));
+        self.last.1 > 0
+            && (ahead.is_empty() || 2 * others.len() >= replicas)
+            && ahead.iter().all(|it| it.committed <= self.last.1)
     }
 
     /// Returns whether this log surely has an entry. A later term may have replaced it.
@@ -121,6 +146,7 @@ impl<'a> GoGroup<'a> {
         mut visit: impl FnMut(Place, u8, &[u8]) -> io::Result<()>,
     ) -> io::Result<Extent> {
         let mut committed = place.1;
+        let mut changed = place.1;
         walk_directory(self.disk, &self.path, &mut |path, file, length| {
             let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
@@ -146,6 +172,7 @@ impl<'a> GoGroup<'a> {
                     for _ in 0..u16::from_le_bytes(rest.array()?) {
                         // The other types concern only Raft.
                         if let [0, kind, data @ ..] = take_sized::<4>(&mut rest)? {
+                            changed = place.1;
                             visit(place, *kind, data)?;
                         }
                     }
@@ -157,6 +184,7 @@ impl<'a> GoGroup<'a> {
             group: self.name.to_owned(),
             last: place,
             committed,
+            changed,
         })
     }
 }

@@ -143,11 +143,9 @@ fn lift_limits(choice: &mut Choice, includes_subjects: bool) {
             *limit = -1;
         }
     }
-    let other = choice.doubt.take().map(|it| it + ". Also, ");
-    choice.doubt = Some(format!(
-        "{}removed messages may have returned, so these limits are lifted until you set them \
+    choice.add_doubt(format!(
+        "removed messages may have returned, so these limits are lifted until you set them \
          again: {}",
-        other.unwrap_or_default(),
         lifted.join(", ")
     ));
 }

@@ -11,14 +11,15 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{Content, LastRecord, Sink, check_message};
 use super::input::invalid;
-use super::operations::{Operation, Removal, kind, refusals_in, replay};
+use super::operations::{Operation, Removal, kind, renamed, replay};
 use super::raft::{Extent, GoGroup};
+use super::snapshot::Snapshot;
 use crate::api::source_keys::CutKeys;
 use crate::api::{
     Discard, PublishHeaders, Retention, StreamConfig, SubjectTransform, is_valid_literal,
     is_valid_pattern,
 };
-use crate::format::{Record, Runs};
+use crate::format::{NUMBER_MAX, Record, Runs};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
 
@@ -49,13 +50,25 @@ pub(super) struct Size {
 }
 
 impl Size {
+    pub(super) fn of(snapshot: &Snapshot) -> Self {
+        Self {
+            messages: snapshot.messages.min(NUMBER_MAX),
+            bytes: snapshot.bytes.min(NUMBER_MAX),
+        }
+    }
+
     pub(super) fn add(&mut self, record: &Record) {
         self.messages += 1;
         self.bytes += record.length() as u64;
     }
 
+    pub(super) fn remove(&mut self, record: &Record) {
+        self.messages = self.messages.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(record.length() as u64);
+    }
+
     /// Returns whether the stream is full. nats-server 2.12 refuses the last byte, too.
-    fn exceeds(self, config: &StreamConfig) -> bool {
+    pub(super) fn exceeds(self, config: &StreamConfig) -> bool {
         (1..self.messages).contains(&config.max_msgs.cast_unsigned())
             || (1..=self.bytes).contains(&config.max_bytes.cast_unsigned())
     }
@@ -106,7 +119,7 @@ impl StoredEnd {
 /// The snapshot has an earlier count. A logged message with the time of a stored one tells more.
 fn find_shift(group: &GoGroup, stored: StoredEnd) -> io::Result<u64> {
     let (place, snapshot) = group.snapshot()?;
-    let mut shift = refusals_in(&snapshot).unwrap_or(0);
+    let mut shift = Snapshot::decode(&snapshot).refusals;
     let mut sequences = BTreeMap::from([
         (stored.record.time, stored.record.sequence),
         (stored.last_time, stored.sequence),
@@ -202,7 +215,7 @@ impl Tail {
                 Operation::Other { kind, data, .. } => {
                     return tail.add_other(kind, data, stored.sequence);
                 }
-                Operation::StoredMessage { .. } => {
+                Operation::StoredMessage(_) => {
                     tail = empty();
                     return Ok(());
                 }
@@ -249,11 +262,8 @@ impl Tail {
         transform: Option<&SubjectTransform>,
         sink: Sink,
     ) -> io::Result<()> {
-        let mut renamed = Vec::new();
-        let is_renamed =
-            transform.is_some_and(|it| it.apply(record.subject, record.sequence, &mut renamed));
-        let subject = if is_renamed { &renamed } else { record.subject };
-        let record = Record { subject, ..record };
+        let mut buffer = Vec::new();
+        let record = renamed(record, transform, &mut buffer);
         check_message(&record)?;
         self.last = record.sequence;
         self.time = record.time;

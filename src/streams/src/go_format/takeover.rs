@@ -14,6 +14,7 @@ use super::assignments::Assignments;
 use super::build::build;
 use super::choice::{Choice, Volumes};
 use super::chosen::{self, Site};
+use super::content::Sink;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
@@ -179,14 +180,17 @@ pub(crate) fn take_over(
     files::rescue::write(disk, FILE, Some(&takings))
 }
 
-/// [Makes room](make_room) in one stream.
+/// Finds the doubts about one stream that need its messages.
 fn measure(site: Site, choice: &mut Choice) -> io::Result<()> {
     let path = GoStream::of_key(choice.key).path();
-    make_room(choice, |choice, sink| {
+    let read = |choice: &Choice, sink: Sink| {
         site.progress.begin(format!("measures {path:?}"));
         chosen::read(site, choice, sink)
-    })
-    .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
+    };
+    choice
+        .check_samples(read)
+        .and_then(|()| make_room(choice, read))
+        .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
 }
 
 /// Copies one stream, whose `place` among all is shown in the progress.

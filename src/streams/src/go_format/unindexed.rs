@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::deletions::unproven_until;
 use super::raft::GoGroup;
+use super::snapshot::Snapshot;
 use crate::format::Record;
 use crate::interface::Nanos;
 
@@ -27,7 +27,7 @@ impl Unindexed {
     /// Adds what the Raft `group` tells about a copy with an outdated index.
     pub(super) fn with_group(mut self, group: Option<GoGroup>) -> Self {
         if let Some(Ok((_, snapshot))) = group.map(|it| it.snapshot()) {
-            let unproven = unproven_until(&snapshot);
+            let unproven = Snapshot::decode(&snapshot).unproven_until();
             self.unsure_until = self.unsure_until.max(unproven.unwrap_or(0));
             self.has_logged_deletions = unproven.is_none();
         }

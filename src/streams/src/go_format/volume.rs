@@ -1,5 +1,5 @@
 //! A *volume*: what one server of a cluster of nats-servers has left. The members exchange these
-//! descriptions, whose size does not follow the messages.
+//! descriptions, which grow only with the gaps between the messages.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
 use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
-use super::go_stream::GoStream;
+use super::go_stream::{GoStream, Reader};
+use super::lasting::{Readers, Suspicions};
 use super::progress::ImportProgress;
 use super::raft::GoGroup;
 use super::receipt::Receipt;
@@ -17,7 +18,7 @@ use super::tail::{Size, StoredEnd, Tail};
 use super::unindexed::Unindexed;
 use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
-use crate::format::Runs;
+use crate::format::{NUMBER_MAX, Record, Runs};
 use crate::interface::{Disk, Nanos};
 
 /// The description of a volume.
@@ -29,6 +30,9 @@ pub(crate) struct Volume {
     pub(super) assignments: Option<Assignments>,
     /// The streams by their [keys](GoStream::key). An error says why one cannot be imported.
     pub(super) copies: BTreeMap<String, Result<GoCopy, String>>,
+    /// The [lasting](super::lasting) messages of each copy with a log. They depend on the time, so
+    /// they are no part of the copy, from which the id of its import follows.
+    pub(super) lasting: BTreeMap<String, Runs>,
 }
 
 /// A stream on one volume.
@@ -36,8 +40,9 @@ pub(crate) struct Volume {
 pub(super) struct GoCopy {
     pub(super) definition: StreamDefinition,
     pub(super) end: StoredEnd,
-    pub(super) messages: u64,
-    /// Checksum of their sequences.
+    /// The messages in the blocks.
+    pub(super) held: Runs,
+    /// Checksum of their times.
     pub(super) checksum: u32,
     /// Sequence and time of the first and of the last message that is not removed.
     pub(super) ends: Option<[(u64, Nanos); 2]>,
@@ -92,11 +97,12 @@ fn read_consumer_logs(
 }
 
 impl Volume {
-    /// Reads all messages of the `streams`.
+    /// Reads all messages of the `streams`. `now` is the time of day.
     pub(crate) fn read(
         disk: &dyn Disk,
         system: String,
         streams: &[GoStream],
+        now: Nanos,
         progress: &ImportProgress,
     ) -> io::Result<Self> {
         let assignments = tolerate(
@@ -106,7 +112,7 @@ impl Volume {
         let mut volume = Self {
             system,
             assignments: assignments.ok().flatten(),
-            copies: BTreeMap::new(),
+            ..Self::default()
         };
         for (at, stream) in streams.iter().enumerate() {
             progress.begin(format!(
@@ -117,8 +123,12 @@ impl Volume {
             ));
             let copy = tolerate(
                 &format!("{:?}", stream.path()),
-                volume.describe(disk, stream, progress),
+                volume.read_copy(disk, stream, now, progress),
             )?;
+            let copy = copy.map(|(copy, lasting)| {
+                volume.lasting.insert(stream.key(), lasting);
+                copy
+            });
             volume.copies.insert(stream.key(), copy);
         }
         Ok(volume)
@@ -151,13 +161,43 @@ impl Volume {
         groups.collect()
     }
 
+    /// Returns a copy with its lasting messages.
+    fn read_copy(
+        &self,
+        disk: &dyn Disk,
+        stream: &GoStream,
+        now: Nanos,
+        progress: &ImportProgress,
+    ) -> io::Result<(GoCopy, Runs)> {
+        let reader = stream.open(disk)?;
+        let config = &reader.definition().config;
+        let key = stream.key();
+        let group = self.group(disk, &key).filter(|_| config.replicas() > 1);
+        // The reading of the tail reports a damaged log.
+        let mut suspicions = group.and_then(|it| Suspicions::read(&it, config).ok());
+        let consumers = match config.retention {
+            Retention::Limits => BTreeMap::new(),
+            _ => reader.consumers(NUMBER_MAX, &self.consumer_groups(disk, &key))?,
+        };
+        let readers = Readers::new(config.retention, self.assignment(&key), &consumers);
+        let mut is_lasting = suspicions.as_mut().map(|it| it.tester(readers, now));
+        let mut lasting = Runs::default();
+        let copy = self.describe(disk, stream, &reader, |record| {
+            progress.add(record);
+            if is_lasting.as_mut().is_some_and(|it| it(record)) {
+                lasting.push(record.sequence..record.sequence + 1);
+            }
+        })?;
+        Ok((copy, lasting))
+    }
+
     fn describe(
         &self,
         disk: &dyn Disk,
         stream: &GoStream,
-        progress: &ImportProgress,
+        reader: &Reader,
+        mut visit: impl FnMut(&Record),
     ) -> io::Result<GoCopy> {
-        let reader = stream.open(disk)?;
         let config = &reader.definition().config;
         let mut estimate = SizeEstimate::new(config.compression);
         let mut plain_bytes = 0;
@@ -168,9 +208,9 @@ impl Volume {
             plain_bytes += record.length() as u64;
             let end = (record.sequence, record.time);
             ends.get_or_insert([end; 2])[1] = end;
-            checksum.update(&record.sequence.to_le_bytes());
+            checksum.update(&record.time.to_le_bytes());
             size.add(&record);
-            progress.add(&record);
+            visit(&record);
             estimate.add_message(record)
         })?;
         let end = StoredEnd::new(config, &content, size);
@@ -191,7 +231,7 @@ impl Volume {
         Ok(GoCopy {
             definition: reader.definition().clone(),
             end,
-            messages: content.copied.count(),
+            held: content.copied,
             checksum: checksum.finalize(),
             ends,
             first_lost: content

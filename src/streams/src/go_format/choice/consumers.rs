@@ -57,7 +57,7 @@ fn merge(
 
 impl Choice<'_> {
     /// Returns the last sequence of the imported stream.
-    fn last(&self) -> u64 {
+    pub(super) fn last(&self) -> u64 {
         self.tail
             .map(|it| it.last)
             .or(self.copy.map(|it| it.end.sequence))

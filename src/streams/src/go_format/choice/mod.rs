@@ -2,6 +2,7 @@
 //! CLUSTER.md in this crate has the rules.
 
 mod consumers;
+mod divergence;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -50,12 +51,19 @@ pub(super) struct Choice<'a> {
     pub(super) restarted: BTreeSet<String>,
     /// Whether an update since the index may have raised the limit for each subject.
     pub(super) may_be_raised: bool,
+    #[serde(skip)]
+    samples: Vec<divergence::Sample<'a>>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Choice<'_> {
+    pub(super) fn add_doubt(&mut self, reason: String) {
+        let earlier = self.doubt.take().map(|it| it + ". Also, ");
+        self.doubt = Some(earlier.unwrap_or_default() + &reason);
+    }
+
     /// Returns whether the stream has changed after the index of its copy, as before a kill.
     pub(super) fn is_inexact(&self) -> bool {
         self.tail.is_some() || self.copy.is_some_and(|it| !it.is_clean)
@@ -79,13 +87,8 @@ impl Choice<'_> {
 
     /// Returns a function that tells whether a restart of nats-server would remove a message.
     pub(super) fn removals(&self) -> impl Fn(&Record) -> bool {
-        let [is_removed, is_finished] = [&self.removed, &self.finished].map(|it| {
-            let runs = Vec::from_iter(Runs::from_unordered(it.clone()).iter());
-            move |sequence| {
-                runs.get(runs.partition_point(|it| it.end <= sequence))
-                    .is_some_and(|it| it.start <= sequence)
-            }
-        });
+        let [removed, finished] =
+            [&self.removed, &self.finished].map(|it| Runs::from_unordered(it.clone()).searcher());
         let consumers = self.consumers.values();
         let consumers =
             Vec::from_iter(consumers.map(|it| (it, Filter::new(it.definition.config.filters()))));
@@ -94,8 +97,8 @@ impl Choice<'_> {
             && self.tail.is_some_and(|it| it.overflows);
         move |record| {
             let mut matching = consumers.iter().filter(|it| it.1.matches(record.subject));
-            is_removed(record.sequence)
-                || ((needs_room || is_finished(record.sequence))
+            removed.contains(record.sequence)
+                || ((needs_room || finished.contains(record.sequence))
                     && matching.all(|it| it.0.has_passed(record.sequence)))
         }
     }
@@ -228,32 +231,30 @@ impl<'a> Volumes<'a> {
         if let Some((at, _)) = tail.filter(|it| it.1.is_plain) {
             copies.swap(0, at);
         }
-        let doubt = self
-            .doubt_about_copies(key, &copies, all.len(), replicas)
-            .or_else(|| doubt_about_messages(&copies, tail.map(|it| it.1)));
-        let tail = tail.map(|it| it.1).filter(|it| it.is_plain);
-        let logs = tail.into_iter().chain(majority_log(&copies, replicas));
+        let tail = tail.map(|it| it.1);
         let mut choice = Choice {
             key,
             definition,
-            holders: copies
-                .iter()
-                .take(replicas)
-                .map(|it| it.member.clone())
-                .collect(),
             copy: Some(copies[0].copy),
-            tail,
-            confirmed: tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1),
-            removed: logs.flat_map(|it| it.removed.clone()).collect(),
+            tail: tail.filter(|it| it.is_plain),
             finished: copies
                 .iter()
                 .flat_map(|it| it.copy.finished.clone())
                 .collect(),
             warnings,
-            doubt,
+            doubt: self
+                .doubt_about_copies(key, &copies, all.len(), replicas)
+                .or_else(|| doubt_about_messages(&copies, tail)),
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
+        choice.hear_witnesses(&mut copies);
+        let tail = choice.tail;
+        let logs = tail.into_iter().chain(majority_log(&copies, replicas));
+        choice.removed = logs.flat_map(|it| it.removed.clone()).collect();
+        choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1);
+        choice.holders = Vec::from_iter(copies.iter().take(replicas).map(|it| it.member.clone()));
+        choice.compare(copies[0].copy, &copies[1..]);
         choice.may_be_raised = choice.suspects_lower_limit(&copies);
         choice
     }
@@ -393,12 +394,13 @@ fn remove_abandoned(
     };
     let abandoned = copies
         .extract_if(.., is_abandoned)
-        .filter(|it| it.copy.messages > 0);
+        .filter(|it| !it.copy.held.is_empty());
     Vec::from_iter(abandoned.map(|it| {
         format!(
             "nats-server had gone on without the copy on {}, whose {} messages stay only in its \
              old files",
-            it.member, it.copy.messages
+            it.member,
+            it.copy.held.count()
         )
     }))
 }
@@ -425,8 +427,8 @@ fn rank(key: &str, copies: &mut [Candidate]) {
                         .is_some_and(|(own, other)| own.extent.is_behind(&other.extent))
                 });
             let agreeing = count(&all, |it| {
-                (it.end.sequence, it.messages, it.checksum)
-                    == (copy.end.sequence, copy.messages, copy.checksum)
+                (it.end.sequence, &it.held, it.checksum)
+                    == (copy.end.sequence, &copy.held, copy.checksum)
             });
             // This spreads the imports of equal copies over the members.
             let lot = crc32fast::hash(format!("{member}{key}").as_bytes());
@@ -437,7 +439,7 @@ fn rank(key: &str, copies: &mut [Candidate]) {
                 2 * agreeing > all.len(),
                 is_current,
                 copy.is_clean,
-                copy.messages,
+                copy.held.count(),
                 lot,
             ))
         },

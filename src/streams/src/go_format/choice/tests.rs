@@ -33,7 +33,7 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
     let copy = times.map(|times| {
         let last = times.len() as u64;
         let mut copy = GoCopy {
-            messages: last,
+            held: Runs::from(1..last + 1),
             ends: times.last().map(|it| [(1, times[0]), (last, *it)]),
             ..GoCopy::default()
         };
@@ -95,13 +95,7 @@ fn new_identity_makes_another_stream_only_with_a_new_group() {
             volume(2, "a", None),
             volume(2, "a", None),
         ];
-        let old = all[0]
-            .assignments
-            .as_mut()
-            .unwrap()
-            .streams
-            .get_mut(KEY)
-            .unwrap();
+        let old = assignment(&mut all[0]);
         old.identity = "other".to_owned();
         old.group.name = group.to_owned();
         assert_eq!(with_choice(all, |it| it.doubt.is_none()), group.is_empty());
@@ -127,18 +121,23 @@ fn logged_removal_needs_a_majority() {
     }
 }
 
-#[test]
-fn finished_job_stays_while_another_consumer_needs_it() {
+/// Returns a consumer that has finished all up to the sequence `last`, except the `open` one.
+fn consumer(last: u64, open: u64) -> SavedConsumer {
     let mut consumer = SavedConsumer {
         definition: crate::files::ConsumerDefinition::new(0, Default::default()),
         position: Default::default(),
-        unacknowledged: [(2, Default::default())].into(),
+        unacknowledged: [(open, Default::default())].into(),
         deaths: Default::default(),
     };
-    consumer.position.stream_sequence = 4;
+    consumer.position.stream_sequence = last;
+    consumer
+}
+
+#[test]
+fn finished_job_stays_while_another_consumer_needs_it() {
     let choice = Choice {
         finished: vec![1..3, 4..6],
-        consumers: [("C".to_owned(), consumer)].into(),
+        consumers: [("C".to_owned(), consumer(4, 2))].into(),
         ..Choice::default()
     };
     let is_removed = |&sequence: &u64| {
@@ -209,8 +208,7 @@ fn update_after_the_index_may_hide_a_lower_limit() {
             copy.configured_at = seconds[at] * SECOND;
         });
         for volume in &mut all {
-            let streams = &mut volume.assignments.as_mut().unwrap().streams;
-            let stream = streams.get_mut(KEY).unwrap();
+            let stream = assignment(volume);
             stream.is_in_snapshot = is_in_snapshot;
             stream.has_raised_subject_limit = is_raised;
         }
@@ -227,5 +225,144 @@ fn longest_copy_is_in_doubt_if_the_others_have_used_its_sequences_again() {
     for (others, expected) in [([1, 2], false), ([7, 8], true)] {
         let all = [&[1, 2, 3][..], &others, &others].map(|it| volume(1, "abc", Some(it)));
         assert_eq!(with_choice(all, |it| it.doubt.is_some()), expected);
+    }
+}
+
+#[test]
+fn update_long_before_the_first_unindexed_message_is_in_the_index() {
+    for (seconds, expected) in [(800, false), (900, true)] {
+        let mut all = with_copies(|_, copy| {
+            copy.unindexed.first_time = Some(1000 * SECOND);
+            copy.configured_at = seconds * SECOND;
+        });
+        all.iter_mut()
+            .for_each(|it| assignment(it).is_in_snapshot = true);
+        assert_eq!(with_choice(all, |it| it.may_be_raised), expected);
+    }
+}
+
+fn assignment(volume: &mut Volume) -> &mut Assignment {
+    volume
+        .assignments
+        .as_mut()
+        .unwrap()
+        .streams
+        .get_mut(KEY)
+        .unwrap()
+}
+
+/// Returns volumes on which each `x` is a lasting message, and each `?` another one.
+fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
+    let runs = |at: usize, marks: &str| {
+        let marked = (1..)
+            .zip(messages[at].chars())
+            .filter(|it| marks.contains(it.1));
+        Runs::from_iter(marked.map(|it| it.0..it.0 + 1))
+    };
+    let mut all = with_copies(|at, copy| {
+        copy.held = runs(at, "x?");
+        copy.end.sequence = messages[at].len() as u64;
+        copy.tail.as_mut().unwrap().extent.committed = 2;
+        change(at, copy);
+    });
+    for (at, volume) in all.iter_mut().enumerate() {
+        volume.lasting.insert(KEY.to_owned(), runs(at, "x"));
+    }
+    all
+}
+
+#[test]
+fn messages_of_a_witness_are_kept_or_leave_a_doubt() {
+    for (messages, count, reason, warnings) in [
+        (["x.x", "xxx", "xxx"], 3, None, 0),
+        (["..x", "..x", "xxx"], 3, Some("c has the messages 1-2,"), 0),
+        (["..x", "..x", "??x"], 1, None, 1),
+        (
+            ["x.x", "x.x", ".xx"],
+            2,
+            Some("lacks the messages 2, which are on c"),
+            1,
+        ),
+        (["x.xx", "xxx", "xxx"], 3, Some("which are on"), 2),
+    ] {
+        with_choice(diverged(messages, |_, _| {}), |it| {
+            assert_eq!(
+                (it.copy.unwrap().held.count(), it.warnings.len()),
+                (count, warnings)
+            );
+            assert_eq!(it.doubt.is_some(), reason.is_some(), "{messages:?}");
+            assert!(it.doubt.iter().zip(reason).all(|it| it.0.contains(it.1)));
+        });
+    }
+}
+
+#[test]
+fn majority_with_a_tail_replaces_a_longer_copy_that_has_lost_messages() {
+    let all = diverged(["x.xx", "xxx", "xxx"], |_, copy| {
+        let tail = copy.tail.as_mut().unwrap();
+        tail.last = 4;
+        tail.is_plain = true;
+    });
+    with_choice(all, |it| {
+        assert_eq!(it.copy.unwrap().held, Runs::from(1..4));
+        assert_eq!((it.last(), &it.doubt), (4, &None));
+    });
+}
+
+#[test]
+fn copy_that_may_have_missed_a_removal_is_no_witness() {
+    for (last, changed, is_witness) in [
+        ((1, 3), 3, false),
+        ((2, 4), 4, false),
+        ((2, 3), 3, true),
+        ((3, 9), 2, true),
+    ] {
+        let all = diverged(["xx", ".x", ".x"], |at, copy| {
+            if at > 0 {
+                let extent = &mut copy.tail.as_mut().unwrap().extent;
+                extent.last = last;
+                extent.changed = changed;
+            }
+        });
+        let found = with_choice(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
+        assert_eq!(found, (is_witness, is_witness), "{last:?}");
+    }
+}
+
+#[test]
+fn job_is_not_missing_if_its_consumer_has_finished_it_on_other_members() {
+    for open in [1, 2] {
+        let mut all = diverged(["xx", ".x", ".x"], |at, copy| {
+            copy.definition.config.retention = Retention::WorkQueue;
+            copy.consumers
+                .extend((at > 0).then(|| ("C".to_owned(), consumer(2, open))));
+        });
+        for volume in &mut all {
+            assignment(volume)
+                .consumers
+                .insert("C".to_owned(), Default::default());
+        }
+        assert_eq!(with_choice(all, |it| it.doubt.is_some()), open == 1);
+    }
+}
+
+#[test]
+fn other_messages_with_the_same_sequences_leave_a_doubt() {
+    let all = with_copies(|at, copy| copy.checksum = (at == 0).into());
+    assert!(with_choice(all, |it| it.doubt.is_some()));
+    for time in [2, 5] {
+        let volumes =
+            [&[1, 2][..], &[1, time, 6], &[1, time, 6]].map(|it| volume(1, "abc", Some(it)));
+        let all = Vec::from_iter(["a", "b", "c"].map(Member::from).into_iter().zip(&volumes));
+        let mut choice = Volumes::new(&all, false).unwrap().choose(KEY);
+        let record = Record {
+            sequence: 2,
+            time,
+            ..Record::default()
+        };
+        choice
+            .check_samples(|_, sink| sink(record).map(|()| Default::default()))
+            .unwrap();
+        assert_eq!(choice.doubt.is_some(), time == 5);
     }
 }

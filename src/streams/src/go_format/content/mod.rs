@@ -13,8 +13,8 @@ use super::raft::GoGroup;
 use super::unindexed::Unindexed;
 use crate::api::source_keys::CutKeys;
 use crate::api::{
-    AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, SECOND, StreamConfig,
-    is_valid_name,
+    AckPolicy, ConsumerConfig, DeliverPolicy, FEEDING_CONSUMERS, PublishHeaders, SECOND,
+    StreamConfig, Ttl, is_valid_name,
 };
 use crate::files::{ConsumerDefinition, Rollbacks};
 use crate::format::{Death, NUMBER_MAX, Position, Record, RemovedId, Runs, Unacknowledged};
@@ -126,6 +126,18 @@ pub(super) fn check_message(record: &Record) -> io::Result<()> {
         largest <= NUMBER_MAX && record.fits(),
         "a message has an invalid sequence, time or size",
     )
+}
+
+/// Returns whether the lifetime of a message has ended before a `time`.
+pub(super) fn has_expired(record: &Record, config: &StreamConfig, time: Nanos) -> bool {
+    let lifetime = match Ttl::parse(PublishHeaders::parse(record.headers).ttl) {
+        _ if !config.allow_msg_ttl => config.max_age,
+        Ok(Ttl::After(lifetime)) if config.max_age > 0 => lifetime.min(config.max_age),
+        Ok(Ttl::After(lifetime)) => lifetime,
+        Ok(Ttl::Unset) => config.max_age,
+        _ => 0,
+    };
+    (1..time.saturating_sub(record.time)).contains(&lifetime)
 }
 
 /// Progress of a consumer in the form of nats-server.
