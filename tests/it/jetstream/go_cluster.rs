@@ -433,7 +433,7 @@ fn copy_whose_index_is_ahead_of_its_blocks_gives_way() {
 #[test]
 fn messages_that_only_one_current_copy_has_are_kept_unless_its_log_removes_them() {
     let (members, expected) = volumes_of("2.12.4-killed");
-    let lost = [("ROOMY", 2), ("JOBS", 2), ("ROLLED_UP", 5)];
+    let lost = [("ROOMY", 2), ("JOBS", 2), ("INTEREST", 4), ("ROLLED_UP", 5)];
     for at in [0, 1] {
         for (name, sequence) in lost {
             keep_records(&members, at, name, |it| it[4] != sequence);
@@ -450,7 +450,7 @@ fn messages_that_only_one_current_copy_has_are_kept_unless_its_log_removes_them(
         expect_stream(&all[0], name, &expected);
     }
     for (name, sequence) in lost {
-        expect_doubt(&all[0], name, &format!("n2 has the messages {sequence},"));
+        expect_doubt(&all[0], name, &format!("n2 has the sequence {sequence},"));
         request(
             &mut login(&all[0], ""),
             &format!("$JS.API.STREAM.ACCEPT.{name}"),
@@ -458,4 +458,16 @@ fn messages_that_only_one_current_copy_has_are_kept_unless_its_log_removes_them(
         );
         expect_stream(&all[0], name, &expected);
     }
+}
+
+#[test]
+fn other_message_in_the_middle_of_a_shorter_copy_leaves_a_doubt() {
+    let (members, _) = volumes_of("2.15.3");
+    let (other, _) = volumes_of("2.12.4");
+    let [path, source] = [&members, &other].map(|it| go_stream(it, 0, "BEHIND/msgs/1.blk"));
+    let mut block = fs::read(&path).unwrap();
+    let second = usize::from(block[0])..2 * usize::from(block[0]);
+    block[second.clone()].copy_from_slice(&fs::read(source).unwrap()[second]);
+    fs::write(path, block).unwrap();
+    expect_doubt(&members.start()[0], "BEHIND", "other messages on n0");
 }

@@ -212,7 +212,13 @@ impl Agent {
             Some(Message::Deposited { number, stream }) => {
                 self.holdings.confirm_deposit(stream, number)
             }
-            Some(Message::Volume(run, volume)) => self.seat.note_volume(member, run, volume),
+            Some(Message::Volume(run, volume)) => {
+                self.seat.takeover_mut().note_volume(member, run, volume)
+            }
+            Some(Message::Overlaps(processes, overlaps)) => self
+                .seat
+                .takeover_mut()
+                .note_overlaps(member, processes, overlaps),
             Some(Message::Outcome(number, outcome)) => self.courier.complete(number, outcome),
             None => {}
         }

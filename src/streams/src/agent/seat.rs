@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
@@ -14,7 +13,7 @@ use super::takeover::Takeover;
 use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
 use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
-use crate::go_format::{GoStore, Volume};
+use crate::go_format::GoStore;
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
 use crate::links::Address;
 use crate::services::{Account, StreamName};
@@ -124,8 +123,8 @@ impl Seat {
         &self.takeover
     }
 
-    pub(super) fn note_volume(&mut self, member: Member, run: u64, volume: Arc<Volume>) {
-        self.takeover.note_volume(member, run, volume);
+    pub(super) fn takeover_mut(&mut self) -> &mut Takeover {
+        &mut self.takeover
     }
 
     /// Advances a takeover. Returns all directories of the store after an import.

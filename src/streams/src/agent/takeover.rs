@@ -1,8 +1,9 @@
 //! The takeover of the volumes of a cluster of nats-servers. It precedes the founding, so it has
 //! all members and no clients.
 //!
-//! Each member describes its volume to the others, and imports the streams whose best copy it has.
-//! Only then does it agree to the founding, and offers them to the catalogue.
+//! Each member describes its volume to the others, and then what it shares with theirs. It imports
+//! the streams whose best copy it has. Only then does it agree to the founding, and offers them to
+//! the catalogue.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,12 +13,12 @@ use std::sync::Arc;
 use crate::api::SECOND;
 use crate::cluster::{Cluster, Founding, Inventory, Message};
 use crate::files::{self, Trust};
-use crate::go_format::{self, GoStore, ImportProgress, Terms, Volume};
+use crate::go_format::{self, GoStore, ImportProgress, Overlaps, Terms, Volume};
 use crate::interface::{Disk, Member, Nanos};
 use crate::runtime::{Job, Panic};
 use crate::tasks::headroom_bytes;
 
-/// Time before a failed job is repeated, and before the own volume is sent again.
+/// Time before a failed job is repeated, and before a description is sent again.
 const RETRY_DELAY: Nanos = 2 * SECOND;
 
 /// Time for which an import waits for servers that no route names.
@@ -29,6 +30,7 @@ type Process = (Member, u64);
 /// What a job has done.
 enum Done {
     Read(Volume),
+    Compared(Vec<Process>, Overlaps),
     Imported(Vec<Process>, Box<Inventory>),
 }
 
@@ -39,6 +41,8 @@ pub(super) struct Takeover {
     own: Option<Arc<Volume>>,
     /// The volumes that have arrived, each with the id of its sender's process.
     volumes: BTreeMap<Member, (u64, Arc<Volume>)>,
+    /// The last overlaps of each member, with the processes whose volumes they follow from.
+    overlaps: BTreeMap<Member, (Vec<Process>, Arc<Overlaps>)>,
     /// The processes whose volumes the finished imports follow from.
     compared: Vec<Process>,
     job: Option<Job<io::Result<Done>>>,
@@ -47,6 +51,7 @@ pub(super) struct Takeover {
     error: Option<String>,
     retry_at: Nanos,
     send_at: Nanos,
+    send_overlaps_at: Nanos,
     /// Time at which the last volume has arrived.
     last_arrival: Nanos,
 }
@@ -58,12 +63,14 @@ impl Takeover {
             store,
             own: None,
             volumes: BTreeMap::new(),
+            overlaps: BTreeMap::new(),
             compared: Vec::new(),
             job: None,
             progress: Arc::default(),
             error: None,
             retry_at: 0,
             send_at: 0,
+            send_overlaps_at: 0,
             last_arrival: 0,
         }
     }
@@ -85,6 +92,15 @@ impl Takeover {
             .map(|it| it.1.clone())
     }
 
+    /// Returns the overlaps of one of `all` processes. A volume without copies has none to send.
+    fn overlaps(&self, process: &Process, all: &[Process]) -> Option<Arc<Overlaps>> {
+        if self.volume(process)?.is_empty() {
+            return Some(Arc::default());
+        }
+        let known = self.overlaps.get(&process.0).filter(|it| it.0 == all);
+        known.map(|it| it.1.clone())
+    }
+
     /// Returns the members whose volumes this one waits for.
     pub(super) fn awaited(&self) -> Vec<Member> {
         if !self.store.is_used {
@@ -102,6 +118,25 @@ impl Takeover {
             self.last_arrival = self.cluster.now();
             self.volumes.insert(member, (run, volume));
         }
+    }
+
+    pub(super) fn note_overlaps(
+        &mut self,
+        member: Member,
+        processes: Vec<Process>,
+        overlaps: Arc<Overlaps>,
+    ) {
+        if self.store.is_used && member != *self.cluster.own() {
+            self.overlaps.insert(member, (processes, overlaps));
+        }
+    }
+
+    /// Returns a member whose volume is missing, or else one whose overlaps are.
+    fn slowest(&self) -> Option<Member> {
+        let all = self.processes();
+        let late = all.iter().filter(|it| self.overlaps(it, &all).is_none());
+        late.min_by_key(|it| self.volume(it).is_some())
+            .map(|it| it.0.clone())
     }
 
     pub(super) fn is_working(&self) -> bool {
@@ -154,7 +189,7 @@ impl Takeover {
             (_, Err(missing)) => format!("it waits for {missing}"),
             _ => format!(
                 "it waits for the volume of {}",
-                self.awaited().first().unwrap_or(self.cluster.own())
+                self.slowest().as_ref().unwrap_or(self.cluster.own())
             ),
         })
     }
@@ -176,6 +211,14 @@ impl Takeover {
             self.send_at = now + RETRY_DELAY;
             self.cluster.send(asking, &Message::Volume(run, volume));
         }
+        if let Some((processes, overlaps)) = self.overlaps.get(&own)
+            && self.send_overlaps_at <= now
+            && !self.is_founded()
+        {
+            self.send_overlaps_at = now + RETRY_DELAY;
+            self.cluster
+                .broadcast(&Message::Overlaps(processes.clone(), overlaps.clone()));
+        }
         if self.is_working() {
             return self.poll();
         } else if now < self.retry_at
@@ -184,44 +227,74 @@ impl Takeover {
         {
             return None;
         }
-        let system = self.cluster.services().options().system_account.clone();
-        let time_of_day = self.cluster.services().runtime().time_of_day();
         if self.own.is_none() && is_asked {
+            let system = self.cluster.services().options().system_account.clone();
+            let time_of_day = self.cluster.runtime().time_of_day();
             let streams = self.store.streams.clone();
             self.spawn(move |disk, progress| {
                 Volume::read(disk, system, &streams, time_of_day, progress).map(Done::Read)
             });
+        } else if self.store.is_used && self.overlaps(&(own, run), &self.processes()).is_none() {
+            self.start_comparison();
         } else if !self.may_found() {
-            let processes = self.processes();
-            let volumes: Vec<_> = processes
-                .iter()
-                .map(|it| Some((it.0.clone(), self.volume(it)?)))
-                .collect::<Option<_>>()?;
-            let terms = Terms {
-                domain: self.cluster.services().options().domain.clone(),
-                spare_bytes: headroom_bytes(self.cluster.services()),
-                are_others_overdue: self.last_arrival + PATIENCE <= now,
-                time_of_day,
-            };
-            self.compared.clear();
-            self.spawn(move |disk, progress| {
-                let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1)));
-                go_format::take_over(disk, &own, &volumes, terms, progress)?;
-                let inventory = Inventory::take(
-                    disk,
-                    &own,
-                    &system,
-                    files::find_streams(disk, Trust::AfterSync)?,
-                )?;
-                match &inventory.go_store.uncompared {
-                    Some(path) => Err(io::Error::other(format!(
-                        "{path:?} has changed. Stop nats-server, and restart"
-                    ))),
-                    None => Ok(Done::Imported(processes, inventory.into())),
-                }
-            });
+            self.start_import();
         }
         None
+    }
+
+    /// Returns `None` while a volume is missing.
+    fn start_comparison(&mut self) -> Option<()> {
+        let own = self.own.clone()?;
+        let processes = self.processes();
+        let volumes = processes
+            .iter()
+            .map(|it| Some((it.0.clone(), self.volume(it)?)));
+        let volumes: Vec<_> = volumes.collect::<Option<_>>()?;
+        self.spawn(move |disk, progress| {
+            let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1)));
+            let overlaps = Overlaps::read(disk, &own, &volumes, progress)?;
+            Ok(Done::Compared(processes, overlaps))
+        });
+        Some(())
+    }
+
+    /// Returns `None` while a volume or its overlaps are missing.
+    fn start_import(&mut self) -> Option<()> {
+        let own = self.cluster.own().clone();
+        let system = self.cluster.services().options().system_account.clone();
+        let processes = self.processes();
+        let volumes = processes.iter().map(|it| {
+            Some((
+                it.0.clone(),
+                self.volume(it)?,
+                self.overlaps(it, &processes)?,
+            ))
+        });
+        let volumes: Vec<_> = volumes.collect::<Option<_>>()?;
+        let terms = Terms {
+            domain: self.cluster.services().options().domain.clone(),
+            spare_bytes: headroom_bytes(self.cluster.services()),
+            are_others_overdue: self.last_arrival + PATIENCE <= self.cluster.now(),
+            time_of_day: self.cluster.runtime().time_of_day(),
+        };
+        self.compared.clear();
+        self.spawn(move |disk, progress| {
+            let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1, &*it.2)));
+            go_format::take_over(disk, &own, &volumes, terms, progress)?;
+            let inventory = Inventory::take(
+                disk,
+                &own,
+                &system,
+                files::find_streams(disk, Trust::AfterSync)?,
+            )?;
+            match &inventory.go_store.uncompared {
+                Some(path) => Err(io::Error::other(format!(
+                    "{path:?} has changed. Stop nats-server, and restart"
+                ))),
+                None => Ok(Done::Imported(processes, inventory.into())),
+            }
+        });
+        Some(())
     }
 
     fn spawn(
@@ -244,6 +317,11 @@ impl Takeover {
         let previous = self.error.take();
         match result {
             Ok(Done::Read(volume)) => self.own = Some(volume.into()),
+            Ok(Done::Compared(processes, overlaps)) => {
+                self.send_overlaps_at = 0;
+                self.overlaps
+                    .insert(self.cluster.own().clone(), (processes, overlaps.into()));
+            }
             Ok(Done::Imported(processes, inventory)) => {
                 log::info!("Import of this member's streams is complete");
                 self.compared = processes;

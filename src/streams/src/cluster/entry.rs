@@ -170,7 +170,7 @@ impl Entry {
     /// Returns why a stream in doubt is offline, with the two ways to decide.
     pub(crate) fn doubt_with_remedy(&self) -> Option<String> {
         Some(format!(
-            "{}. Delete it, or accept it with a request to $JS.API.STREAM.ACCEPT.{}",
+            "{}. Delete the stream, or accept it with a request to $JS.API.STREAM.ACCEPT.{}",
             self.doubt.as_ref()?,
             self.config.name
         ))

@@ -41,13 +41,13 @@ impl Removal {
         }
     }
 
-    /// Returns a pattern and a sequence that cover at least what a purge has removed.
+    /// Returns a filter and a sequence that cover at least what a purge has removed.
     pub(super) fn purged_at_most(&self) -> (&str, u64) {
         let filter = self.request.as_ref().map(|it| &*it.filter);
         let end = self
             .purged()
             .map_or(self.last_seq.saturating_add(1), |it| it.1);
-        (filter.filter(|it| !it.is_empty()).unwrap_or(">"), end)
+        (filter.unwrap_or_default(), end)
     }
 }
 

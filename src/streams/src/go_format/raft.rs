@@ -27,8 +27,6 @@ pub(super) struct Extent {
     pub(super) last: Place,
     /// An index that is committed.
     pub(super) committed: u64,
-    /// The index of the last operation, or else of the snapshot.
-    pub(super) changed: u64,
 }
 
 impl Extent {
@@ -42,27 +40,15 @@ impl Extent {
         self.group == other.group && self.last.1 > 0 && self.last < other.last
     }
 
-    /// Returns whether this one of `all` logs has each operation that a group with so many
-    /// `replicas` can have committed. A missing log may have had any entry.
-    pub(super) fn has_all_operations(&self, all: &[&Self], replicas: usize) -> bool {
-        let is_ahead = |other: &Self| {
-            // The first entry of a term only lists the peers.
-            let harmless = match other.last.0 == self.last.0 {
-                true => self.last.1,
-                false if other.last.1 == self.committed + 1 && self.committed == self.last.1 => {
-                    other.last.1
-                }
-                false => self.committed,
-            };
-            self.is_older(other) && other.changed > harmless
-        };
-        let (ahead, others): (Vec<&Self>, _) = all
-            .iter()
-            .filter(|it| it.last.1 > 0)
-            .partition(|it| is_ahead(it));
-        self.last.1 > 0
-            && (ahead.is_empty() || 2 * others.len() >= replicas)
-            && ahead.iter().all(|it| it.committed <= self.last.1)
+    /// Returns whether this log may lack the operation at a `place` of the `other` one.
+    pub(super) fn may_lack(&self, other: &Self, place: Place) -> bool {
+        // The first entry of a term only lists the peers.
+        let lacks_only_election = self.committed == self.last.1
+            && other.last.0 > self.last.0
+            && other.last.1.saturating_sub(self.last.1) == 1;
+        let is_shared =
+            place.1 <= self.committed || self.has(place) || self.has((other.last.0, place.1));
+        self.is_older(other) && !is_shared && !lacks_only_election
     }
 
     /// Returns whether this log surely has an entry. A later term may have replaced it.
@@ -146,7 +132,6 @@ impl<'a> GoGroup<'a> {
         mut visit: impl FnMut(Place, u8, &[u8]) -> io::Result<()>,
     ) -> io::Result<Extent> {
         let mut committed = place.1;
-        let mut changed = place.1;
         walk_directory(self.disk, &self.path, &mut |path, file, length| {
             let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
@@ -172,7 +157,6 @@ impl<'a> GoGroup<'a> {
                     for _ in 0..u16::from_le_bytes(rest.array()?) {
                         // The other types concern only Raft.
                         if let [0, kind, data @ ..] = take_sized::<4>(&mut rest)? {
-                            changed = place.1;
                             visit(place, *kind, data)?;
                         }
                     }
@@ -184,7 +168,6 @@ impl<'a> GoGroup<'a> {
             group: self.name.to_owned(),
             last: place,
             committed,
-            changed,
         })
     }
 }

@@ -14,9 +14,9 @@ use super::assignments::Assignments;
 use super::build::build;
 use super::choice::{Choice, Volumes};
 use super::chosen::{self, Site};
-use super::content::Sink;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
+use super::overlaps::Overlaps;
 use super::progress::ImportProgress;
 use super::raft::Place;
 use super::room::make_room;
@@ -119,7 +119,7 @@ fn directory_of(choice: &Choice) -> Directory {
 pub(crate) fn take_over(
     disk: &dyn Disk,
     own: &Member,
-    volumes: &[(Member, &Volume)],
+    volumes: &[(Member, &Volume, &Overlaps)],
     terms: Terms,
     progress: &ImportProgress,
 ) -> io::Result<()> {
@@ -180,17 +180,14 @@ pub(crate) fn take_over(
     files::rescue::write(disk, FILE, Some(&takings))
 }
 
-/// Finds the doubts about one stream that need its messages.
+/// [Makes room](make_room) in one stream.
 fn measure(site: Site, choice: &mut Choice) -> io::Result<()> {
     let path = GoStream::of_key(choice.key).path();
-    let read = |choice: &Choice, sink: Sink| {
+    make_room(choice, |choice, sink| {
         site.progress.begin(format!("measures {path:?}"));
         chosen::read(site, choice, sink)
-    };
-    choice
-        .check_samples(read)
-        .and_then(|()| make_room(choice, read))
-        .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
+    })
+    .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
 }
 
 /// Copies one stream, whose `place` among all is shown in the progress.
@@ -208,6 +205,8 @@ fn import(site: Site, directory: &Directory, choice: &Choice, place: &str) -> io
         .iter()
         .chain(&choice.warnings)
         .chain(&choice.doubt)
+        .cloned()
+        .chain(choice.unlisted())
     {
         log::warn!("Import of {path:?}: {warning}");
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::assignments::{Assignment, Assignments};
 use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
 use super::go_stream::{GoStream, Reader};
-use super::lasting::{Readers, Suspicions};
+use super::lasting::{Consumers, Lasting, Suspicions};
 use super::progress::ImportProgress;
 use super::raft::GoGroup;
 use super::receipt::Receipt;
@@ -32,7 +32,17 @@ pub(crate) struct Volume {
     pub(super) copies: BTreeMap<String, Result<GoCopy, String>>,
     /// The [lasting](super::lasting) messages of each copy with a log. They depend on the time, so
     /// they are no part of the copy, from which the id of its import follows.
-    pub(super) lasting: BTreeMap<String, Runs>,
+    pub(super) lasting: BTreeMap<String, Lasting>,
+}
+
+/// Checksum of messages. Their times tell them apart, because the leader sets those.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Checksum(pub(super) u32);
+
+impl Checksum {
+    pub(super) fn add(&mut self, record: &Record) {
+        self.0 = crc32c::crc32c_append(self.0, &record.time.to_le_bytes());
+    }
 }
 
 /// A stream on one volume.
@@ -42,8 +52,7 @@ pub(super) struct GoCopy {
     pub(super) end: StoredEnd,
     /// The messages in the blocks.
     pub(super) held: Runs,
-    /// Checksum of their times.
-    pub(super) checksum: u32,
+    pub(super) checksum: Checksum,
     /// Sequence and time of the first and of the last message that is not removed.
     pub(super) ends: Option<[(u64, Nanos); 2]>,
     /// The first message that is damaged or missing.
@@ -65,6 +74,14 @@ pub(super) struct GoCopy {
     pub(super) finished: Vec<Range<u64>>,
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     pub(super) receipt: Receipt,
+}
+
+impl GoCopy {
+    /// Returns those of the `sequences` that the blocks have passed, but do not have.
+    pub(super) fn gaps_among(&self, sequences: &Runs) -> Runs {
+        let later = Runs::from(self.end.sequence.saturating_add(1)..u64::MAX);
+        sequences.without(&self.held).without(&later)
+    }
 }
 
 /// Logs damage, which no further attempt mends, and makes it the inner error.
@@ -139,6 +156,15 @@ impl Volume {
         self.assignments.as_ref().map_or(0, Assignments::digest)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.copies.is_empty()
+    }
+
+    /// Returns the copy of a stream, if it is readable.
+    pub(super) fn copy(&self, key: &str) -> Option<&GoCopy> {
+        self.copies.get(key)?.as_ref().ok()
+    }
+
     /// Returns what the server of this volume knew about a stream.
     pub(super) fn assignment(&self, key: &str) -> Option<&Assignment> {
         self.assignments.as_ref()?.streams.get(key)
@@ -168,27 +194,29 @@ impl Volume {
         stream: &GoStream,
         now: Nanos,
         progress: &ImportProgress,
-    ) -> io::Result<(GoCopy, Runs)> {
+    ) -> io::Result<(GoCopy, Lasting)> {
         let reader = stream.open(disk)?;
         let config = &reader.definition().config;
         let key = stream.key();
         let group = self.group(disk, &key).filter(|_| config.replicas() > 1);
-        // The reading of the tail reports a damaged log.
-        let mut suspicions = group.and_then(|it| Suspicions::read(&it, config).ok());
-        let consumers = match config.retention {
+        let describe = |visit: &mut dyn FnMut(&Record)| {
+            self.describe(disk, stream, &reader, |record| {
+                progress.add(record);
+                visit(record);
+            })
+        };
+        let suspicions = match group.map(|it| Suspicions::read(&it, config)) {
+            Some(Ok(it)) => it,
+            Some(Err(error)) if error.kind() != ErrorKind::InvalidData => return Err(error),
+            // The reading of the tail reports a damaged log.
+            _ => return Ok((describe(&mut |_| {})?, Lasting::default())),
+        };
+        let saved = match config.retention {
             Retention::Limits => BTreeMap::new(),
             _ => reader.consumers(NUMBER_MAX, &self.consumer_groups(disk, &key))?,
         };
-        let readers = Readers::new(config.retention, self.assignment(&key), &consumers);
-        let mut is_lasting = suspicions.as_mut().map(|it| it.tester(readers, now));
-        let mut lasting = Runs::default();
-        let copy = self.describe(disk, stream, &reader, |record| {
-            progress.add(record);
-            if is_lasting.as_mut().is_some_and(|it| it(record)) {
-                lasting.push(record.sequence..record.sequence + 1);
-            }
-        })?;
-        Ok((copy, lasting))
+        let consumers = Consumers::new(config.retention, self.assignment(&key), &saved);
+        suspicions.sift(consumers, now, describe)
     }
 
     fn describe(
@@ -203,12 +231,12 @@ impl Volume {
         let mut plain_bytes = 0;
         let mut ends = None;
         let mut size = Size::default();
-        let mut checksum = crc32fast::Hasher::new();
+        let mut checksum = Checksum::default();
         let (content, receipt) = reader.read(&mut |record| {
             plain_bytes += record.length() as u64;
             let end = (record.sequence, record.time);
             ends.get_or_insert([end; 2])[1] = end;
-            checksum.update(&record.time.to_le_bytes());
+            checksum.add(&record);
             size.add(&record);
             visit(&record);
             estimate.add_message(record)
@@ -232,7 +260,7 @@ impl Volume {
             definition: reader.definition().clone(),
             end,
             held: content.copied,
-            checksum: checksum.finalize(),
+            checksum,
             ends,
             first_lost: content
                 .lost

@@ -6,6 +6,7 @@ mod divergence;
 #[cfg(test)]
 mod tests;
 mod updates;
+mod witnesses;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use super::content::SavedConsumer;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
 use super::go_stream::check_stored;
+use super::overlaps::Overlaps;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{Retention, SECOND, StreamConfig};
@@ -51,8 +53,8 @@ pub(super) struct Choice<'a> {
     pub(super) restarted: BTreeSet<String>,
     /// Whether an update since the index may have raised the limit for each subject.
     pub(super) may_be_raised: bool,
-    #[serde(skip)]
-    samples: Vec<divergence::Sample<'a>>,
+    /// The sequences about which the copies disagree without a cause.
+    disputed: Runs,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -108,6 +110,7 @@ impl Choice<'_> {
 struct Candidate<'a> {
     member: &'a Member,
     volume: &'a Volume,
+    overlaps: &'a Overlaps,
     copy: &'a GoCopy,
     /// Whether the server knew the last members of the stream. If not, it has missed what followed.
     knows_group: bool,
@@ -115,7 +118,7 @@ struct Candidate<'a> {
 
 /// The volumes of all members.
 pub(super) struct Volumes<'a> {
-    all: &'a [(Member, &'a Volume)],
+    all: &'a [(Member, &'a Volume, &'a Overlaps)],
     /// The last state of the cluster that any volume has.
     last_known: Option<&'a Assignments>,
     /// The final state of the cluster. It is known only if a majority of the volumes has a state.
@@ -125,7 +128,10 @@ pub(super) struct Volumes<'a> {
 impl<'a> Volumes<'a> {
     /// Compares `all`, which must be in the order of the names. Fails if the cluster had more
     /// servers, unless they are overdue and a minority.
-    pub(super) fn new(all: &'a [(Member, &'a Volume)], are_overdue: bool) -> Result<Self, String> {
+    pub(super) fn new(
+        all: &'a [(Member, &'a Volume, &'a Overlaps)],
+        are_overdue: bool,
+    ) -> Result<Self, String> {
         let known = || all.iter().filter_map(|it| it.1.assignments.as_ref());
         let last_known = known().max_by_key(|it| it.place);
         let servers = last_known.map_or(0, |it| it.servers);
@@ -200,11 +206,12 @@ impl<'a> Volumes<'a> {
 
     fn choose(&self, key: &'a str) -> Choice<'a> {
         let assignment = self.assignment(key);
-        let all = Vec::from_iter(self.all.iter().filter_map(|(member, volume)| {
+        let all = Vec::from_iter(self.all.iter().filter_map(|(member, volume, overlaps)| {
             Some(Candidate {
                 member,
                 volume,
-                copy: volume.copies.get(key)?.as_ref().ok()?,
+                overlaps,
+                copy: volume.copy(key)?,
                 knows_group: volume.assignment(key).map(|it| &it.group)
                     == assignment.map(|it| &it.group),
             })
@@ -248,13 +255,12 @@ impl<'a> Volumes<'a> {
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
-        choice.hear_witnesses(&mut copies);
+        choice.compare(&mut copies);
         let tail = choice.tail;
         let logs = tail.into_iter().chain(majority_log(&copies, replicas));
         choice.removed = logs.flat_map(|it| it.removed.clone()).collect();
         choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1);
         choice.holders = Vec::from_iter(copies.iter().take(replicas).map(|it| it.member.clone()));
-        choice.compare(copies[0].copy, &copies[1..]);
         choice.may_be_raised = choice.suspects_lower_limit(&copies);
         choice
     }

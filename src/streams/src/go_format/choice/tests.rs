@@ -2,6 +2,8 @@
 
 use super::*;
 
+static NO_OVERLAPS: Overlaps = Overlaps(BTreeMap::new());
+
 #[test]
 fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
     let mut stream = Assignment::default();
@@ -14,7 +16,7 @@ fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
         }),
         ..Volume::default()
     };
-    let all = ["a", "b"].map(|it| (Member::from(it), &volume));
+    let all = ["a", "b"].map(|it| (Member::from(it), &volume, &NO_OVERLAPS));
     assert!(Volumes::new(&all, false).is_err());
     assert!(Volumes::new(&all[..1], true).is_err());
     let choices = Volumes::new(&all, true).unwrap().choose_all("");
@@ -55,7 +57,8 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
 
 /// Reads the choice among the volumes of `a`, `b` and `c`.
 fn with_choice<T>(volumes: [Volume; 3], read: impl Fn(&Choice) -> T) -> T {
-    let all = Vec::from_iter(["a", "b", "c"].map(Member::from).into_iter().zip(&volumes));
+    // The shared sequences of different copies have the checksum 0, as have the copies.
+    let all = [0, 1, 2].map(|at| (Member::from(&"abc"[at..=at]), &volumes[at], &NO_OVERLAPS));
     read(&Volumes::new(&all, false).unwrap().choose_all("")[0])
 }
 
@@ -165,13 +168,13 @@ fn with_copies(change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
 fn copy_with_other_messages_is_outvoted_even_if_it_has_as_many() {
     for (odd, tail_end) in (0..3).flat_map(|it| [(it, 0), (it, 3)]) {
         let all = with_copies(|at, copy| {
-            copy.checksum = (at == odd).into();
+            copy.checksum.0 = (at == odd).into();
             let tail = copy.tail.as_mut().unwrap();
             tail.last = tail_end;
             tail.time = 3;
             tail.is_plain = true;
         });
-        assert_eq!(with_choice(all, |it| it.copy.unwrap().checksum), 0);
+        assert_eq!(with_choice(all, |it| it.copy.unwrap().checksum.0), 0);
     }
 }
 
@@ -251,7 +254,8 @@ fn assignment(volume: &mut Volume) -> &mut Assignment {
         .unwrap()
 }
 
-/// Returns volumes on which each `x` is a lasting message, and each `?` another one.
+/// Returns volumes on which each `x` is a lasting message. A limit of the stream may have removed
+/// each `t`, and something else each `?`.
 fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
     let runs = |at: usize, marks: &str| {
         let marked = (1..)
@@ -260,13 +264,15 @@ fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> [Volume
         Runs::from_iter(marked.map(|it| it.0..it.0 + 1))
     };
     let mut all = with_copies(|at, copy| {
-        copy.held = runs(at, "x?");
+        copy.held = runs(at, "xt?");
         copy.end.sequence = messages[at].len() as u64;
         copy.tail.as_mut().unwrap().extent.committed = 2;
         change(at, copy);
     });
     for (at, volume) in all.iter_mut().enumerate() {
-        volume.lasting.insert(KEY.to_owned(), runs(at, "x"));
+        let lasting = volume.lasting.entry(KEY.to_owned()).or_default();
+        lasting.sequences = runs(at, "xt");
+        lasting.trimmed_end = runs(at, "t").end();
     }
     all
 }
@@ -275,15 +281,22 @@ fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> [Volume
 fn messages_of_a_witness_are_kept_or_leave_a_doubt() {
     for (messages, count, reason, warnings) in [
         (["x.x", "xxx", "xxx"], 3, None, 0),
-        (["..x", "..x", "xxx"], 3, Some("c has the messages 1-2,"), 0),
+        (
+            ["..x", "..x", "xxx"],
+            3,
+            Some("c has the sequences 1-2, unlike a, b"),
+            0,
+        ),
+        (["..x", "..x", "ttx"], 1, None, 1),
+        (["t.x", "t.x", "ttx"], 3, Some("c has the sequence 2,"), 0),
         (["..x", "..x", "??x"], 1, None, 1),
         (
             ["x.x", "x.x", ".xx"],
             2,
-            Some("lacks the messages 2, which are on c"),
+            Some("lacks the sequence 2, unlike c"),
             1,
         ),
-        (["x.xx", "xxx", "xxx"], 3, Some("which are on"), 2),
+        (["x.xx", "xxx", "xxx"], 3, Some("unlike b, c"), 2),
     ] {
         with_choice(diverged(messages, |_, _| {}), |it| {
             assert_eq!(
@@ -311,19 +324,22 @@ fn majority_with_a_tail_replaces_a_longer_copy_that_has_lost_messages() {
 
 #[test]
 fn copy_that_may_have_missed_a_removal_is_no_witness() {
-    for (last, changed, is_witness) in [
-        ((1, 3), 3, false),
-        ((2, 4), 4, false),
-        ((2, 3), 3, true),
-        ((3, 9), 2, true),
+    for (last, removal, updates, is_witness) in [
+        ((1, 3), (1, 3), 0, false),
+        ((2, 4), (2, 4), 0, false),
+        ((2, 3), (2, 3), 0, true),
+        ((3, 9), (1, 2), 0, true),
+        ((1, 2), (1, 2), 1, false),
     ] {
-        let all = diverged(["xx", ".x", ".x"], |at, copy| {
+        let mut all = diverged(["xx", ".x", ".x"], |at, copy| {
             if at > 0 {
-                let extent = &mut copy.tail.as_mut().unwrap().extent;
-                extent.last = last;
-                extent.changed = changed;
+                copy.tail.as_mut().unwrap().extent.last = last;
             }
         });
+        for volume in &mut all[1..] {
+            volume.lasting.get_mut(KEY).unwrap().last_removal = removal;
+            volume.assignments.as_mut().unwrap().place.1 += updates;
+        }
         let found = with_choice(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
         assert_eq!(found, (is_witness, is_witness), "{last:?}");
     }
@@ -347,22 +363,15 @@ fn job_is_not_missing_if_its_consumer_has_finished_it_on_other_members() {
 }
 
 #[test]
-fn other_messages_with_the_same_sequences_leave_a_doubt() {
-    let all = with_copies(|at, copy| copy.checksum = (at == 0).into());
-    assert!(with_choice(all, |it| it.doubt.is_some()));
-    for time in [2, 5] {
-        let volumes =
-            [&[1, 2][..], &[1, time, 6], &[1, time, 6]].map(|it| volume(1, "abc", Some(it)));
-        let all = Vec::from_iter(["a", "b", "c"].map(Member::from).into_iter().zip(&volumes));
-        let mut choice = Volumes::new(&all, false).unwrap().choose(KEY);
-        let record = Record {
-            sequence: 2,
-            time,
-            ..Record::default()
-        };
-        choice
-            .check_samples(|_, sink| sink(record).map(|()| Default::default()))
-            .unwrap();
-        assert_eq!(choice.doubt.is_some(), time == 5);
-    }
+fn log_has_the_sequences_that_the_reason_leaves_out() {
+    let [holey, full] = [".x", "xx"].map(|it| it.repeat(18));
+    with_choice(diverged([&holey, &holey, &full], |_, _| {}), |it| {
+        assert!(
+            it.doubt
+                .as_ref()
+                .unwrap()
+                .contains("31 and others (18 in all)")
+        );
+        assert!(it.unlisted().eq(["its copies also differ in 33, 35"]));
+    });
 }

@@ -130,8 +130,12 @@ pub(super) fn check_message(record: &Record) -> io::Result<()> {
 
 /// Returns whether the lifetime of a message has ended before a `time`.
 pub(super) fn has_expired(record: &Record, config: &StreamConfig, time: Nanos) -> bool {
-    let lifetime = match Ttl::parse(PublishHeaders::parse(record.headers).ttl) {
-        _ if !config.allow_msg_ttl => config.max_age,
+    let headers = if config.allow_msg_ttl {
+        record.headers
+    } else {
+        b""
+    };
+    let lifetime = match Ttl::parse(PublishHeaders::parse(headers).ttl) {
         Ok(Ttl::After(lifetime)) if config.max_age > 0 => lifetime.min(config.max_age),
         Ok(Ttl::After(lifetime)) => lifetime,
         Ok(Ttl::Unset) => config.max_age,

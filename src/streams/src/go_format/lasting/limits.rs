@@ -6,10 +6,18 @@ use std::collections::BTreeMap;
 use std::io;
 
 use crate::api::{Discard, PublishHeaders, StreamConfig};
-use crate::format::Record;
+use crate::format::{Record, Runs};
 use crate::go_format::snapshot::Snapshot;
 use crate::go_format::tail::Size;
 use crate::interface::Nanos;
+
+/// Returns whether a message can remove others from a stream.
+pub(super) fn can_displace(config: &StreamConfig) -> bool {
+    config.allow_rollup_hdrs
+        || config.allow_msg_schedules
+        || config.max_msgs_per_subject > 0
+        || (config.discard == Discard::Old && config.max_msgs.max(config.max_bytes) > 0)
+}
 
 /// A subject in the log.
 #[derive(Default)]
@@ -18,8 +26,10 @@ struct Subject {
     logged: u64,
     /// Number of those that the second reading has passed.
     passed: u64,
-    /// Number of the older messages that they may have displaced so far.
-    displaced: u64,
+    /// Number of its older messages.
+    older: u64,
+    /// The sequences of the first of those. Each logged message displaces at most one.
+    oldest: Vec<u64>,
     /// The time up to which all its messages may be displaced.
     until: Option<Nanos>,
 }
@@ -29,11 +39,19 @@ pub(super) struct Limits<'a> {
     config: &'a StreamConfig,
     /// Time of the first logged message.
     first_time: Nanos,
-    /// The snapshot and the log, without the older messages that have been tested.
+    /// The snapshot and the log, without the older messages that have passed.
     size: Size,
+    /// Number of the messages in the snapshot that have not passed.
+    absent: u64,
+    /// Whether older messages can exceed the limits, as when the stream is older than its group.
+    has_unknown_start: bool,
     /// The time up to which all messages may be displaced.
     until: Option<Nanos>,
     subjects: BTreeMap<Box<[u8]>, Subject>,
+    /// The messages so far that later ones of their subjects may have displaced.
+    displaced: Runs,
+    /// The sequence before which all may be displaced.
+    trimmed_end: u64,
 }
 
 impl<'a> Limits<'a> {
@@ -47,6 +65,10 @@ impl<'a> Limits<'a> {
             config,
             first_time: Nanos::MAX,
             size: Size::of(snapshot),
+            absent: snapshot.messages,
+            has_unknown_start: snapshot.messages == 0 && can_displace(config),
+            displaced: Runs::default(),
+            trimmed_end: 0,
             until: None,
             subjects: BTreeMap::new(),
         };
@@ -110,20 +132,44 @@ impl<'a> Limits<'a> {
         record.time < self.first_time
     }
 
-    /// Tests the next message. Each logged one displaces at most the oldest one of its subject.
-    pub(super) fn may_remove(&mut self, record: &Record) -> bool {
+    /// Notes the next message of the copy.
+    pub(super) fn pass(&mut self, record: &Record) {
         let is_older = self.is_older(record);
-        let mut may_remove = Some(record.time) <= self.until;
-        if is_older {
-            may_remove |= self.overflows(self.size);
-            self.size.remove(record);
+        let time = Some(record.time);
+        if time <= self.until || (is_older && self.overflows(self.size)) {
+            self.trimmed_end = record.sequence + 1;
         }
-        if let Some(subject) = self.subjects.get_mut(record.subject) {
-            may_remove |= Some(record.time) <= subject.until
-                || (is_older && subject.displaced < subject.logged);
-            subject.displaced += u64::from(is_older);
+        let subject = self.subjects.get_mut(record.subject);
+        if (is_older && self.has_unknown_start) || time <= subject.as_ref().and_then(|it| it.until)
+        {
+            self.displaced.push(record.sequence..record.sequence + 1);
         }
-        may_remove
+        if !is_older {
+            return;
+        }
+        self.size.remove(record);
+        self.absent = self.absent.saturating_sub(1);
+        if let Some(subject) = subject {
+            subject.older += 1;
+            subject
+                .oldest
+                .extend((subject.older <= subject.logged).then_some(record.sequence));
+        }
+    }
+
+    /// Returns the single messages that may be displaced, and the sequence before which all may be.
+    /// Each of the `deletions` since the snapshot can hide a message that had filled a subject.
+    pub(super) fn finish(self, deletions: Option<u64>) -> (Runs, u64) {
+        let hidden = self.absent.min(deletions.unwrap_or(u64::MAX));
+        let limit = self.config.max_msgs_per_subject.cast_unsigned();
+        let oldest = self.subjects.into_values().flat_map(|it| {
+            let excess = (it.older + it.logged)
+                .saturating_add(hidden)
+                .saturating_sub(limit);
+            it.oldest.into_iter().take(excess as usize)
+        });
+        let oldest = Runs::from_unordered(oldest.map(|it| it..it + 1).collect());
+        (self.displaced.union(&oldest), self.trimmed_end)
     }
 }
 
@@ -132,7 +178,7 @@ mod tests {
     use super::*;
 
     /// Each letter is a message with that subject, and a capital one rolls it up. The log starts at
-    /// the fourth one. A dot is a message that may be displaced.
+    /// the fourth one. A dash is a deleted message, and a dot one that may be displaced.
     #[test]
     fn logged_messages_displace_only_the_oldest_ones() {
         for (history, max_msgs, max_msgs_per_subject, expected) in [
@@ -141,6 +187,8 @@ mod tests {
             ("abcabc", 2, -1, "....bc"),
             ("abcbbd", -1, 1, "a.c.bd"),
             ("aabacc", -1, 2, ".abacc"),
+            ("aabacc", -1, 3, "aabacc"),
+            ("a-bacc", -1, 2, ".-bacc"),
             ("abaaAb", -1, -1, ".b..Ab"),
         ] {
             let config = StreamConfig {
@@ -150,6 +198,7 @@ mod tests {
             };
             let subjects = history.to_lowercase();
             let records = Vec::from_iter(history.char_indices().map(|(at, letter)| Record {
+                sequence: at as u64,
                 time: at as Nanos,
                 subject: &subjects.as_bytes()[at..=at],
                 headers: if letter.is_uppercase() {
@@ -165,17 +214,18 @@ mod tests {
                 Ok(())
             })
             .unwrap();
-            let shown = |(record, letter)| {
-                if limits.may_remove(record) {
-                    '.'
-                } else {
-                    letter
+            records
+                .iter()
+                .filter(|it| it.subject != b"-")
+                .for_each(|it| limits.pass(it));
+            let (displaced, end) = limits.finish(None);
+            let shown = (0..).zip(history.chars()).map(|(at, letter)| {
+                match at < end || displaced.overlaps(at..at + 1) {
+                    true => '.',
+                    false => letter,
                 }
-            };
-            assert_eq!(
-                String::from_iter(records.iter().zip(history.chars()).map(shown)),
-                expected
-            );
+            });
+            assert_eq!(String::from_iter(shown), expected);
         }
     }
 }

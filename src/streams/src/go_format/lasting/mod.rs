@@ -8,22 +8,33 @@ mod limits;
 use std::collections::BTreeMap;
 use std::io;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::assignments::Assignment;
 use super::content::{SavedConsumer, has_expired};
+use super::input::invalid;
 use super::operations::{Operation, Removal, kind, renamed, replay};
 use super::purges::Purges;
-use super::raft::GoGroup;
+use super::raft::{GoGroup, Place};
 use super::snapshot::Snapshot;
 use crate::api::{ConsumerConfig, Retention, StreamConfig};
 use crate::format::{Record, Runs};
 use crate::interface::Nanos;
 use crate::subjects::{Filter, FilterIndex};
-use limits::Limits;
+use limits::{Limits, can_displace};
+
+/// The lasting messages of one copy.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Lasting {
+    pub(super) sequences: Runs,
+    /// The sequence before which they may be removed after all, but only with all earlier ones.
+    pub(super) trimmed_end: u64,
+    /// The last entry of the log that may have removed a message, or else its snapshot.
+    pub(super) last_removal: Place,
+}
 
 /// The consumers of a work queue or an interest stream.
-pub(super) struct Readers<'a> {
+pub(super) struct Consumers<'a> {
     retention: Retention,
     /// The filters, by the places in `states`.
     filters: FilterIndex,
@@ -32,7 +43,7 @@ pub(super) struct Readers<'a> {
     found: Vec<u64>,
 }
 
-impl<'a> Readers<'a> {
+impl<'a> Consumers<'a> {
     pub(super) fn new(
         retention: Retention,
         assignment: Option<&Assignment>,
@@ -71,6 +82,9 @@ pub(super) struct Suspicions<'a> {
     earlier: Runs,
     deleted: Runs,
     purges: Purges,
+    /// The sequence before which purges without a filter may apply.
+    purged_end: u64,
+    last_removal: Place,
     limits: Limits<'a>,
 }
 
@@ -80,16 +94,31 @@ impl<'a> Suspicions<'a> {
         let snapshot = Snapshot::decode(&snapshot);
         let mut deleted = Vec::new();
         let mut purged = BTreeMap::new();
-        group.replay(place, |_, kind, data| {
-            if kind == kind::DELETE {
-                let sequence = serde_json::from_slice::<Removal>(data)?.seq;
-                deleted.push(sequence..sequence.saturating_add(1));
-            } else if kind == kind::PURGE {
-                Purges::add(
-                    &mut purged,
-                    serde_json::from_slice::<Removal>(data)?.purged_at_most(),
-                );
+        let mut purged_end = 0;
+        let is_append_only = config.deny_delete
+            && config.deny_purge
+            && config.retention == Retention::Limits
+            && !can_displace(config);
+        let mut last_removal = if is_append_only {
+            Place::default()
+        } else {
+            place
+        };
+        group.replay(place, |place, kind, data| {
+            let removal = || serde_json::from_slice::<Removal>(data).map_err(invalid);
+            match kind {
+                kind::DELETE => {
+                    let sequence = removal()?.seq;
+                    deleted.push(sequence..sequence.saturating_add(1));
+                }
+                kind::PURGE => match removal()?.purged_at_most() {
+                    ("", end) => purged_end = end.max(purged_end),
+                    filtered => Purges::add(&mut purged, filtered),
+                },
+                _ if can_displace(config) => {}
+                _ => return Ok(()),
             }
+            last_removal = place;
             Ok(())
         })?;
         let transform = config
@@ -112,33 +141,47 @@ impl<'a> Suspicions<'a> {
             earlier: snapshot.removed().unwrap_or_default(),
             deleted: Runs::from_unordered(deleted),
             purges: Purges::new(purged),
+            purged_end,
+            last_removal,
             limits,
         })
     }
 
-    /// Returns a test for lasting messages, which must get all messages of the copy in order.
-    pub(super) fn tester(
-        &mut self,
-        mut readers: Readers,
+    /// Finds the lasting messages among those that `read` visits.
+    pub(super) fn sift<T>(
+        mut self,
+        mut consumers: Consumers,
         now: Nanos,
-    ) -> impl FnMut(&Record) -> bool {
+        read: impl FnOnce(&mut dyn FnMut(&Record)) -> io::Result<T>,
+    ) -> io::Result<(T, Lasting)> {
         let mut is_earlier = self.earlier.tester();
         let mut is_deleted = self.deleted.tester();
-        let Self {
-            config,
-            purges,
-            limits,
-            ..
-        } = self;
-        move |record| {
-            // A logged message with such a sequence has used it again, so no consumer knows it.
+        let mut sequences = Runs::default();
+        let result = read(&mut |record| {
             let was_removed = is_earlier(record.sequence);
-            !((was_removed && limits.is_older(record))
-                || limits.may_remove(record)
-                || is_deleted(record.sequence)
-                || purges.cover(record)
-                || has_expired(record, config, now)
-                || (!was_removed && readers.have_finished(record)))
-        }
+            if was_removed && self.limits.is_older(record) {
+                return;
+            }
+            self.limits.pass(record);
+            let is_suspect = is_deleted(record.sequence)
+                || self.purges.cover(record)
+                || has_expired(record, self.config, now)
+                // No consumer knows a message that uses a sequence again.
+                || (!was_removed && consumers.have_finished(record));
+            if !is_suspect {
+                sequences.push(record.sequence..record.sequence + 1);
+            }
+        })?;
+        let logs_each_deletion =
+            self.config.retention == Retention::Limits && !self.config.allow_msg_ttl;
+        let (displaced, end) = self
+            .limits
+            .finish(logs_each_deletion.then(|| self.deleted.count()));
+        let lasting = Lasting {
+            sequences: sequences.without(&displaced),
+            trimmed_end: end.max(self.purged_end),
+            last_removal: self.last_removal,
+        };
+        Ok((result, lasting))
     }
 }

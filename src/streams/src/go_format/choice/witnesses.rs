@@ -1,0 +1,134 @@
+//! A *witness* is a copy whose Raft log has each removal that can be committed. The other copies
+//! should have its [lasting](crate::go_format::lasting) messages.
+
+use std::collections::BTreeSet;
+
+use super::{Candidate, Choice};
+use crate::api::{Retention, StreamConfig};
+use crate::format::Runs;
+use crate::go_format::content::SavedConsumer;
+use crate::go_format::lasting::Lasting;
+use crate::go_format::raft::{Extent, Place};
+use crate::go_format::volume::GoCopy;
+use crate::interface::Member;
+
+/// A witness with the messages that it vouches for.
+pub(super) struct Witness<'a> {
+    pub(super) member: &'a Member,
+    lasting: Lasting,
+}
+
+impl Witness<'_> {
+    /// Returns the messages that a copy lacks without a cause.
+    pub(super) fn missing_in(&self, copy: &GoCopy) -> Runs {
+        let first = copy.held.iter().next().map_or(u64::MAX, |it| it.start);
+        let trimmed = Runs::from(0..first.min(self.lasting.trimmed_end));
+        copy.gaps_among(&self.lasting.sequences).without(&trimmed)
+    }
+}
+
+/// Returns the sequences that a consumer has delivered, but not finished.
+fn open(consumer: &SavedConsumer) -> Runs {
+    Runs::from_iter(consumer.unacknowledged.keys().map(|it| *it..it + 1))
+}
+
+/// Returns the sequences that a consumer is done with.
+fn passed(consumer: &SavedConsumer) -> Runs {
+    open(consumer).gaps(0..consumer.position.stream_sequence + 1)
+}
+
+/// Returns the parts of a configuration that decide what is removed.
+fn removal_rules(it: &StreamConfig) -> impl PartialEq {
+    (
+        (it.retention, it.discard),
+        [
+            it.max_msgs,
+            it.max_bytes,
+            it.max_age,
+            it.max_msgs_per_subject,
+        ],
+        [it.deny_delete, it.deny_purge, it.allow_rollup_hdrs],
+    )
+}
+
+impl Candidate<'_> {
+    /// Returns the log of the copy with its [last removal](Lasting::last_removal).
+    fn log(&self, key: &str) -> Option<(&Extent, Place)> {
+        let extent = &self.copy.tail.as_ref()?.extent;
+        let removal = self.volume.lasting.get(key)?.last_removal;
+        (self.knows_group && extent.last.1 > 0).then_some((extent, removal))
+    }
+
+    /// Returns whether the `other` server knows of later changes to any stream or consumer.
+    fn has_missed_updates(&self, other: &Self) -> bool {
+        let both = self
+            .volume
+            .assignments
+            .as_ref()
+            .zip(other.volume.assignments.as_ref());
+        both.is_some_and(|(own, other)| {
+            let elections = u64::from(other.place.0 > own.place.0);
+            other.place.1.saturating_sub(own.place.1) > elections
+        })
+    }
+}
+
+impl Choice<'_> {
+    /// Returns one of the `copies` as a witness, if it is one.
+    pub(super) fn witness<'a>(
+        &self,
+        own: &Candidate<'a>,
+        copies: &[Candidate],
+    ) -> Option<Witness<'a>> {
+        let config = &self.definition.config;
+        let (log, _) = own.log(self.key)?;
+        let logs = copies.iter().filter_map(|it| it.log(self.key));
+        let (ahead, level): (Vec<_>, _) = logs.partition(|it| log.may_lack(it.0, it.1));
+        // A missing log may have had any entry.
+        let is_outdated = ahead
+            .iter()
+            .any(|it| log.is_behind(it.0) || 2 * level.len() < config.replicas());
+        if is_outdated || removal_rules(&own.copy.definition.config) != removal_rules(config) {
+            return None;
+        }
+        let mut lasting = own.volume.lasting.get(self.key)?.clone();
+        if config.retention != Retention::Limits {
+            lasting.sequences = lasting.sequences.without(&self.finished_elsewhere(own));
+        }
+        // Updates remove messages without an entry in the log of the stream.
+        let updated = || copies.iter().filter(|it| own.has_missed_updates(it));
+        if 2 * updated().count() > config.replicas() {
+            let kept = updated().fold(Runs::default(), |all, it| all.union(&it.copy.held));
+            lasting.sequences = lasting.sequences.intersection(&kept);
+        }
+        Some(Witness {
+            member: own.member,
+            lasting,
+        })
+    }
+
+    /// Returns the messages that consumers may have finished unknown to a copy.
+    fn finished_elsewhere(&self, own: &Candidate) -> Runs {
+        let known = own.volume.assignment(self.key).into_iter();
+        let names = known
+            .flat_map(|it| it.consumers.keys())
+            .chain(self.consumers.keys());
+        let mut finished = Vec::new();
+        let mut needed = Vec::new();
+        for name in BTreeSet::from_iter(names) {
+            let passed_here = own.copy.consumers.get(name).map(passed).unwrap_or_default();
+            let imported = self
+                .consumers
+                .get(name)
+                .filter(|_| !self.restarted.contains(name));
+            let passed_anywhere = imported.map_or(Runs::from(0..u64::MAX), passed);
+            finished.extend(passed_anywhere.without(&passed_here).iter());
+            if let Some(consumer) = imported {
+                needed.extend(open(consumer).iter());
+                let takes_all = consumer.definition.config.filters().is_empty();
+                needed.extend(takes_all.then(|| consumer.position.stream_sequence + 1..u64::MAX));
+            }
+        }
+        Runs::from_unordered(finished).without(&Runs::from_unordered(needed))
+    }
+}
