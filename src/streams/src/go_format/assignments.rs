@@ -29,6 +29,8 @@ mod kind {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Assignments {
     pub(super) place: Place,
+    /// The last entry with an operation, or else the snapshot.
+    pub(super) last_change: Place,
     /// Number of the servers with JetStream.
     pub(super) servers: usize,
     /// The streams by their [keys](super::GoStream::key).
@@ -147,8 +149,10 @@ impl Assignments {
                 .values_mut()
                 .for_each(|it| it.is_in_snapshot = true);
         }
+        all.last_change = place;
         all.place = group
-            .replay(place, |_, kind, data| {
+            .replay(place, |place, kind, data| {
+                all.last_change = place;
                 all.apply(kind, data).map_err(invalid)
             })?
             .last;

@@ -41,13 +41,16 @@ impl Removal {
         }
     }
 
-    /// Returns a filter and a sequence that cover at least what a purge has removed.
-    pub(super) fn purged_at_most(&self) -> (&str, u64) {
-        let filter = self.request.as_ref().map(|it| &*it.filter);
-        let end = self
-            .purged()
-            .map_or(self.last_seq.saturating_add(1), |it| it.1);
-        (filter.unwrap_or_default(), end)
+    /// Returns a filter and a sequence that cover at least what a purge has removed. Messages up to
+    /// the sequence `last` can have overtaken it.
+    pub(super) fn purged_at_most(&self, last: u64) -> (&str, u64) {
+        match self.request.as_ref().filter(|it| it.keep > 0) {
+            Some(it) => (
+                &it.filter,
+                last.max(self.last_seq).saturating_sub(it.keep - 1),
+            ),
+            None => self.purged().unwrap_or_default(),
+        }
     }
 }
 
@@ -122,5 +125,17 @@ pub(super) fn renamed<'a>(
             ..record
         },
         false => record,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn purge_leaves_at_least_the_sequences_that_it_keeps() {
+        let removal: Removal =
+            serde_json::from_str(r#"{"last_seq": 30, "request": {"keep": 27}}"#).unwrap();
+        assert_eq!([0, 32].map(|it| removal.purged_at_most(it).1), [4, 6]);
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Snapshot<'a> {
     pub(super) messages: u64,
     pub(super) bytes: u64,
     first_seq: u64,
-    last_seq: u64,
+    pub(super) last_seq: u64,
     /// Number of the refused messages.
     #[serde(rename = "clfs")]
     pub(super) refusals: u64,

@@ -19,7 +19,7 @@ use crate::api::{
     Discard, PublishHeaders, Retention, StreamConfig, SubjectTransform, is_valid_literal,
     is_valid_pattern,
 };
-use crate::format::{NUMBER_MAX, Record, Runs};
+use crate::format::{Record, Runs};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
 
@@ -50,11 +50,8 @@ pub(super) struct Size {
 }
 
 impl Size {
-    pub(super) fn of(snapshot: &Snapshot) -> Self {
-        Self {
-            messages: snapshot.messages.min(NUMBER_MAX),
-            bytes: snapshot.bytes.min(NUMBER_MAX),
-        }
+    pub(super) fn new(messages: u64, bytes: u64) -> Self {
+        Self { messages, bytes }
     }
 
     pub(super) fn add(&mut self, record: &Record) {

@@ -338,7 +338,9 @@ fn copy_that_may_have_missed_a_removal_is_no_witness() {
         });
         for volume in &mut all[1..] {
             volume.lasting.get_mut(KEY).unwrap().last_removal = removal;
-            volume.assignments.as_mut().unwrap().place.1 += updates;
+            let list = volume.assignments.as_mut().unwrap();
+            list.place.1 += 1;
+            list.last_change = (1, 1 + updates);
         }
         let found = with_choice(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
         assert_eq!(found, (is_witness, is_witness), "{last:?}");
@@ -374,4 +376,19 @@ fn log_has_the_sequences_that_the_reason_leaves_out() {
         );
         assert!(it.unlisted().eq(["its copies also differ in 33, 35"]));
     });
+}
+
+#[test]
+fn majority_decides_about_the_jobs_of_a_consumer_without_a_state() {
+    for (messages, is_in_doubt) in [([".xx", "xx", "xx"], true), ([".xx", ".x", "xx"], false)] {
+        let mut all = diverged(messages, |_, copy| {
+            copy.definition.config.retention = Retention::WorkQueue
+        });
+        for volume in &mut all {
+            assignment(volume)
+                .consumers
+                .insert("C".to_owned(), Default::default());
+        }
+        assert_eq!(with_choice(all, |it| it.doubt.is_some()), is_in_doubt);
+    }
 }

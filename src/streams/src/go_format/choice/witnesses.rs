@@ -1,8 +1,6 @@
 //! A *witness* is a copy whose Raft log has each removal that can be committed. The other copies
 //! should have its [lasting](crate::go_format::lasting) messages.
 
-use std::collections::BTreeSet;
-
 use super::{Candidate, Choice};
 use crate::api::{Retention, StreamConfig};
 use crate::format::Runs;
@@ -37,6 +35,20 @@ fn passed(consumer: &SavedConsumer) -> Runs {
     open(consumer).gaps(0..consumer.position.stream_sequence + 1)
 }
 
+/// Returns the sequences that more than `count` of the `copies` have.
+fn held_by_more_than(count: usize, copies: &[Candidate]) -> Runs {
+    let mut by_count = vec![Runs::default(); count + 1];
+    for it in copies {
+        let mut carry = it.copy.held.clone();
+        for held in &mut by_count {
+            let both = held.intersection(&carry);
+            *held = held.union(&carry);
+            carry = both;
+        }
+    }
+    by_count.swap_remove(count)
+}
+
 /// Returns the parts of a configuration that decide what is removed.
 fn removal_rules(it: &StreamConfig) -> impl PartialEq {
     (
@@ -67,8 +79,8 @@ impl Candidate<'_> {
             .as_ref()
             .zip(other.volume.assignments.as_ref());
         both.is_some_and(|(own, other)| {
-            let elections = u64::from(other.place.0 > own.place.0);
-            other.place.1.saturating_sub(own.place.1) > elections
+            let elections = u64::from(other.last_change.0 > own.place.0);
+            other.last_change.1.saturating_sub(own.place.1) > elections
         })
     }
 }
@@ -92,14 +104,26 @@ impl Choice<'_> {
             return None;
         }
         let mut lasting = own.volume.lasting.get(self.key)?.clone();
+        // Updates remove messages without an entry in the log of the stream.
+        let updated = copies.iter().filter(|it| own.has_missed_updates(it));
+        let mut is_uninformed = 2 * updated.count() > config.replicas();
         if config.retention != Retention::Limits {
             lasting.sequences = lasting.sequences.without(&self.finished_elsewhere(own));
+            let mut known = own.volume.assignment(self.key)?.consumers.keys();
+            is_uninformed |=
+                !self.restarted.is_empty() || known.any(|it| !self.consumers.contains_key(it));
         }
-        // Updates remove messages without an entry in the log of the stream.
-        let updated = || copies.iter().filter(|it| own.has_missed_updates(it));
-        if 2 * updated().count() > config.replicas() {
-            let kept = updated().fold(Runs::default(), |all, it| all.union(&it.copy.held));
-            lasting.sequences = lasting.sequences.intersection(&kept);
+        // Where the witness cannot know of all removals, a majority must agree with it.
+        let unsure = Runs::from(
+            0..if is_uninformed {
+                u64::MAX
+            } else {
+                lasting.unlogged_end
+            },
+        );
+        if !unsure.is_empty() {
+            let outvoted = unsure.without(&held_by_more_than(config.replicas() / 2, copies));
+            lasting.sequences = lasting.sequences.without(&outvoted);
         }
         Some(Witness {
             member: own.member,
@@ -109,25 +133,18 @@ impl Choice<'_> {
 
     /// Returns the messages that consumers may have finished unknown to a copy.
     fn finished_elsewhere(&self, own: &Candidate) -> Runs {
-        let known = own.volume.assignment(self.key).into_iter();
-        let names = known
-            .flat_map(|it| it.consumers.keys())
-            .chain(self.consumers.keys());
         let mut finished = Vec::new();
         let mut needed = Vec::new();
-        for name in BTreeSet::from_iter(names) {
+        for (name, consumer) in self
+            .consumers
+            .iter()
+            .filter(|it| !self.restarted.contains(it.0))
+        {
             let passed_here = own.copy.consumers.get(name).map(passed).unwrap_or_default();
-            let imported = self
-                .consumers
-                .get(name)
-                .filter(|_| !self.restarted.contains(name));
-            let passed_anywhere = imported.map_or(Runs::from(0..u64::MAX), passed);
-            finished.extend(passed_anywhere.without(&passed_here).iter());
-            if let Some(consumer) = imported {
-                needed.extend(open(consumer).iter());
-                let takes_all = consumer.definition.config.filters().is_empty();
-                needed.extend(takes_all.then(|| consumer.position.stream_sequence + 1..u64::MAX));
-            }
+            finished.extend(passed(consumer).without(&passed_here).iter());
+            needed.extend(open(consumer).iter());
+            let takes_all = consumer.definition.config.filters().is_empty();
+            needed.extend(takes_all.then(|| consumer.position.stream_sequence + 1..u64::MAX));
         }
         Runs::from_unordered(finished).without(&Runs::from_unordered(needed))
     }

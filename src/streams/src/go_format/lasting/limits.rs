@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use crate::api::{Discard, PublishHeaders, StreamConfig};
-use crate::format::{Record, Runs};
+use crate::format::{NUMBER_MAX, Record, Runs};
 use crate::go_format::snapshot::Snapshot;
 use crate::go_format::tail::Size;
 use crate::interface::Nanos;
@@ -43,8 +43,8 @@ pub(super) struct Limits<'a> {
     size: Size,
     /// Number of the messages in the snapshot that have not passed.
     absent: u64,
-    /// Whether older messages can exceed the limits, as when the stream is older than its group.
-    has_unknown_start: bool,
+    /// The sequence behind the older messages so far, if no snapshot describes them.
+    unlogged_end: Option<u64>,
     /// The time up to which all messages may be displaced.
     until: Option<Nanos>,
     subjects: BTreeMap<Box<[u8]>, Subject>,
@@ -61,12 +61,21 @@ impl<'a> Limits<'a> {
         snapshot: &Snapshot,
         replay: impl Fn(&mut dyn FnMut(&Record)) -> io::Result<()>,
     ) -> io::Result<Self> {
+        // A stream that has got more replicas starts without a snapshot, and with any size.
+        let is_unknown = snapshot.messages == 0 && can_displace(config);
+        let [messages, bytes] = [snapshot.messages, snapshot.bytes].map(|it| {
+            if is_unknown {
+                NUMBER_MAX
+            } else {
+                it.min(NUMBER_MAX)
+            }
+        });
         let mut limits = Self {
             config,
             first_time: Nanos::MAX,
-            size: Size::of(snapshot),
-            absent: snapshot.messages,
-            has_unknown_start: snapshot.messages == 0 && can_displace(config),
+            size: Size::new(messages, bytes),
+            absent: messages,
+            unlogged_end: is_unknown.then_some(0),
             displaced: Runs::default(),
             trimmed_end: 0,
             until: None,
@@ -140,13 +149,13 @@ impl<'a> Limits<'a> {
             self.trimmed_end = record.sequence + 1;
         }
         let subject = self.subjects.get_mut(record.subject);
-        if (is_older && self.has_unknown_start) || time <= subject.as_ref().and_then(|it| it.until)
-        {
+        if time <= subject.as_ref().and_then(|it| it.until) {
             self.displaced.push(record.sequence..record.sequence + 1);
         }
         if !is_older {
             return;
         }
+        self.unlogged_end = self.unlogged_end.map(|_| record.sequence + 1);
         self.size.remove(record);
         self.absent = self.absent.saturating_sub(1);
         if let Some(subject) = subject {
@@ -155,6 +164,10 @@ impl<'a> Limits<'a> {
                 .oldest
                 .extend((subject.older <= subject.logged).then_some(record.sequence));
         }
+    }
+
+    pub(super) fn unlogged_end(&self) -> u64 {
+        self.unlogged_end.unwrap_or(0)
     }
 
     /// Returns the single messages that may be displaced, and the sequence before which all may be.
@@ -199,7 +212,7 @@ mod tests {
             let subjects = history.to_lowercase();
             let records = Vec::from_iter(history.char_indices().map(|(at, letter)| Record {
                 sequence: at as u64,
-                time: at as Nanos,
+                time: at.try_into().unwrap(),
                 subject: &subjects.as_bytes()[at..=at],
                 headers: if letter.is_uppercase() {
                     b"NATS/1.0\r\nNats-Rollup: sub\r\n\r\n"

@@ -29,6 +29,8 @@ pub(super) struct Lasting {
     pub(super) sequences: Runs,
     /// The sequence before which they may be removed after all, but only with all earlier ones.
     pub(super) trimmed_end: u64,
+    /// The sequence before which they are older than the group, and may have been displaced then.
+    pub(super) unlogged_end: u64,
     /// The last entry of the log that may have removed a message, or else its snapshot.
     pub(super) last_removal: Place,
 }
@@ -95,6 +97,7 @@ impl<'a> Suspicions<'a> {
         let mut deleted = Vec::new();
         let mut purged = BTreeMap::new();
         let mut purged_end = 0;
+        let mut last = snapshot.last_seq;
         let is_append_only = config.deny_delete
             && config.deny_purge
             && config.retention == Retention::Limits
@@ -111,12 +114,16 @@ impl<'a> Suspicions<'a> {
                     let sequence = removal()?.seq;
                     deleted.push(sequence..sequence.saturating_add(1));
                 }
-                kind::PURGE => match removal()?.purged_at_most() {
+                kind::PURGE => match removal()?.purged_at_most(last) {
                     ("", end) => purged_end = end.max(purged_end),
                     filtered => Purges::add(&mut purged, filtered),
                 },
-                _ if can_displace(config) => {}
-                _ => return Ok(()),
+                _ => {
+                    last = last.saturating_add(1);
+                    if !can_displace(config) {
+                        return Ok(());
+                    }
+                }
             }
             last_removal = place;
             Ok(())
@@ -172,6 +179,7 @@ impl<'a> Suspicions<'a> {
                 sequences.push(record.sequence..record.sequence + 1);
             }
         })?;
+        let unlogged_end = self.limits.unlogged_end();
         let logs_each_deletion =
             self.config.retention == Retention::Limits && !self.config.allow_msg_ttl;
         let (displaced, end) = self
@@ -180,6 +188,7 @@ impl<'a> Suspicions<'a> {
         let lasting = Lasting {
             sequences: sequences.without(&displaced),
             trimmed_end: end.max(self.purged_end),
+            unlogged_end,
             last_removal: self.last_removal,
         };
         Ok((result, lasting))
