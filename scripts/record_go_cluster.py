@@ -1,10 +1,11 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
 the stores n0 to n2, and in expected.json the last answers of nats-server about all messages and consumers.
 
 With "killed", the volumes are equal, but all members are killed before they have written an index.
+With "lagging", n0 is killed before the last changes of buckets and rings, and the others are killed afterwards.
 """
 
 import json
@@ -174,19 +175,47 @@ def killed_history(servers: list[Server]) -> dict[str, Any]:
     return {}
 
 
-def main(program: str, archive: str, is_killed: bool) -> None:
+def lagging_history(servers: list[Server]) -> dict[str, Any]:
+    """Gives each stream six messages on all members. The changes that n0 misses remove only the first of them."""
+    server = servers[2]
+    configs: dict[str, dict[str, Any]] = {
+        "BUCKET": {"max_msgs_per_subject": 1}, "HISTORY": {"max_msgs_per_subject": 2}, "RING": {"max_msgs": 6},
+        "BYTES": {"max_bytes": 6 * 40}, "ROLLED_UP": {"allow_rollup_hdrs": True}, "DELETED": {}, "PURGED": {},
+        "JOBS": {"retention": "workqueue"},
+    }
+    for name, config in configs.items():
+        define(server, "CREATE", name, **config)
+        leader(server, f"STREAM.INFO.{name}")
+        for key in "aabbcc" if name == "HISTORY" else "abcdef":
+            request(server, f"{name}.{key}")
+    add_consumer(server, "JOBS", "worker")
+    time.sleep(2)
+    servers[0].stop()
+    for name in configs:
+        leader(server, f"STREAM.INFO.{name}")
+        request(server, f"{name}.a", fields="Nats-Rollup: sub" if name == "ROLLED_UP" else "")
+    api(server, "STREAM.MSG.DELETE.DELETED", {"seq": 1, "no_erase": True})
+    api(server, "STREAM.PURGE.PURGED", {"filter": "PURGED.a"})
+    work(server, "JOBS.worker", True)
+    return {}
+
+
+HISTORIES = {"": differing_history, "killed": killed_history, "lagging": lagging_history}
+
+
+def main(program: str, archive: str, mode: str = "") -> None:
     with tempfile.TemporaryDirectory() as folder, cluster([program], folder) as servers:
-        expected = killed_history(servers) if is_killed else differing_history(servers)
+        expected = HISTORIES[mode](servers)
         time.sleep(2)
         names = api(servers[2], "STREAM.NAMES")["streams"]
         expected |= {name: describe(servers[2], name) for name in names if name not in expected}
         pathlib.Path(folder, "expected.json").write_text(json.dumps(expected))
         for server in servers:
-            server.process.send_signal(signal.SIGKILL if is_killed else signal.SIGTERM)
+            server.process.send_signal(signal.SIGKILL if mode else signal.SIGTERM)
             server.process.wait()
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 
 
-if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["killed"]):
+if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["killed"], ["lagging"]):
     sys.exit(__doc__)
-main(sys.argv[1], sys.argv[2], len(sys.argv) > 3)
+main(*sys.argv[1:])

@@ -471,3 +471,65 @@ fn other_message_in_the_middle_of_a_shorter_copy_leaves_a_doubt() {
     fs::write(path, block).unwrap();
     expect_doubt(&members.start()[0], "BEHIND", "other messages on n0");
 }
+
+/// The streams in the archives in which `n0` has missed the removal of the first message.
+const LAGGING: [&str; 8] = [
+    "BUCKET",
+    "HISTORY",
+    "RING",
+    "BYTES",
+    "ROLLED_UP",
+    "DELETED",
+    "PURGED",
+    "JOBS",
+];
+
+#[test]
+fn lagging_copy_vouches_for_the_messages_that_the_later_entries_have_left() {
+    for version in ["2.12.4-lagging", "2.15.3-lagging"] {
+        for lost in [1, 2] {
+            let (members, expected) = volumes_of(version);
+            for (at, name) in [1, 2].into_iter().flat_map(|at| LAGGING.map(|it| (at, it))) {
+                keep_records(&members, at, name, |it| it[4] > lost);
+            }
+            let all = members.start();
+            for name in LAGGING {
+                match lost {
+                    1 => expect_stream(&all[0], name, &expected),
+                    _ => expect_doubt(&all[0], name, "lacks the sequence 2, unlike n0"),
+                }
+            }
+        }
+    }
+}
+
+/// The others have stopped cleanly, so only their snapshots tell what `n0` has missed.
+#[test]
+fn early_copy_vouches_for_the_messages_that_a_later_snapshot_has() {
+    for (version, has_log) in [("2.12.4", true), ("2.15.3", true), ("2.15.3", false)] {
+        let (members, _) = volumes_of(version);
+        for (at, name) in [(1, "BEHIND"), (2, "BEHIND"), (1, "PURGED"), (2, "PURGED")] {
+            keep_records(&members, at, name, |it| it[4] != 4);
+            fs::remove_file(go_stream(&members, at, name).join("msgs/index.db")).unwrap();
+        }
+        let groups = members.store(0).join("jetstream/$SYS/_js_").read_dir();
+        for group in groups.unwrap().map(|it| it.unwrap().path()) {
+            if !has_log && !group.ends_with("_meta_") {
+                fs::remove_dir_all(group).unwrap();
+            }
+        }
+        let all = members.start();
+        for name in ["BEHIND", "PURGED"] {
+            expect_doubt(&all[0], name, "lacks the sequence 4, unlike n0");
+        }
+    }
+}
+
+#[test]
+fn consumer_keeps_its_position_if_only_its_copy_has_lost_the_messages() {
+    for at in 0..3 {
+        let (members, expected) = volumes_of("2.15.3");
+        fs::remove_dir_all(go_stream(&members, at, "SPREAD/msgs")).unwrap();
+        expect_stream(&members.start()[0], "SPREAD", &expected);
+    }
+}

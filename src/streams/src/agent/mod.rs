@@ -3,7 +3,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `seat.rs` | founding or joining, and the own replica of the catalogue |
-//! | `takeover.rs` | the import of the volumes of nats-servers |
+//! | `takeover.rs`, `exchange.rs` | the import of the volumes of nats-servers |
 //! | `rescue.rs` | a new catalogue after a lost majority |
 //! | `holdings.rs`, `held.rs` | the streams of this member, from their creation to their deletion |
 //! | `reception.rs` | which member answers a request |
@@ -13,6 +13,7 @@
 
 mod advisories;
 mod answers;
+mod exchange;
 mod held;
 mod holdings;
 mod reception;
@@ -215,10 +216,14 @@ impl Agent {
             Some(Message::Volume(run, volume)) => {
                 self.seat.takeover_mut().note_volume(member, run, volume)
             }
-            Some(Message::Overlaps(processes, overlaps)) => self
+            Some(Message::Sequels(processes, sequels)) => self
                 .seat
                 .takeover_mut()
-                .note_overlaps(member, processes, overlaps),
+                .note_sequels(member, processes, sequels),
+            Some(Message::Comparison(processes, comparison)) => self
+                .seat
+                .takeover_mut()
+                .note_comparison(member, processes, comparison),
             Some(Message::Outcome(number, outcome)) => self.courier.complete(number, outcome),
             None => {}
         }

@@ -1,36 +1,35 @@
 //! The takeover of the volumes of a cluster of nats-servers. It precedes the founding, so it has
 //! all members and no clients.
 //!
-//! Each member describes its volume to the others, and then what it shares with theirs. It imports
-//! the streams whose best copy it has. Only then does it agree to the founding, and offers them to
-//! the catalogue.
+//! Each member sends the others the description of its volume, then the [`Sequels`] of their logs,
+//! and then its [`Comparison`]. It imports the streams whose best copy it has. Only then does it
+//! agree to the founding, and offers them to the catalogue.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::exchange::{Exchange, Process, RETRY_DELAY};
 use crate::api::SECOND;
 use crate::cluster::{Cluster, Founding, Inventory, Message};
 use crate::files::{self, Trust};
-use crate::go_format::{self, GoStore, ImportProgress, Overlaps, Terms, Volume};
+use crate::go_format::{self, Comparison, GoStore, ImportProgress, Sequels, Terms, Volume};
 use crate::interface::{Disk, Member, Nanos};
 use crate::runtime::{Job, Panic};
 use crate::tasks::headroom_bytes;
 
-/// Time before a failed job is repeated, and before a description is sent again.
-const RETRY_DELAY: Nanos = 2 * SECOND;
-
 /// Time for which an import waits for servers that no route names.
 const PATIENCE: Nanos = 60 * SECOND;
 
-/// A member with the id of its process. Its volume can change between two processes.
-type Process = (Member, u64);
+/// The volumes of all members, each with a result of that member.
+type Results<T> = Vec<(Member, Arc<Volume>, Arc<T>)>;
 
 /// What a job has done.
 enum Done {
     Read(Volume),
-    Compared(Vec<Process>, Overlaps),
+    ReadSequels(Vec<Process>, Sequels),
+    Compared(Vec<Process>, Comparison),
     Imported(Vec<Process>, Box<Inventory>),
 }
 
@@ -41,17 +40,16 @@ pub(super) struct Takeover {
     own: Option<Arc<Volume>>,
     /// The volumes that have arrived, each with the id of its sender's process.
     volumes: BTreeMap<Member, (u64, Arc<Volume>)>,
-    /// The last overlaps of each member, with the processes whose volumes they follow from.
-    overlaps: BTreeMap<Member, (Vec<Process>, Arc<Overlaps>)>,
+    sequels: Exchange<Sequels>,
+    comparisons: Exchange<Comparison>,
     /// The processes whose volumes the finished imports follow from.
-    compared: Vec<Process>,
+    imported: Vec<Process>,
     job: Option<Job<io::Result<Done>>>,
     progress: Arc<ImportProgress>,
     /// The error of the last job.
     error: Option<String>,
     retry_at: Nanos,
     send_at: Nanos,
-    send_overlaps_at: Nanos,
     /// Time at which the last volume has arrived.
     last_arrival: Nanos,
 }
@@ -63,14 +61,14 @@ impl Takeover {
             store,
             own: None,
             volumes: BTreeMap::new(),
-            overlaps: BTreeMap::new(),
-            compared: Vec::new(),
+            sequels: Exchange::default(),
+            comparisons: Exchange::default(),
+            imported: Vec::new(),
             job: None,
             progress: Arc::default(),
             error: None,
             retry_at: 0,
             send_at: 0,
-            send_overlaps_at: 0,
             last_arrival: 0,
         }
     }
@@ -92,13 +90,26 @@ impl Takeover {
             .map(|it| it.1.clone())
     }
 
-    /// Returns the overlaps of one of `all` processes. A volume without copies has none to send.
-    fn overlaps(&self, process: &Process, all: &[Process]) -> Option<Arc<Overlaps>> {
-        if self.volume(process)?.is_empty() {
-            return Some(Arc::default());
+    /// Returns the result of one of `all` processes. A volume without copies has none to send.
+    fn result<T: Default>(
+        &self,
+        exchange: &Exchange<T>,
+        process: &Process,
+        all: &[Process],
+    ) -> Option<Arc<T>> {
+        match self.volume(process)?.is_empty() {
+            true => Some(Arc::default()),
+            false => exchange.get(&process.0, all),
         }
-        let known = self.overlaps.get(&process.0).filter(|it| it.0 == all);
-        known.map(|it| it.1.clone())
+    }
+
+    /// Returns the results of `all` processes, once they have arrived.
+    fn results<T: Default>(&self, exchange: &Exchange<T>, all: &[Process]) -> Option<Results<T>> {
+        let of = |it: &Process| {
+            let result = self.result(exchange, it, all)?;
+            Some((it.0.clone(), self.volume(it)?, result))
+        };
+        all.iter().map(of).collect()
     }
 
     /// Returns the members whose volumes this one waits for.
@@ -120,23 +131,37 @@ impl Takeover {
         }
     }
 
-    pub(super) fn note_overlaps(
-        &mut self,
-        member: Member,
-        processes: Vec<Process>,
-        overlaps: Arc<Overlaps>,
-    ) {
+    pub(super) fn note_sequels(&mut self, member: Member, all: Vec<Process>, it: Arc<Sequels>) {
         if self.store.is_used && member != *self.cluster.own() {
-            self.overlaps.insert(member, (processes, overlaps));
+            self.sequels.note(member, all, it);
         }
     }
 
-    /// Returns a member whose volume is missing, or else one whose overlaps are.
+    pub(super) fn note_comparison(
+        &mut self,
+        member: Member,
+        all: Vec<Process>,
+        it: Arc<Comparison>,
+    ) {
+        if self.store.is_used && member != *self.cluster.own() {
+            self.comparisons.note(member, all, it);
+        }
+    }
+
+    /// Returns the members whose comparison of `all` processes is missing.
+    fn comparing(&self, all: &[Process]) -> impl Iterator<Item = Process> {
+        let is_late = |it: &&Process| self.result(&self.comparisons, it, all).is_none();
+        all.iter().filter(is_late).cloned()
+    }
+
+    /// Returns the member that is furthest from the end of its comparison.
     fn slowest(&self) -> Option<Member> {
         let all = self.processes();
-        let late = all.iter().filter(|it| self.overlaps(it, &all).is_none());
-        late.min_by_key(|it| self.volume(it).is_some())
-            .map(|it| it.0.clone())
+        let progress = |it: &Process| {
+            let has_sequels = self.result(&self.sequels, it, &all).is_some();
+            (self.volume(it).is_some(), has_sequels)
+        };
+        self.comparing(&all).min_by_key(progress).map(|it| it.0)
     }
 
     pub(super) fn is_working(&self) -> bool {
@@ -145,7 +170,7 @@ impl Takeover {
 
     /// Returns whether this member may agree to a founding with the connected members.
     pub(super) fn may_found(&self) -> bool {
-        self.may_join() && (!self.store.is_used || self.compared == self.processes())
+        self.may_join() && (!self.store.is_used || self.imported == self.processes())
     }
 
     /// Returns whether a catalogue that exists has got all that it needs from this volume.
@@ -211,14 +236,7 @@ impl Takeover {
             self.send_at = now + RETRY_DELAY;
             self.cluster.send(asking, &Message::Volume(run, volume));
         }
-        if let Some((processes, overlaps)) = self.overlaps.get(&own)
-            && self.send_overlaps_at <= now
-            && !self.is_founded()
-        {
-            self.send_overlaps_at = now + RETRY_DELAY;
-            self.cluster
-                .broadcast(&Message::Overlaps(processes.clone(), overlaps.clone()));
-        }
+        self.send_results(now);
         if self.is_working() {
             return self.poll();
         } else if now < self.retry_at
@@ -229,55 +247,87 @@ impl Takeover {
         }
         if self.own.is_none() && is_asked {
             let system = self.cluster.services().options().system_account.clone();
-            let time_of_day = self.cluster.runtime().time_of_day();
             let streams = self.store.streams.clone();
             self.spawn(move |disk, progress| {
-                Volume::read(disk, system, &streams, time_of_day, progress).map(Done::Read)
+                Volume::read(disk, system, &streams, progress).map(Done::Read)
             });
-        } else if self.store.is_used && self.overlaps(&(own, run), &self.processes()).is_none() {
-            self.start_comparison();
-        } else if !self.may_found() {
-            self.start_import();
+        } else if self.store.is_used {
+            self.start_next_step(&(own, run));
         }
         None
     }
 
-    /// Returns `None` while a volume is missing.
-    fn start_comparison(&mut self) -> Option<()> {
-        let own = self.own.clone()?;
-        let processes = self.processes();
+    /// Repeats the results of this member, because a frame can be lost.
+    fn send_results(&mut self, now: Nanos) {
+        let own = self.cluster.own();
+        if let Some((all, sequels)) = self.sequels.due(own, now)
+            && !self.is_founded()
+        {
+            let members = Vec::from_iter(self.comparing(&all).map(|it| it.0));
+            if !members.is_empty() {
+                self.cluster.send(members, &Message::Sequels(all, sequels));
+            }
+        }
+        if let Some((all, comparison)) = self.comparisons.due(own, now)
+            && !self.is_founded()
+        {
+            self.cluster
+                .broadcast(&Message::Comparison(all, comparison));
+        }
+    }
+
+    /// Starts the first step that the `own` process has left, if its input has arrived.
+    fn start_next_step(&mut self, own: &Process) {
+        let all = self.processes();
+        if self.result(&self.sequels, own, &all).is_none() {
+            self.start_sequels(all);
+        } else if self.result(&self.comparisons, own, &all).is_none() {
+            if let Some(sequels) = self.results(&self.sequels, &all) {
+                self.start_comparison(all, sequels);
+            }
+        } else if !self.may_found()
+            && let Some(comparisons) = self.results(&self.comparisons, &all)
+        {
+            self.start_import(all, comparisons);
+        }
+    }
+
+    fn start_sequels(&mut self, processes: Vec<Process>) {
         let volumes = processes
             .iter()
             .map(|it| Some((it.0.clone(), self.volume(it)?)));
-        let volumes: Vec<_> = volumes.collect::<Option<_>>()?;
-        self.spawn(move |disk, progress| {
+        let Some((own, volumes)) = self.own.clone().zip(volumes.collect::<Option<Vec<_>>>()) else {
+            return;
+        };
+        self.spawn(move |disk, _| {
             let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1)));
-            let overlaps = Overlaps::read(disk, &own, &volumes, progress)?;
-            Ok(Done::Compared(processes, overlaps))
-        });
-        Some(())
-    }
-
-    /// Returns `None` while a volume or its overlaps are missing.
-    fn start_import(&mut self) -> Option<()> {
-        let own = self.cluster.own().clone();
-        let system = self.cluster.services().options().system_account.clone();
-        let processes = self.processes();
-        let volumes = processes.iter().map(|it| {
-            Some((
-                it.0.clone(),
-                self.volume(it)?,
-                self.overlaps(it, &processes)?,
+            Ok(Done::ReadSequels(
+                processes,
+                Sequels::read(disk, &own, &volumes)?,
             ))
         });
-        let volumes: Vec<_> = volumes.collect::<Option<_>>()?;
+    }
+
+    fn start_comparison(&mut self, processes: Vec<Process>, sequels: Results<Sequels>) {
+        let own = self.cluster.own().clone();
+        let time_of_day = self.cluster.runtime().time_of_day();
+        self.spawn(move |disk, progress| {
+            let all = Vec::from_iter(sequels.iter().map(|it| (&it.0, &*it.1, &*it.2)));
+            let comparison = Comparison::read(disk, &own, &all, time_of_day, progress)?;
+            Ok(Done::Compared(processes, comparison))
+        });
+    }
+
+    fn start_import(&mut self, processes: Vec<Process>, volumes: Results<Comparison>) {
+        let own = self.cluster.own().clone();
+        let system = self.cluster.services().options().system_account.clone();
         let terms = Terms {
             domain: self.cluster.services().options().domain.clone(),
             spare_bytes: headroom_bytes(self.cluster.services()),
             are_others_overdue: self.last_arrival + PATIENCE <= self.cluster.now(),
             time_of_day: self.cluster.runtime().time_of_day(),
         };
-        self.compared.clear();
+        self.imported.clear();
         self.spawn(move |disk, progress| {
             let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1, &*it.2)));
             go_format::take_over(disk, &own, &volumes, terms, progress)?;
@@ -294,7 +344,6 @@ impl Takeover {
                 None => Ok(Done::Imported(processes, inventory.into())),
             }
         });
-        Some(())
     }
 
     fn spawn(
@@ -315,16 +364,14 @@ impl Takeover {
             .unwrap_or_else(|panic| Some(Err(io::Error::other(panic.to_string()))))?;
         self.job = None;
         let previous = self.error.take();
+        let own = self.cluster.own().clone();
         match result {
             Ok(Done::Read(volume)) => self.own = Some(volume.into()),
-            Ok(Done::Compared(processes, overlaps)) => {
-                self.send_overlaps_at = 0;
-                self.overlaps
-                    .insert(self.cluster.own().clone(), (processes, overlaps.into()));
-            }
+            Ok(Done::ReadSequels(all, sequels)) => self.sequels.note_own(own, all, sequels),
+            Ok(Done::Compared(all, comparison)) => self.comparisons.note_own(own, all, comparison),
             Ok(Done::Imported(processes, inventory)) => {
                 log::info!("Import of this member's streams is complete");
-                self.compared = processes;
+                self.imported = processes;
                 self.store.uncompared = None;
                 return Some(*inventory);
             }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Profile};
 use crate::api::{ApiError, StreamConfig, StreamInfo};
-use crate::go_format::{Overlaps, Volume};
+use crate::go_format::{Comparison, Sequels, Volume};
 use crate::group::Position;
 use crate::interface::Member;
 use crate::services::{DepositBatch, Letters, Outcome};
@@ -43,8 +43,10 @@ pub(crate) enum Message {
     },
     /// What nats-server has left in the store of the sender, with the id of the sender's process.
     Volume(u64, Arc<Volume>),
-    /// What that volume shares with those of these members and processes.
-    Overlaps(Vec<(Member, u64)>, Arc<Overlaps>),
+    /// What the logs on that volume have beyond those of these members and processes.
+    Sequels(Vec<(Member, u64)>, Arc<Sequels>),
+    /// How the copies on that volume compare with those of these members and processes.
+    Comparison(Vec<(Member, u64)>, Arc<Comparison>),
 }
 
 impl Message {

@@ -13,6 +13,7 @@ use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
 use crate::api::{ApiError, SECOND, Storage, StreamConfig, is_valid_name};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
+use crate::format::NUMBER_MAX;
 use crate::interface::{Disk, Nanos};
 
 /// Directory of nats-server, below the store directory.
@@ -57,14 +58,13 @@ impl Reader<'_> {
         &self.definition
     }
 
-    /// Returns the consumers as they are in a stream that ends with this sequence.
+    /// Returns the consumers with their progress, wherever the messages end.
     pub(super) fn consumers(
         &self,
-        last_sequence: u64,
         groups: &ConsumerGroups,
     ) -> io::Result<BTreeMap<String, SavedConsumer>> {
         let mut content = Content {
-            last_sequence,
+            last_sequence: NUMBER_MAX,
             ..Content::default()
         };
         self.survey

@@ -8,7 +8,7 @@
 //! | `volume.rs`, `choice/`, `chosen.rs`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
 //! | `snapshot.rs`, `operations.rs`, `purges.rs`, `deletions.rs` | the Raft group of a stream |
-//! | `lasting/`, `overlaps.rs` | what the copies of a stream should have in common |
+//! | `lasting/`, `comparison.rs` | what the copies of a stream should have in common |
 //! | `restore.rs`, `build.rs` | unpacking an archive, and writing a stream from either origin |
 //! | `archive.rs` | reading both kinds of archives, and writing the newer one |
 //! | `survey.rs`, `tree.rs` | the files of one stream, in a directory or a tar archive |
@@ -25,6 +25,7 @@ mod block;
 mod build;
 mod choice;
 mod chosen;
+mod comparison;
 mod content;
 mod deletions;
 mod feeds;
@@ -37,7 +38,6 @@ mod last_copies;
 mod lasting;
 mod loss;
 mod operations;
-mod overlaps;
 mod progress;
 mod purges;
 mod raft;
@@ -59,10 +59,11 @@ mod unindexed;
 mod volume;
 
 pub(crate) use archive::ArchiveWriter;
+pub(crate) use comparison::Comparison;
 pub(crate) use content::SavedConsumer;
 pub(crate) use go_stream::GoStream;
 pub(crate) use import::import_all;
-pub(crate) use overlaps::Overlaps;
+pub(crate) use lasting::Sequels;
 pub(crate) use progress::ImportProgress;
 pub(crate) use restore::{Unpacked, Upload};
 pub(crate) use takeover::{GoStore, Takings, Terms, take_over};

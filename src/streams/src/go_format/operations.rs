@@ -75,42 +75,52 @@ pub(super) fn replay(
     place: Place,
     mut visit: impl FnMut(Operation) -> io::Result<()>,
 ) -> io::Result<Extent> {
-    group.replay(place, |(_, index), mut kind, mut data| {
-        let is_in_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
-        if is_in_batch {
-            let _id = take_sized::<2>(&mut data)?;
-            let _number = data.unsigned()?;
-            [kind] = data.array()?;
-        }
-        let mut data = match kind {
-            kind::MESSAGE => data,
-            kind::COMPRESSED_MESSAGE => &expand(data)?,
-            _ => return visit(Operation::Other { index, kind, data }),
-        };
-        let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
-        let time = i64::from_le_bytes(data.array()?);
-        let subject = take_sized::<2>(&mut data)?;
-        let _reply = take_sized::<2>(&mut data)?;
-        let headers = take_sized::<2>(&mut data)?;
-        let payload = take_sized::<4>(&mut data)?;
-        let record = Record {
-            sequence,
-            time,
-            subject,
-            headers,
-            payload,
-            ..Record::default()
-        };
-        // Newer servers write flags behind the payload.
-        match data {
-            _ if time == 0 => Ok(()),
-            [] => visit(Operation::StoredMessage(record)),
-            _ => visit(Operation::Message {
-                record,
-                is_in_batch,
-            }),
-        }
+    group.replay(place, |(_, index), kind, data| {
+        decode(index, kind, data, &mut visit)
     })
+}
+
+/// Visits an operation of the entry at an `index`, unless it is flow control.
+pub(super) fn decode(
+    index: u64,
+    mut kind: u8,
+    mut data: &[u8],
+    visit: impl FnOnce(Operation) -> io::Result<()>,
+) -> io::Result<()> {
+    let is_in_batch = matches!(kind, kind::IN_BATCH | kind::END_OF_BATCH);
+    if is_in_batch {
+        let _id = take_sized::<2>(&mut data)?;
+        let _number = data.unsigned()?;
+        [kind] = data.array()?;
+    }
+    let mut data = match kind {
+        kind::MESSAGE => data,
+        kind::COMPRESSED_MESSAGE => &expand(data)?,
+        _ => return visit(Operation::Other { index, kind, data }),
+    };
+    let sequence = u64::from_le_bytes(data.array()?).saturating_add(1);
+    let time = i64::from_le_bytes(data.array()?);
+    let subject = take_sized::<2>(&mut data)?;
+    let _reply = take_sized::<2>(&mut data)?;
+    let headers = take_sized::<2>(&mut data)?;
+    let payload = take_sized::<4>(&mut data)?;
+    let record = Record {
+        sequence,
+        time,
+        subject,
+        headers,
+        payload,
+        ..Record::default()
+    };
+    // Newer servers write flags behind the payload.
+    match data {
+        _ if time == 0 => Ok(()),
+        [] => visit(Operation::StoredMessage(record)),
+        _ => visit(Operation::Message {
+            record,
+            is_in_batch,
+        }),
+    }
 }
 
 /// Returns a logged message with the subject under which its stream stores it.

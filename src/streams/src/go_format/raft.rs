@@ -40,15 +40,15 @@ impl Extent {
         self.group == other.group && self.last.1 > 0 && self.last < other.last
     }
 
-    /// Returns whether this log may lack the operation at a `place` of the `other` one.
-    pub(super) fn may_lack(&self, other: &Self, place: Place) -> bool {
+    /// Returns whether this log has all operations of a snapshot at a `place`.
+    pub(super) fn reaches(&self, (term, index): Place) -> bool {
         // The first entry of a term only lists the peers.
         let lacks_only_election = self.committed == self.last.1
-            && other.last.0 > self.last.0
-            && other.last.1.saturating_sub(self.last.1) == 1;
-        let is_shared =
-            place.1 <= self.committed || self.has(place) || self.has((other.last.0, place.1));
-        self.is_older(other) && !is_shared && !lacks_only_election
+            && term > self.last.0
+            && index.saturating_sub(self.last.1) == 1;
+        // The leader of a later term has had all that was committed.
+        let is_later = self.last.0 >= term && self.last.1 >= index;
+        index <= self.committed || is_later || lacks_only_election
     }
 
     /// Returns whether this log surely has an entry. A later term may have replaced it.

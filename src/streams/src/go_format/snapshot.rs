@@ -79,12 +79,21 @@ impl<'a> Snapshot<'a> {
         Some(all.intersection(&Runs::from(1..self.last_seq.checked_add(1)?)))
     }
 
-    /// Returns those sequences if they agree with the number of messages. The JSON does not count,
-    /// because its version can use such sequences again.
-    pub(super) fn proven(&self) -> Option<Runs> {
-        self.encoded?;
+    /// Returns those sequences if they agree with the number of messages.
+    fn removed_exactly(&self) -> Option<Runs> {
         self.removed()
             .filter(|it| self.last_seq - it.count() == self.messages)
+    }
+
+    /// Returns whether the snapshot tells of a stream with a history, and its numbers agree.
+    pub(super) fn is_consistent(&self) -> bool {
+        self.last_seq > 0 && self.removed_exactly().is_some()
+    }
+
+    /// Returns the sequences that are surely removed. The JSON does not count, because its version
+    /// can use such sequences again.
+    pub(super) fn proven(&self) -> Option<Runs> {
+        self.encoded.and_then(|_| self.removed_exactly())
     }
 
     /// Returns the last sequence if the snapshot is JSON, and lists deleted messages.

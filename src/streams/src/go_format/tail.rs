@@ -43,7 +43,7 @@ pub(super) struct Tail {
 }
 
 /// Messages as the limits of a stream count them.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Size {
     messages: u64,
     bytes: u64,
@@ -57,6 +57,13 @@ impl Size {
     pub(super) fn add(&mut self, record: &Record) {
         self.messages += 1;
         self.bytes += record.length() as u64;
+    }
+
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            messages: self.messages.saturating_add(other.messages),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
     }
 
     pub(super) fn remove(&mut self, record: &Record) {

@@ -14,9 +14,9 @@ use super::assignments::Assignments;
 use super::build::build;
 use super::choice::{Choice, Volumes};
 use super::chosen::{self, Site};
+use super::comparison::Comparison;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
-use super::overlaps::Overlaps;
 use super::progress::ImportProgress;
 use super::raft::Place;
 use super::room::make_room;
@@ -119,7 +119,7 @@ fn directory_of(choice: &Choice) -> Directory {
 pub(crate) fn take_over(
     disk: &dyn Disk,
     own: &Member,
-    volumes: &[(Member, &Volume, &Overlaps)],
+    volumes: &[(Member, &Volume, &Comparison)],
     terms: Terms,
     progress: &ImportProgress,
 ) -> io::Result<()> {

@@ -9,16 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use super::assignments::{Assignment, Assignments};
 use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
-use super::go_stream::{GoStream, Reader};
-use super::lasting::{Consumers, Lasting, Suspicions};
+use super::go_stream::GoStream;
 use super::progress::ImportProgress;
-use super::raft::GoGroup;
+use super::raft::{Extent, GoGroup};
 use super::receipt::Receipt;
 use super::tail::{Size, StoredEnd, Tail};
 use super::unindexed::Unindexed;
 use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
-use crate::format::{NUMBER_MAX, Record, Runs};
+use crate::format::{Record, Runs};
 use crate::interface::{Disk, Nanos};
 
 /// The description of a volume.
@@ -30,9 +29,6 @@ pub(crate) struct Volume {
     pub(super) assignments: Option<Assignments>,
     /// The streams by their [keys](GoStream::key). An error says why one cannot be imported.
     pub(super) copies: BTreeMap<String, Result<GoCopy, String>>,
-    /// The [lasting](super::lasting) messages of each copy with a log. They depend on the time, so
-    /// they are no part of the copy, from which the id of its import follows.
-    pub(super) lasting: BTreeMap<String, Lasting>,
 }
 
 /// Checksum of messages. Their times tell them apart, because the leader sets those.
@@ -72,6 +68,7 @@ pub(super) struct GoCopy {
     pub(super) consumer_logs: BTreeMap<String, ConsumerLog>,
     /// The jobs of a work queue that these logs acknowledge. Their removal can be missing.
     pub(super) finished: Vec<Range<u64>>,
+    /// The consumers. They can be ahead of this copy, if it has lost its last messages.
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     pub(super) receipt: Receipt,
 }
@@ -82,10 +79,28 @@ impl GoCopy {
         let later = Runs::from(self.end.sequence.saturating_add(1)..u64::MAX);
         sequences.without(&self.held).without(&later)
     }
+
+    /// Returns the extent of the Raft log, if the copy has one.
+    pub(super) fn log(&self) -> Option<&Extent> {
+        let extent = &self.tail.as_ref()?.extent;
+        (extent.last.1 > 0 && self.definition.config.replicas() > 1).then_some(extent)
+    }
+}
+
+/// Returns whether one of the `volumes` has a message of a stream for which another one has a gap.
+pub(super) fn have_different_gaps<'a>(
+    key: &str,
+    volumes: impl Iterator<Item = &'a Volume>,
+) -> bool {
+    let copies = Vec::from_iter(volumes.filter_map(|it| it.copy(key)));
+    let held = copies
+        .iter()
+        .fold(Runs::default(), |all, it| all.union(&it.held));
+    copies.iter().any(|it| !it.gaps_among(&held).is_empty())
 }
 
 /// Logs damage, which no further attempt mends, and makes it the inner error.
-fn tolerate<T>(what: &str, result: io::Result<T>) -> io::Result<Result<T, String>> {
+pub(super) fn tolerate<T>(what: &str, result: io::Result<T>) -> io::Result<Result<T, String>> {
     match result {
         Ok(value) => Ok(Ok(value)),
         Err(error) if error.kind() == ErrorKind::InvalidData => {
@@ -114,12 +129,11 @@ fn read_consumer_logs(
 }
 
 impl Volume {
-    /// Reads all messages of the `streams`. `now` is the time of day.
+    /// Reads all messages of the `streams`.
     pub(crate) fn read(
         disk: &dyn Disk,
         system: String,
         streams: &[GoStream],
-        now: Nanos,
         progress: &ImportProgress,
     ) -> io::Result<Self> {
         let assignments = tolerate(
@@ -140,12 +154,8 @@ impl Volume {
             ));
             let copy = tolerate(
                 &format!("{:?}", stream.path()),
-                volume.read_copy(disk, stream, now, progress),
+                volume.read_copy(disk, stream, progress),
             )?;
-            let copy = copy.map(|(copy, lasting)| {
-                volume.lasting.insert(stream.key(), lasting);
-                copy
-            });
             volume.copies.insert(stream.key(), copy);
         }
         Ok(volume)
@@ -163,6 +173,18 @@ impl Volume {
     /// Returns the copy of a stream, if it is readable.
     pub(super) fn copy(&self, key: &str) -> Option<&GoCopy> {
         self.copies.get(key)?.as_ref().ok()
+    }
+
+    /// Returns the readable copies with their keys.
+    pub(super) fn readable_copies(&self) -> impl Iterator<Item = (&String, &GoCopy)> {
+        let copies = self.copies.iter();
+        copies.filter_map(|(key, it)| Some((key, it.as_ref().ok()?)))
+    }
+
+    /// Returns whether this server knew a stream with the same group as the `other` one.
+    pub(super) fn shares_group(&self, other: &Self, key: &str) -> bool {
+        let both = self.assignment(key).zip(other.assignment(key));
+        both.is_some_and(|(own, other)| own.group == other.group)
     }
 
     /// Returns what the server of this volume knew about a stream.
@@ -187,45 +209,13 @@ impl Volume {
         groups.collect()
     }
 
-    /// Returns a copy with its lasting messages.
     fn read_copy(
         &self,
         disk: &dyn Disk,
         stream: &GoStream,
-        now: Nanos,
         progress: &ImportProgress,
-    ) -> io::Result<(GoCopy, Lasting)> {
-        let reader = stream.open(disk)?;
-        let config = &reader.definition().config;
-        let key = stream.key();
-        let group = self.group(disk, &key).filter(|_| config.replicas() > 1);
-        let describe = |visit: &mut dyn FnMut(&Record)| {
-            self.describe(disk, stream, &reader, |record| {
-                progress.add(record);
-                visit(record);
-            })
-        };
-        let suspicions = match group.map(|it| Suspicions::read(&it, config)) {
-            Some(Ok(it)) => it,
-            Some(Err(error)) if error.kind() != ErrorKind::InvalidData => return Err(error),
-            // The reading of the tail reports a damaged log.
-            _ => return Ok((describe(&mut |_| {})?, Lasting::default())),
-        };
-        let saved = match config.retention {
-            Retention::Limits => BTreeMap::new(),
-            _ => reader.consumers(NUMBER_MAX, &self.consumer_groups(disk, &key))?,
-        };
-        let consumers = Consumers::new(config.retention, self.assignment(&key), &saved);
-        suspicions.sift(consumers, now, describe)
-    }
-
-    fn describe(
-        &self,
-        disk: &dyn Disk,
-        stream: &GoStream,
-        reader: &Reader,
-        mut visit: impl FnMut(&Record),
     ) -> io::Result<GoCopy> {
+        let reader = stream.open(disk)?;
         let config = &reader.definition().config;
         let mut estimate = SizeEstimate::new(config.compression);
         let mut plain_bytes = 0;
@@ -238,7 +228,7 @@ impl Volume {
             ends.get_or_insert([end; 2])[1] = end;
             checksum.add(&record);
             size.add(&record);
-            visit(&record);
+            progress.add(&record);
             estimate.add_message(record)
         })?;
         let end = StoredEnd::new(config, &content, size);
@@ -253,9 +243,6 @@ impl Volume {
         let groups = self.consumer_groups(disk, &stream.key());
         let (consumer_logs, finished) = read_consumer_logs(&groups, config.retention);
         let log = group.filter(|_| tail.is_some() && config.replicas() > 1 && !reader.is_clean());
-        let last = content
-            .last_sequence
-            .max(tail.as_ref().map_or(0, |it| it.last));
         Ok(GoCopy {
             definition: reader.definition().clone(),
             end,
@@ -273,7 +260,7 @@ impl Volume {
             configured_at: reader.configured_at().unwrap_or(Nanos::MAX),
             plain_bytes,
             stored_bytes: estimate.total()?,
-            consumers: reader.consumers(last, &groups)?,
+            consumers: reader.consumers(&groups)?,
             tail,
             consumer_logs,
             finished: finished.iter().collect(),

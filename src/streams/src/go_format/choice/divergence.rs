@@ -42,7 +42,7 @@ impl<'a> Choice<'a> {
     pub(super) fn compare(&mut self, copies: &mut [Candidate<'a>]) {
         let mut findings = Vec::from_iter(self.hear_witnesses(copies));
         let own = copies[0];
-        let checksum = |it: &Candidate, other| it.overlaps.checksum(self.key, it.copy, other);
+        let checksum = |it: &Candidate, other| it.comparison.checksum(self.key, it.copy, other);
         let conflicting = copies
             .iter()
             .filter(|it| checksum(it, own.member) != checksum(&own, it.member));
@@ -92,7 +92,9 @@ impl<'a> Choice<'a> {
                 .filter(|it| it.is_plain && it.last == last)
         };
         let fuller = copies.iter().position(|it| {
-            witnesses.iter().any(|witness| witness.member == it.member)
+            witnesses
+                .iter()
+                .any(|witness| witness.is_current_on(it.member))
                 && it.copy.first_lost.is_none()
                 && (it.copy.end.sequence == last || tail_of(it).is_some())
                 && it.copy.gaps_among(&first.held).is_empty()

@@ -15,11 +15,11 @@ use std::ops::Range;
 use serde::Serialize;
 
 use super::assignments::{Assignment, Assignments};
+use super::comparison::Comparison;
 use super::content::SavedConsumer;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
 use super::go_stream::check_stored;
-use super::overlaps::Overlaps;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{Retention, SECOND, StreamConfig};
@@ -110,7 +110,7 @@ impl Choice<'_> {
 struct Candidate<'a> {
     member: &'a Member,
     volume: &'a Volume,
-    overlaps: &'a Overlaps,
+    comparison: &'a Comparison,
     copy: &'a GoCopy,
     /// Whether the server knew the last members of the stream. If not, it has missed what followed.
     knows_group: bool,
@@ -118,7 +118,7 @@ struct Candidate<'a> {
 
 /// The volumes of all members.
 pub(super) struct Volumes<'a> {
-    all: &'a [(Member, &'a Volume, &'a Overlaps)],
+    all: &'a [(Member, &'a Volume, &'a Comparison)],
     /// The last state of the cluster that any volume has.
     last_known: Option<&'a Assignments>,
     /// The final state of the cluster. It is known only if a majority of the volumes has a state.
@@ -129,7 +129,7 @@ impl<'a> Volumes<'a> {
     /// Compares `all`, which must be in the order of the names. Fails if the cluster had more
     /// servers, unless they are overdue and a minority.
     pub(super) fn new(
-        all: &'a [(Member, &'a Volume, &'a Overlaps)],
+        all: &'a [(Member, &'a Volume, &'a Comparison)],
         are_overdue: bool,
     ) -> Result<Self, String> {
         let known = || all.iter().filter_map(|it| it.1.assignments.as_ref());
@@ -206,11 +206,11 @@ impl<'a> Volumes<'a> {
 
     fn choose(&self, key: &'a str) -> Choice<'a> {
         let assignment = self.assignment(key);
-        let all = Vec::from_iter(self.all.iter().filter_map(|(member, volume, overlaps)| {
+        let all = Vec::from_iter(self.all.iter().filter_map(|(member, volume, comparison)| {
             Some(Candidate {
                 member,
                 volume,
-                overlaps,
+                comparison,
                 copy: volume.copy(key)?,
                 knows_group: volume.assignment(key).map(|it| &it.group)
                     == assignment.map(|it| &it.group),

@@ -1,8 +1,7 @@
 //! Choices among volumes that the recorded clusters do not have.
 
 use super::*;
-
-static NO_OVERLAPS: Overlaps = Overlaps(BTreeMap::new());
+use crate::go_format::lasting::Lasting;
 
 #[test]
 fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
@@ -16,7 +15,8 @@ fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
         }),
         ..Volume::default()
     };
-    let all = ["a", "b"].map(|it| (Member::from(it), &volume, &NO_OVERLAPS));
+    let comparison = Comparison::default();
+    let all = ["a", "b"].map(|it| (Member::from(it), &volume, &comparison));
     assert!(Volumes::new(&all, false).is_err());
     assert!(Volumes::new(&all[..1], true).is_err());
     let choices = Volumes::new(&all, true).unwrap().choose_all("");
@@ -57,8 +57,14 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
 
 /// Reads the choice among the volumes of `a`, `b` and `c`.
 fn with_choice<T>(volumes: [Volume; 3], read: impl Fn(&Choice) -> T) -> T {
+    with_comparison((volumes, Default::default()), read)
+}
+
+type Compared = ([Volume; 3], [Comparison; 3]);
+
+fn with_comparison<T>((volumes, found): Compared, read: impl Fn(&Choice) -> T) -> T {
     // The shared sequences of different copies have the checksum 0, as have the copies.
-    let all = [0, 1, 2].map(|at| (Member::from(&"abc"[at..=at]), &volumes[at], &NO_OVERLAPS));
+    let all = [0, 1, 2].map(|at| (Member::from(&"abc"[at..=at]), &volumes[at], &found[at]));
     read(&Volumes::new(&all, false).unwrap().choose_all("")[0])
 }
 
@@ -256,25 +262,30 @@ fn assignment(volume: &mut Volume) -> &mut Assignment {
 
 /// Returns volumes on which each `x` is a lasting message. A limit of the stream may have removed
 /// each `t`, and something else each `?`.
-fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
+fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> Compared {
     let runs = |at: usize, marks: &str| {
         let marked = (1..)
             .zip(messages[at].chars())
             .filter(|it| marks.contains(it.1));
         Runs::from_iter(marked.map(|it| it.0..it.0 + 1))
     };
-    let mut all = with_copies(|at, copy| {
+    let all = with_copies(|at, copy| {
         copy.held = runs(at, "xt?");
         copy.end.sequence = messages[at].len() as u64;
         copy.tail.as_mut().unwrap().extent.committed = 2;
         change(at, copy);
     });
-    for (at, volume) in all.iter_mut().enumerate() {
-        let lasting = volume.lasting.entry(KEY.to_owned()).or_default();
-        lasting.sequences = runs(at, "xt");
-        lasting.trimmed_end = runs(at, "t").end();
-    }
-    all
+    let comparisons = [0, 1, 2].map(|at| {
+        let lasting = Lasting {
+            suspects: runs(at, "?"),
+            trimmed_end: runs(at, "t").end(),
+            ..Lasting::default()
+        };
+        let mut comparison = Comparison::default();
+        comparison.lasting.insert(KEY.to_owned(), lasting);
+        comparison
+    });
+    (all, comparisons)
 }
 
 #[test]
@@ -298,7 +309,7 @@ fn messages_of_a_witness_are_kept_or_leave_a_doubt() {
         ),
         (["x.xx", "xxx", "xxx"], 3, Some("unlike b, c"), 2),
     ] {
-        with_choice(diverged(messages, |_, _| {}), |it| {
+        with_comparison(diverged(messages, |_, _| {}), |it| {
             assert_eq!(
                 (it.copy.unwrap().held.count(), it.warnings.len()),
                 (count, warnings)
@@ -316,34 +327,45 @@ fn majority_with_a_tail_replaces_a_longer_copy_that_has_lost_messages() {
         tail.last = 4;
         tail.is_plain = true;
     });
-    with_choice(all, |it| {
+    with_comparison(all, |it| {
         assert_eq!(it.copy.unwrap().held, Runs::from(1..4));
         assert_eq!((it.last(), &it.doubt), (4, &None));
     });
 }
 
 #[test]
-fn copy_that_may_have_missed_a_removal_is_no_witness() {
-    for (last, removal, updates, is_witness) in [
-        ((1, 3), (1, 3), 0, false),
-        ((2, 4), (2, 4), 0, false),
-        ((2, 3), (2, 3), 0, true),
-        ((3, 9), (1, 2), 0, true),
-        ((1, 2), (1, 2), 1, false),
+fn copy_that_may_have_missed_an_update_needs_a_majority() {
+    use Retention::{Interest, Limits};
+    for (updates, configured_at, retention, is_heard) in [
+        (0, 6, Limits, true),
+        (1, 6, Limits, false),
+        (1, 4, Limits, true),
+        (1, 4, Interest, false),
     ] {
-        let mut all = diverged(["xx", ".x", ".x"], |at, copy| {
-            if at > 0 {
-                copy.tail.as_mut().unwrap().extent.last = last;
-            }
+        let mut all = diverged(["xx", ".x", ".x"], |_, copy| {
+            copy.definition.config.retention = retention;
+            copy.end.last_time = 5;
+            copy.configured_at = configured_at;
         });
-        for volume in &mut all[1..] {
-            volume.lasting.get_mut(KEY).unwrap().last_removal = removal;
+        for volume in &mut all.0[1..] {
             let list = volume.assignments.as_mut().unwrap();
             list.place.1 += 1;
             list.last_change = (1, 1 + updates);
         }
-        let found = with_choice(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
-        assert_eq!(found, (is_witness, is_witness), "{last:?}");
+        let found = with_comparison(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
+        assert_eq!(found, (is_heard, is_heard), "{configured_at} {retention:?}");
+    }
+}
+
+#[test]
+fn copy_that_has_missed_removals_is_a_witness_but_is_not_taken() {
+    for (is_outdated, count) in [(false, 3), (true, 2)] {
+        let mut all = diverged([".xx", ".xx", "xxx"], |_, _| {});
+        all.1[2].lasting.get_mut(KEY).unwrap().is_outdated = is_outdated;
+        let found = with_comparison(all, |it| {
+            (it.copy.unwrap().held.count(), it.doubt.is_some())
+        });
+        assert_eq!(found, (count, true));
     }
 }
 
@@ -355,19 +377,19 @@ fn job_is_not_missing_if_its_consumer_has_finished_it_on_other_members() {
             copy.consumers
                 .extend((at > 0).then(|| ("C".to_owned(), consumer(2, open))));
         });
-        for volume in &mut all {
+        for volume in &mut all.0 {
             assignment(volume)
                 .consumers
                 .insert("C".to_owned(), Default::default());
         }
-        assert_eq!(with_choice(all, |it| it.doubt.is_some()), open == 1);
+        assert_eq!(with_comparison(all, |it| it.doubt.is_some()), open == 1);
     }
 }
 
 #[test]
 fn log_has_the_sequences_that_the_reason_leaves_out() {
     let [holey, full] = [".x", "xx"].map(|it| it.repeat(18));
-    with_choice(diverged([&holey, &holey, &full], |_, _| {}), |it| {
+    with_comparison(diverged([&holey, &holey, &full], |_, _| {}), |it| {
         assert!(
             it.doubt
                 .as_ref()
@@ -384,11 +406,11 @@ fn majority_decides_about_the_jobs_of_a_consumer_without_a_state() {
         let mut all = diverged(messages, |_, copy| {
             copy.definition.config.retention = Retention::WorkQueue
         });
-        for volume in &mut all {
+        for volume in &mut all.0 {
             assignment(volume)
                 .consumers
                 .insert("C".to_owned(), Default::default());
         }
-        assert_eq!(with_choice(all, |it| it.doubt.is_some()), is_in_doubt);
+        assert_eq!(with_comparison(all, |it| it.doubt.is_some()), is_in_doubt);
     }
 }

@@ -1,19 +1,19 @@
-//! A *witness* is a copy whose Raft log has each removal that can be committed. The other copies
-//! should have its [lasting](crate::go_format::lasting) messages.
+//! A *witness* is a copy for which the Raft logs tell each removal that can be committed. The
+//! other copies should have its [lasting](crate::go_format::lasting) messages.
 
 use super::{Candidate, Choice};
 use crate::api::{Retention, StreamConfig};
 use crate::format::Runs;
 use crate::go_format::content::SavedConsumer;
 use crate::go_format::lasting::Lasting;
-use crate::go_format::raft::{Extent, Place};
 use crate::go_format::volume::GoCopy;
 use crate::interface::Member;
 
 /// A witness with the messages that it vouches for.
 pub(super) struct Witness<'a> {
-    pub(super) member: &'a Member,
-    lasting: Lasting,
+    member: &'a Member,
+    lasting: &'a Lasting,
+    sequences: Runs,
 }
 
 impl Witness<'_> {
@@ -21,7 +21,12 @@ impl Witness<'_> {
     pub(super) fn missing_in(&self, copy: &GoCopy) -> Runs {
         let first = copy.held.iter().next().map_or(u64::MAX, |it| it.start);
         let trimmed = Runs::from(0..first.min(self.lasting.trimmed_end));
-        copy.gaps_among(&self.lasting.sequences).without(&trimmed)
+        copy.gaps_among(&self.sequences).without(&trimmed)
+    }
+
+    /// Returns whether this is the copy on a `member`, and has missed no removal.
+    pub(super) fn is_current_on(&self, member: &Member) -> bool {
+        self.member == member && !self.lasting.is_outdated
     }
 }
 
@@ -64,15 +69,13 @@ fn removal_rules(it: &StreamConfig) -> impl PartialEq {
 }
 
 impl Candidate<'_> {
-    /// Returns the log of the copy with its [last removal](Lasting::last_removal).
-    fn log(&self, key: &str) -> Option<(&Extent, Place)> {
-        let extent = &self.copy.tail.as_ref()?.extent;
-        let removal = self.volume.lasting.get(key)?.last_removal;
-        (self.knows_group && extent.last.1 > 0).then_some((extent, removal))
-    }
-
-    /// Returns whether the `other` server knows of later changes to any stream or consumer.
+    /// Returns whether the `other` server knows of later changes to any stream or consumer, and
+    /// these may have removed messages from this copy.
     fn has_missed_updates(&self, other: &Self) -> bool {
+        let ignores_consumers = self.copy.definition.config.retention == Retention::Limits;
+        if ignores_consumers && other.copy.configured_at < self.copy.end.last_time {
+            return false;
+        }
         let both = self
             .volume
             .assignments
@@ -93,22 +96,16 @@ impl Choice<'_> {
         copies: &[Candidate],
     ) -> Option<Witness<'a>> {
         let config = &self.definition.config;
-        let (log, _) = own.log(self.key)?;
-        let logs = copies.iter().filter_map(|it| it.log(self.key));
-        let (ahead, level): (Vec<_>, _) = logs.partition(|it| log.may_lack(it.0, it.1));
-        // A missing log may have had any entry.
-        let is_outdated = ahead
-            .iter()
-            .any(|it| log.is_behind(it.0) || 2 * level.len() < config.replicas());
-        if is_outdated || removal_rules(&own.copy.definition.config) != removal_rules(config) {
+        let lasting = own.comparison.lasting.get(self.key)?;
+        if !own.knows_group || removal_rules(&own.copy.definition.config) != removal_rules(config) {
             return None;
         }
-        let mut lasting = own.volume.lasting.get(self.key)?.clone();
+        let mut sequences = own.copy.held.without(&lasting.suspects);
         // Updates remove messages without an entry in the log of the stream.
         let updated = copies.iter().filter(|it| own.has_missed_updates(it));
         let mut is_uninformed = 2 * updated.count() > config.replicas();
         if config.retention != Retention::Limits {
-            lasting.sequences = lasting.sequences.without(&self.finished_elsewhere(own));
+            sequences = sequences.without(&self.finished_elsewhere(own));
             let mut known = own.volume.assignment(self.key)?.consumers.keys();
             is_uninformed |=
                 !self.restarted.is_empty() || known.any(|it| !self.consumers.contains_key(it));
@@ -123,11 +120,12 @@ impl Choice<'_> {
         );
         if !unsure.is_empty() {
             let outvoted = unsure.without(&held_by_more_than(config.replicas() / 2, copies));
-            lasting.sequences = lasting.sequences.without(&outvoted);
+            sequences = sequences.without(&outvoted);
         }
         Some(Witness {
             member: own.member,
             lasting,
+            sequences,
         })
     }
 

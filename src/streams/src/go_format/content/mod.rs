@@ -84,11 +84,14 @@ impl SavedConsumer {
 
     /// Forgets the deliveries after the `last` message of the stream.
     pub(super) fn end_at(&mut self, last: u64) {
-        if self.position.consumer_sequence > 0 {
-            self.position.stream_sequence = self.position.stream_sequence.min(last);
-            self.position.floor = self.position.floor.min(last);
-            self.unacknowledged.retain(|sequence, _| *sequence <= last);
-        }
+        // A consumer without deliveries can wait for its start.
+        let end = match self.position.consumer_sequence {
+            0 => last.max(self.definition.config.opt_start_seq.saturating_sub(1)),
+            _ => last,
+        };
+        self.position.stream_sequence = self.position.stream_sequence.min(end);
+        self.position.floor = self.position.floor.min(end);
+        self.unacknowledged.retain(|sequence, _| *sequence <= last);
         self.position.only_last_until = self.position.only_last_until.min(last);
     }
 }

@@ -1,9 +1,13 @@
-//! The *lasting* messages of a copy: those that nothing on its volume can have removed.
+//! The *lasting* messages of a copy: those that nothing on its volume, and nothing in the newer
+//! logs of other volumes, can have removed.
 //!
-//! Another copy lacks such a message only if it knows of a later removal, or if the replicas have
-//! diverged. The rules here overestimate removals, so they must never remove a message.
+//! Another copy lacks such a message only if the replicas have diverged, or by an update or a
+//! consumer that this one has missed. The rules here overestimate removals, so they must never
+//! remove a message.
 
+mod effects;
 mod limits;
+mod sequels;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,31 +16,35 @@ use serde::{Deserialize, Serialize};
 
 use super::assignments::Assignment;
 use super::content::{SavedConsumer, has_expired};
-use super::input::invalid;
-use super::operations::{Operation, Removal, kind, renamed, replay};
 use super::purges::Purges;
-use super::raft::{GoGroup, Place};
+use super::raft::GoGroup;
 use super::snapshot::Snapshot;
+use super::volume::{GoCopy, Volume, have_different_gaps, tolerate};
 use crate::api::{ConsumerConfig, Retention, StreamConfig};
-use crate::format::{Record, Runs};
-use crate::interface::Nanos;
+use crate::format::{Record, Runs, Searcher};
+use crate::interface::{Disk, Member, Nanos};
 use crate::subjects::{Filter, FilterIndex};
-use limits::{Limits, can_displace};
+use effects::{Change, Effects, Log};
+use limits::{Limits, Start};
+pub(crate) use sequels::Sequels;
+use sequels::{Sequel, chain};
 
 /// The lasting messages of one copy.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Lasting {
-    pub(super) sequences: Runs,
-    /// The sequence before which they may be removed after all, but only with all earlier ones.
+    /// The messages of the copy that are not lasting.
+    pub(super) suspects: Runs,
+    /// The sequence before which the others may be removed after all, but only with all earlier
+    /// ones.
     pub(super) trimmed_end: u64,
     /// The sequence before which they are older than the group, and may have been displaced then.
     pub(super) unlogged_end: u64,
-    /// The last entry of the log that may have removed a message, or else its snapshot.
-    pub(super) last_removal: Place,
+    /// Whether the log of the copy lacks entries that may have removed a message.
+    pub(super) is_outdated: bool,
 }
 
 /// The consumers of a work queue or an interest stream.
-pub(super) struct Consumers<'a> {
+struct Consumers<'a> {
     retention: Retention,
     /// The filters, by the places in `states`.
     filters: FilterIndex,
@@ -46,7 +54,7 @@ pub(super) struct Consumers<'a> {
 }
 
 impl<'a> Consumers<'a> {
-    pub(super) fn new(
+    fn new(
         retention: Retention,
         assignment: Option<&Assignment>,
         saved: &'a BTreeMap<String, SavedConsumer>,
@@ -77,120 +85,123 @@ impl<'a> Consumers<'a> {
     }
 }
 
-/// What the Raft group of a copy may have removed. Its whole log counts, committed or not.
+/// What the Raft group of a stream may have removed from one copy. The whole log of that copy
+/// counts, committed or not.
 pub(super) struct Suspicions<'a> {
     config: &'a StreamConfig,
+    now: Nanos,
+    consumers: Consumers<'a>,
     /// What the snapshot lacks.
-    earlier: Runs,
-    deleted: Runs,
+    earlier: Searcher,
+    deleted: Searcher,
     purges: Purges,
-    /// The sequence before which purges without a filter may apply.
-    purged_end: u64,
-    last_removal: Place,
     limits: Limits<'a>,
+    found: Lasting,
 }
 
 impl<'a> Suspicions<'a> {
-    pub(super) fn read(group: &GoGroup, config: &'a StreamConfig) -> io::Result<Self> {
-        let (place, snapshot) = group.snapshot()?;
-        let snapshot = Snapshot::decode(&snapshot);
-        let mut deleted = Vec::new();
-        let mut purged = BTreeMap::new();
-        let mut purged_end = 0;
-        let mut last = snapshot.last_seq;
-        let is_append_only = config.deny_delete
-            && config.deny_purge
-            && config.retention == Retention::Limits
-            && !can_displace(config);
-        let mut last_removal = if is_append_only {
-            Place::default()
-        } else {
-            place
+    /// Reads the log of a stream on the `own` volume of a `member`, and continues it with the
+    /// sequels of `all` members. Returns `None` if the copies have the same gaps, or if the logs
+    /// leave a part of the history unknown.
+    pub(super) fn read(
+        disk: &dyn Disk,
+        key: &str,
+        member: &Member,
+        own: &'a Volume,
+        all: &[(&Member, &Volume, &Sequels)],
+        now: Nanos,
+    ) -> io::Result<Option<Self>> {
+        let is_needed = have_different_gaps(key, all.iter().map(|it| it.1));
+        let copy = own.copy(key).filter(|_| is_needed);
+        let Some((copy, sequels)) = copy.zip(chain(key, member, all)) else {
+            return Ok(None);
         };
-        group.replay(place, |place, kind, data| {
-            let removal = || serde_json::from_slice::<Removal>(data).map_err(invalid);
-            match kind {
-                kind::DELETE => {
-                    let sequence = removal()?.seq;
-                    deleted.push(sequence..sequence.saturating_add(1));
-                }
-                kind::PURGE => match removal()?.purged_at_most(last) {
-                    ("", end) => purged_end = end.max(purged_end),
-                    filtered => Purges::add(&mut purged, filtered),
-                },
-                _ => {
-                    last = last.saturating_add(1);
-                    if !can_displace(config) {
-                        return Ok(());
-                    }
-                }
-            }
-            last_removal = place;
-            Ok(())
-        })?;
-        let transform = config
-            .subject_transform
-            .as_ref()
-            .and_then(|it| it.compile().ok());
-        let limits = Limits::new(config, &snapshot, |visit| {
-            let extent = replay(group, place, |operation| {
-                if let Operation::Message { record, .. } | Operation::StoredMessage(record) =
-                    operation
-                {
-                    visit(&renamed(record, transform.as_ref(), &mut Vec::new()));
-                }
-                Ok(())
+        let group = copy.log().and(own.group(disk, key));
+        if group.is_none() && sequels.is_empty() {
+            return Ok(None);
+        }
+        let suspicions = Self::new(copy, own.assignment(key), group.as_ref(), &sequels, now);
+        Ok(tolerate(&format!("the Raft log of {key:?}"), suspicions)?.ok())
+    }
+
+    fn new(
+        copy: &'a GoCopy,
+        assignment: Option<&Assignment>,
+        group: Option<&GoGroup>,
+        sequels: &[&Sequel],
+        now: Nanos,
+    ) -> io::Result<Self> {
+        let config = &copy.definition.config;
+        // A snapshot in a sequel takes the place of all that precedes it.
+        let first = sequels.iter().rposition(|it| it.start.is_some());
+        let mut start = first.and_then(|at| sequels[at].start.clone());
+        let mut log = None;
+        if let Some(group) = group.filter(|_| start.is_none()) {
+            let (place, snapshot) = group.snapshot()?;
+            let snapshot = Snapshot::decode(&snapshot);
+            start = Some(Start::new(&snapshot));
+            log = Some(Log {
+                group,
+                config,
+                start: place,
+                last_sequence: snapshot.last_seq,
             });
-            extent.map(drop)
-        })?;
+        }
+        let start = start.unwrap_or_default();
+        let mut effects = log.map_or(Ok(Effects::default()), |it| it.effects(|_| true))?;
+        for sequel in &sequels[first.unwrap_or(0)..] {
+            effects.add(&sequel.effects);
+        }
+        let mut limits = Limits::new(config, &start, &effects, copy.end.sequence);
+        if let Some(log) = log {
+            log.replay(|_, change| {
+                if let Change::Message(record) = change {
+                    limits.pass_logged(record);
+                }
+            })?;
+        }
         Ok(Self {
             config,
-            earlier: snapshot.removed().unwrap_or_default(),
-            deleted: Runs::from_unordered(deleted),
-            purges: Purges::new(purged),
-            purged_end,
-            last_removal,
+            now,
+            consumers: Consumers::new(config.retention, assignment, &copy.consumers),
+            earlier: start.removed.searcher(),
+            deleted: effects.deleted.searcher(),
+            purges: Purges::new(effects.purges),
             limits,
+            found: Lasting {
+                trimmed_end: effects.purged_end,
+                is_outdated: sequels.iter().any(|it| **it != Sequel::default()),
+                ..Lasting::default()
+            },
         })
     }
 
-    /// Finds the lasting messages among those that `read` visits.
-    pub(super) fn sift<T>(
-        mut self,
-        mut consumers: Consumers,
-        now: Nanos,
-        read: impl FnOnce(&mut dyn FnMut(&Record)) -> io::Result<T>,
-    ) -> io::Result<(T, Lasting)> {
-        let mut is_earlier = self.earlier.tester();
-        let mut is_deleted = self.deleted.tester();
-        let mut sequences = Runs::default();
-        let result = read(&mut |record| {
-            let was_removed = is_earlier(record.sequence);
-            if was_removed && self.limits.is_older(record) {
-                return;
-            }
+    /// Notes the next message of the copy.
+    pub(super) fn pass(&mut self, record: &Record) {
+        let sequence = record.sequence;
+        let was_removed = self.earlier.contains(sequence);
+        let is_suspect = (was_removed && self.limits.is_older(record)) || {
             self.limits.pass(record);
-            let is_suspect = is_deleted(record.sequence)
+            self.deleted.contains(sequence)
                 || self.purges.cover(record)
-                || has_expired(record, self.config, now)
+                || has_expired(record, self.config, self.now)
                 // No consumer knows a message that uses a sequence again.
-                || (!was_removed && consumers.have_finished(record));
-            if !is_suspect {
-                sequences.push(record.sequence..record.sequence + 1);
-            }
-        })?;
-        let unlogged_end = self.limits.unlogged_end();
-        let logs_each_deletion =
-            self.config.retention == Retention::Limits && !self.config.allow_msg_ttl;
-        let (displaced, end) = self
-            .limits
-            .finish(logs_each_deletion.then(|| self.deleted.count()));
-        let lasting = Lasting {
-            sequences: sequences.without(&displaced),
-            trimmed_end: end.max(self.purged_end),
-            unlogged_end,
-            last_removal: self.last_removal,
+                || (!was_removed && self.consumers.have_finished(record))
         };
-        Ok((result, lasting))
+        if is_suspect {
+            self.found.suspects.push(sequence..sequence + 1);
+        }
+    }
+
+    /// Returns what lasts of the messages that have passed.
+    pub(super) fn finish(self) -> Lasting {
+        let unlogged_end = self.limits.unlogged_end();
+        let (displaced, end) = self.limits.finish();
+        Lasting {
+            suspects: self.found.suspects.union(&displaced),
+            trimmed_end: self.found.trimmed_end.max(end),
+            unlogged_end,
+            ..self.found
+        }
     }
 }

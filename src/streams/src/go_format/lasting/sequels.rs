@@ -1,0 +1,222 @@
+//! A *sequel* is what a Raft log has behind the end of an older log of its stream.
+//!
+//! Only the member with the newer log has these entries, and only the one with the older log has
+//! the messages that they may have removed.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use super::effects::{Effects, Log, can_displace};
+use super::limits::Start;
+use crate::api::{Retention, StreamConfig};
+use crate::go_format::raft::{Extent, GoGroup, Place};
+use crate::go_format::snapshot::Snapshot;
+use crate::go_format::volume::{Volume, have_different_gaps, tolerate};
+use crate::interface::{Disk, Member};
+
+/// What follows an older log.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Sequel {
+    /// The snapshot, if it has replaced entries that the older log lacks.
+    pub(super) start: Option<Start>,
+    pub(super) effects: Effects,
+}
+
+/// The sequels of one member, by the key of the stream and by the member with the older log.
+/// `None` means that the files do not tell what that member has missed.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Sequels(BTreeMap<String, BTreeMap<Member, Option<Sequel>>>);
+
+/// Returns whether only their age removes messages from a stream.
+fn is_append_only(config: &StreamConfig) -> bool {
+    config.deny_delete
+        && config.deny_purge
+        && config.retention == Retention::Limits
+        && !can_displace(config)
+}
+
+/// Returns whether a majority of the `replicas` can have had an entry, although some of their
+/// `logs` lack it. A missing log may have had any entry.
+fn may_be_committed(place: Place, logs: &[&Extent], replicas: usize) -> bool {
+    let lacking = logs.iter().filter(|it| it.last < place).count();
+    2 * lacking < replicas || logs.iter().any(|it| place.1 <= it.committed)
+}
+
+impl Sequel {
+    /// Reads what follows the `older` one of the `logs` in this `group`.
+    fn read(
+        group: &GoGroup,
+        config: &StreamConfig,
+        older: &Extent,
+        logs: &[&Extent],
+    ) -> io::Result<Option<Self>> {
+        if is_append_only(config) {
+            return Ok(Some(Self::default()));
+        }
+        let (place, snapshot) = group.snapshot()?;
+        let snapshot = Snapshot::decode(&snapshot);
+        let start = (!older.reaches(place)).then(|| Start::new(&snapshot));
+        if start.is_some() && !snapshot.is_consistent() {
+            return Ok(None);
+        }
+        let log = Log {
+            group,
+            config,
+            start: place,
+            last_sequence: snapshot.last_seq,
+        };
+        let is_missed = |it: Place| start.is_some() || (it.1 > older.committed && !older.has(it));
+        let effects =
+            log.effects(|it| is_missed(it) && may_be_committed(it, logs, config.replicas()))?;
+        Ok(Some(Self { start, effects }))
+    }
+}
+
+impl Sequels {
+    /// Reads the logs on the `own` volume that are newer than others, if the copies of their
+    /// streams have different gaps.
+    pub(crate) fn read(
+        disk: &dyn Disk,
+        own: &Volume,
+        volumes: &[(Member, &Volume)],
+    ) -> io::Result<Self> {
+        let mut all = Self::default();
+        for (key, copy) in own.readable_copies() {
+            let Some((group, extent)) = own.group(disk, key).zip(copy.log()) else {
+                continue;
+            };
+            if !have_different_gaps(key, volumes.iter().map(|it| it.1)) {
+                continue;
+            }
+            let peers = volumes.iter().filter(|it| it.1.shares_group(own, key));
+            let peers = Vec::from_iter(peers.filter_map(|it| Some((&it.0, it.1.copy(key)?.log()))));
+            let logs = Vec::from_iter(peers.iter().filter_map(|it| it.1));
+            for (member, older) in peers {
+                let older = older.cloned().unwrap_or_default();
+                if older.last < extent.last {
+                    let sequel = Sequel::read(&group, &copy.definition.config, &older, &logs);
+                    let sequel = tolerate(&format!("the Raft log of {key:?}"), sequel)?;
+                    let stream = all.0.entry(key.clone()).or_default();
+                    stream.insert(member.clone(), sequel.ok().flatten());
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Returns the sequels that lead from the log of a `member` to the newest one, or `None` if a part
+/// is unknown. Entries tell more than a snapshot, which also lacks the messages that were lost.
+pub(super) fn chain<'a>(
+    key: &str,
+    mut member: &'a Member,
+    all: &[(&'a Member, &Volume, &'a Sequels)],
+) -> Option<Vec<&'a Sequel>> {
+    let mut chain = Vec::new();
+    // Each step reaches a newer log, so no member comes twice.
+    for _ in all {
+        let offers = all.iter().filter_map(|(sender, volume, sequels)| {
+            let sequel = sequels.0.get(key)?.get(member)?.as_ref();
+            Some((*sender, sequel, volume.copy(key)?.log()?.last))
+        });
+        let Some((sender, sequel, _)) =
+            offers.max_by_key(|(_, sequel, last)| (sequel.map(|it| it.start.is_none()), *last))
+        else {
+            break;
+        };
+        chain.push(sequel?);
+        member = sender;
+    }
+    Some(chain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::go_format::tail::Tail;
+    use crate::go_format::volume::GoCopy;
+
+    fn log(last: Place, committed: u64) -> Extent {
+        let mut log = Extent::default();
+        log.last = last;
+        log.committed = committed;
+        log
+    }
+
+    #[test]
+    fn entry_counts_unless_half_of_the_replicas_lack_it() {
+        let [old, new, committed] = [log((1, 4), 3), log((1, 5), 4), log((1, 6), 5)];
+        for (logs, replicas, expected) in [
+            (&[&new, &new, &old][..], 3, true),
+            (&[&new, &old, &old], 3, false),
+            (&[&committed, &old, &old], 3, true),
+            (&[&new, &old], 3, true),
+            (&[&new, &old], 2, false),
+        ] {
+            assert_eq!(may_be_committed((1, 5), logs, replicas), expected);
+        }
+    }
+
+    #[test]
+    fn log_reaches_a_snapshot_that_has_only_an_election_more() {
+        for (committed, snapshot, expected) in [
+            (3, (1, 4), true),
+            (3, (2, 4), true),
+            (3, (3, 4), false),
+            (4, (2, 5), false),
+            (4, (3, 5), true),
+            (3, (3, 5), false),
+            (4, (3, 6), false),
+        ] {
+            let found = log((2, 4), committed).reaches(snapshot);
+            assert_eq!(found, expected, "{snapshot:?}");
+        }
+    }
+
+    /// The logs of `a`, `b` and `c` end in this order. For the older logs, `c` has the given
+    /// sequels, and `b` has one with entries. Each sequel has a number.
+    #[test]
+    fn chain_prefers_entries_and_ends_at_the_newest_log() {
+        let sequel = |number, has_snapshot: bool| Sequel {
+            start: has_snapshot.then(Start::default),
+            effects: Effects {
+                purged_end: number,
+                ..Effects::default()
+            },
+        };
+        let members = ["a", "b", "c"].map(Member::from);
+        let volumes = [1, 2, 3].map(|index| {
+            let tail = Tail {
+                extent: log((1, index), index),
+                ..Tail::default()
+            };
+            let mut copy = GoCopy {
+                tail: Some(tail),
+                ..GoCopy::default()
+            };
+            copy.definition.config.num_replicas = 3;
+            Volume {
+                copies: [("S".to_owned(), Ok(copy))].into(),
+                ..Volume::default()
+            }
+        });
+        for (for_a, for_b, expected) in [
+            (Some(false), Some(false), Some(vec![2])),
+            (Some(true), Some(false), Some(vec![1, 3])),
+            (None, Some(true), Some(vec![1, 3])),
+            (None, None, None),
+        ] {
+            let of_c = vec![for_a.map(|it| sequel(2, it)), for_b.map(|it| sequel(3, it))];
+            let sequels = [vec![], vec![Some(sequel(1, false))], of_c].map(|it| {
+                Sequels([("S".to_owned(), members.iter().cloned().zip(it).collect())].into())
+            });
+            let all = [0, 1, 2].map(|at| (&members[at], &volumes[at], &sequels[at]));
+            let numbers =
+                |chain: Vec<&Sequel>| chain.iter().map(|it| it.effects.purged_end).collect();
+            assert_eq!(chain("S", &members[0], &all).map(numbers), expected);
+            assert_eq!(chain("S", &members[2], &all).map(numbers), Some(vec![]));
+        }
+    }
+}
