@@ -69,6 +69,16 @@ pub(super) enum Operation<'a> {
     },
 }
 
+impl<'a> Operation<'a> {
+    /// Returns the message of either kind.
+    pub(super) fn message(&self) -> Option<Record<'a>> {
+        match self {
+            Self::Message { record, .. } | Self::StoredMessage(record) => Some(*record),
+            Self::Other { .. } => None,
+        }
+    }
+}
+
 /// Visits the operations after a `place`, except flow control.
 pub(super) fn replay(
     group: &GoGroup,

@@ -85,9 +85,9 @@ impl<'a> Snapshot<'a> {
             .filter(|it| self.last_seq - it.count() == self.messages)
     }
 
-    /// Returns whether the snapshot tells of a stream with a history, and its numbers agree.
+    /// Returns whether the numbers of the snapshot agree with each other.
     pub(super) fn is_consistent(&self) -> bool {
-        self.last_seq > 0 && self.removed_exactly().is_some()
+        self.removed_exactly().is_some()
     }
 
     /// Returns the sequences that are surely removed. The JSON does not count, because its version

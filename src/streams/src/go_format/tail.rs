@@ -27,6 +27,8 @@ use crate::links::protocol::{nats_fields, number};
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Tail {
     pub(super) extent: Extent,
+    /// The highest sequence in the snapshot or the log. It can count refused messages.
+    pub(super) sequence_max: u64,
     /// Time of the first message.
     pub(super) first_time: Nanos,
     /// Sequence of the last message, or 0 if the tail is empty.
@@ -210,7 +212,12 @@ impl Tail {
         };
         let mut size = stored.size;
         let mut tail = empty();
-        tail.extent = replay(group, group.snapshot()?.0, |operation| {
+        let (place, snapshot) = group.snapshot()?;
+        let mut sequence_max = Snapshot::decode(&snapshot).last_seq;
+        tail.extent = replay(group, place, |operation| {
+            if let Some(record) = operation.message() {
+                sequence_max = sequence_max.max(record.sequence);
+            }
             let (mut record, is_in_batch) = match operation {
                 Operation::Message {
                     record,
@@ -251,6 +258,7 @@ impl Tail {
             tail.is_in_batch = is_in_batch;
             if tail.is_plain { sink(record) } else { Ok(()) }
         })?;
+        tail.sequence_max = sequence_max;
         if is_mirror {
             // After a refusal, its sequences are no longer those of the origin.
             tail.is_plain = shift == 0;

@@ -80,6 +80,12 @@ impl GoCopy {
         sequences.without(&self.held).without(&later)
     }
 
+    /// Returns the highest sequence that the blocks or the Raft group have seen.
+    pub(super) fn sequence_max(&self) -> u64 {
+        let logged = self.tail.as_ref().map_or(0, |it| it.sequence_max);
+        logged.max(self.end.sequence)
+    }
+
     /// Returns the extent of the Raft log, if the copy has one.
     pub(super) fn log(&self) -> Option<&Extent> {
         let extent = &self.tail.as_ref()?.extent;

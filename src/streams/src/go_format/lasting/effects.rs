@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::{Discard, PublishHeaders, StreamConfig};
 use crate::format::{Record, Runs};
 use crate::go_format::input::{hasher, invalid};
-use crate::go_format::operations::{Operation, Removal, decode, kind, renamed};
+use crate::go_format::operations::{Removal, decode, kind, renamed};
 use crate::go_format::purges::Purges;
 use crate::go_format::raft::{GoGroup, Place};
 use crate::go_format::tail::Size;
@@ -87,9 +87,7 @@ impl Log<'_> {
             }
             last = last.saturating_add(1);
             decode(place.1, kind, data, |operation| {
-                if let Operation::Message { record, .. } | Operation::StoredMessage(record) =
-                    operation
-                {
+                if let Some(record) = operation.message() {
                     let record = renamed(record, transform.as_ref(), &mut subject);
                     visit(place, Change::Message(&record));
                 }
@@ -97,6 +95,15 @@ impl Log<'_> {
             })
         });
         extent.map(drop)
+    }
+
+    /// Returns the number of messages at the wanted places.
+    pub(super) fn count(&self, is_wanted: impl Fn(Place) -> bool) -> io::Result<u64> {
+        let mut count = 0;
+        self.replay(|place, change| {
+            count += u64::from(matches!(change, Change::Message(_)) && is_wanted(place));
+        })?;
+        Ok(count)
     }
 
     /// Sums up the entries at the wanted places.

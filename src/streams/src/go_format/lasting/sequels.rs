@@ -13,7 +13,7 @@ use super::limits::Start;
 use crate::api::{Retention, StreamConfig};
 use crate::go_format::raft::{Extent, GoGroup, Place};
 use crate::go_format::snapshot::Snapshot;
-use crate::go_format::volume::{Volume, have_different_gaps, tolerate};
+use crate::go_format::volume::{GoCopy, Volume, have_different_gaps, tolerate};
 use crate::interface::{Disk, Member};
 
 /// What follows an older log.
@@ -44,33 +44,56 @@ fn may_be_committed(place: Place, logs: &[&Extent], replicas: usize) -> bool {
     2 * lacking < replicas || logs.iter().any(|it| place.1 <= it.committed)
 }
 
+/// Returns whether a copy has missed entries of the `other` one. The sequences decide first,
+/// because nats-server can reset a log, whose terms and indexes then start again.
+fn is_behind(copy: &GoCopy, other: &GoCopy) -> bool {
+    let is_shorter = |a: &GoCopy, b: &GoCopy| a.sequence_max() < b.end.sequence;
+    let place = |it: &GoCopy| it.log().map(|it| it.last);
+    is_shorter(copy, other) || (place(copy) < place(other) && !is_shorter(other, copy))
+}
+
 impl Sequel {
-    /// Reads what follows the `older` one of the `logs` in this `group`.
+    /// Reads what an `older` copy has missed in the `group` of the `own` one. `logs` are those of
+    /// all copies.
     fn read(
         group: &GoGroup,
-        config: &StreamConfig,
-        older: &Extent,
+        own: &GoCopy,
+        older: &GoCopy,
         logs: &[&Extent],
     ) -> io::Result<Option<Self>> {
+        let config = &own.definition.config;
         if is_append_only(config) {
             return Ok(Some(Self::default()));
         }
         let (place, snapshot) = group.snapshot()?;
         let snapshot = Snapshot::decode(&snapshot);
-        let start = (!older.reaches(place)).then(|| Start::new(&snapshot));
-        if start.is_some() && !snapshot.is_consistent() {
-            return Ok(None);
-        }
         let log = Log {
             group,
             config,
             start: place,
             last_sequence: snapshot.last_seq,
         };
-        let is_missed = |it: Place| start.is_some() || (it.1 > older.committed && !older.has(it));
-        let effects =
-            log.effects(|it| is_missed(it) && may_be_committed(it, logs, config.replicas()))?;
-        Ok(Some(Self { start, effects }))
+        // After a reset, the entries can leave out sequences. Those of a mirror may always do so.
+        let is_complete = |last: u64, messages| {
+            config.mirror.is_some() || last.saturating_add(messages) >= own.end.sequence
+        };
+        let counts = |place| may_be_committed(place, logs, config.replicas());
+        if let Some(extent) = older.log().filter(|it| it.reaches(place)) {
+            let is_missed = |it: Place| it.1 > extent.committed && !extent.has(it);
+            if is_complete(older.sequence_max(), log.count(is_missed)?) {
+                return Ok(Some(Self {
+                    start: None,
+                    effects: log.effects(|it| is_missed(it) && counts(it))?,
+                }));
+            }
+        }
+        if !snapshot.is_consistent() || !is_complete(snapshot.last_seq, log.count(|_| true)?) {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            start: Some(Start::new(&snapshot)),
+            effects: log.effects(counts)?,
+        }))
     }
 }
 
@@ -84,23 +107,20 @@ impl Sequels {
     ) -> io::Result<Self> {
         let mut all = Self::default();
         for (key, copy) in own.readable_copies() {
-            let Some((group, extent)) = own.group(disk, key).zip(copy.log()) else {
+            let Some(group) = copy.log().and(own.group(disk, key)) else {
                 continue;
             };
             if !have_different_gaps(key, volumes.iter().map(|it| it.1)) {
                 continue;
             }
             let peers = volumes.iter().filter(|it| it.1.shares_group(own, key));
-            let peers = Vec::from_iter(peers.filter_map(|it| Some((&it.0, it.1.copy(key)?.log()))));
-            let logs = Vec::from_iter(peers.iter().filter_map(|it| it.1));
-            for (member, older) in peers {
-                let older = older.cloned().unwrap_or_default();
-                if older.last < extent.last {
-                    let sequel = Sequel::read(&group, &copy.definition.config, &older, &logs);
-                    let sequel = tolerate(&format!("the Raft log of {key:?}"), sequel)?;
-                    let stream = all.0.entry(key.clone()).or_default();
-                    stream.insert(member.clone(), sequel.ok().flatten());
-                }
+            let peers = Vec::from_iter(peers.filter_map(|it| Some((&it.0, it.1.copy(key)?))));
+            let logs = Vec::from_iter(peers.iter().filter_map(|it| it.1.log()));
+            for (member, older) in peers.into_iter().filter(|it| is_behind(it.1, copy)) {
+                let sequel = Sequel::read(&group, copy, older, &logs);
+                let sequel = tolerate(&format!("the Raft log of {key:?}"), sequel)?;
+                let stream = all.0.entry(key.clone()).or_default();
+                stream.insert(member.clone(), sequel.ok().flatten());
             }
         }
         Ok(all)
@@ -115,7 +135,7 @@ pub(super) fn chain<'a>(
     all: &[(&'a Member, &Volume, &'a Sequels)],
 ) -> Option<Vec<&'a Sequel>> {
     let mut chain = Vec::new();
-    // Each step reaches a newer log, so no member comes twice.
+    // Each step reaches a newer log, so a chain needs no member twice.
     for _ in all {
         let offers = all.iter().filter_map(|(sender, volume, sequels)| {
             let sequel = sequels.0.get(key)?.get(member)?.as_ref();
@@ -136,7 +156,6 @@ pub(super) fn chain<'a>(
 mod tests {
     use super::*;
     use crate::go_format::tail::Tail;
-    use crate::go_format::volume::GoCopy;
 
     fn log(last: Place, committed: u64) -> Extent {
         let mut log = Extent::default();
@@ -156,6 +175,31 @@ mod tests {
             (&[&new, &old], 2, false),
         ] {
             assert_eq!(may_be_committed((1, 5), logs, replicas), expected);
+        }
+    }
+
+    /// Returns a copy whose blocks and log have come to these sequences.
+    fn copy(index: u64, stored: u64, logged: u64) -> GoCopy {
+        let mut copy = GoCopy::default();
+        copy.definition.config.num_replicas = 3;
+        copy.end.sequence = stored;
+        copy.tail = Some(Tail {
+            extent: log((1, index), index),
+            sequence_max: logged,
+            ..Tail::default()
+        });
+        copy
+    }
+
+    #[test]
+    fn log_that_has_not_seen_a_stored_sequence_is_behind_whatever_its_index() {
+        for (older, newer) in [
+            (copy(4, 9, 9), copy(5, 9, 9)),
+            (copy(4, 9, 9), copy(5, 2, 9)),
+            (copy(0, 9, 0), copy(5, 9, 9)),
+            (copy(32, 69, 70), copy(4, 142, 142)),
+        ] {
+            assert!(is_behind(&older, &newer) && !is_behind(&newer, &older));
         }
     }
 
@@ -187,20 +231,9 @@ mod tests {
             },
         };
         let members = ["a", "b", "c"].map(Member::from);
-        let volumes = [1, 2, 3].map(|index| {
-            let tail = Tail {
-                extent: log((1, index), index),
-                ..Tail::default()
-            };
-            let mut copy = GoCopy {
-                tail: Some(tail),
-                ..GoCopy::default()
-            };
-            copy.definition.config.num_replicas = 3;
-            Volume {
-                copies: [("S".to_owned(), Ok(copy))].into(),
-                ..Volume::default()
-            }
+        let volumes = [1, 2, 3].map(|index| Volume {
+            copies: [("S".to_owned(), Ok(copy(index, 0, 0)))].into(),
+            ..Volume::default()
         });
         for (for_a, for_b, expected) in [
             (Some(false), Some(false), Some(vec![2])),
