@@ -29,8 +29,6 @@ mod kind {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Assignments {
     pub(super) place: Place,
-    /// The last entry with an operation, or else the snapshot.
-    pub(super) last_change: Place,
     /// Number of the servers with JetStream.
     pub(super) servers: usize,
     /// The streams by their [keys](super::GoStream::key).
@@ -47,9 +45,13 @@ pub(super) struct Assignment {
     pub(super) created: Nanos,
     pub(super) group: Group,
     pub(super) consumers: BTreeMap<String, AssignedConsumer>,
-    /// The last `max_msgs_per_subject`.
-    subject_limit: i64,
-    /// Whether an update in the log has raised or removed that limit.
+    /// The last entry that has changed its consumers, or else the snapshot.
+    pub(super) consumers_changed_at: Place,
+    #[serde(skip)]
+    rules: Option<Rules>,
+    /// The last entry that has changed its [`Rules`], if the log has one.
+    pub(super) rules_changed_at: Place,
+    /// Whether an update in the log has raised or removed `max_msgs_per_subject`.
     pub(super) has_raised_subject_limit: bool,
     /// Whether the stream is older than the log.
     pub(super) is_in_snapshot: bool,
@@ -103,6 +105,18 @@ struct Client {
 #[serde(default)]
 struct Config {
     name: String,
+    #[serde(flatten)]
+    rules: Rules,
+}
+
+/// The settings whose update can remove messages without an entry in the log of their stream.
+#[derive(Default, PartialEq, Deserialize)]
+#[serde(default)]
+struct Rules {
+    retention: String,
+    max_msgs: i64,
+    max_bytes: i64,
+    max_age: i64,
     max_msgs_per_subject: i64,
 }
 
@@ -144,16 +158,15 @@ impl Assignments {
         let (place, data) = group.snapshot()?;
         if !data.is_empty() {
             let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
-            streams.into_iter().for_each(|it| all.put(it));
-            all.streams
-                .values_mut()
-                .for_each(|it| it.is_in_snapshot = true);
+            streams.into_iter().for_each(|it| all.put(place, it));
+            for stream in all.streams.values_mut() {
+                stream.is_in_snapshot = true;
+                stream.consumers_changed_at = place;
+            }
         }
-        all.last_change = place;
         all.place = group
             .replay(place, |place, kind, data| {
-                all.last_change = place;
-                all.apply(kind, data).map_err(invalid)
+                all.apply(place, kind, data).map_err(invalid)
             })?
             .last;
         Ok((all.place.1 > 0).then_some(all))
@@ -171,14 +184,19 @@ impl Assignments {
         )
     }
 
-    fn put(&mut self, item: Item<Config>) {
+    fn put(&mut self, place: Place, item: Item<Config>) {
         let stream = self
             .streams
             .entry(item.client.key(&item.stream.name))
             .or_default();
-        let limit = item.stream.max_msgs_per_subject;
-        let former = std::mem::replace(&mut stream.subject_limit, limit);
-        stream.has_raised_subject_limit |= former > 0 && !(1..=former).contains(&limit);
+        let rules = item.stream.rules;
+        if let Some(former) = stream.rules.as_ref().filter(|it| **it != rules) {
+            let limit = former.max_msgs_per_subject;
+            stream.has_raised_subject_limit |=
+                limit > 0 && !(1..=limit).contains(&rules.max_msgs_per_subject);
+            stream.rules_changed_at = place;
+        }
+        stream.rules = Some(rules);
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();
@@ -190,7 +208,7 @@ impl Assignments {
         );
     }
 
-    fn apply(&mut self, kind: u8, data: &[u8]) -> io::Result<()> {
+    fn apply(&mut self, place: Place, kind: u8, data: &[u8]) -> io::Result<()> {
         let consumer: Item<String> = match kind {
             kind::ADD_STREAM | kind::UPDATE_STREAM | kind::REMOVE_STREAM => {
                 let item: Item<Config> = serde_json::from_slice(data)?;
@@ -199,7 +217,7 @@ impl Assignments {
                     self.streams.remove(&key);
                     self.recently_removed.insert(key);
                 } else if kind == kind::ADD_STREAM || self.streams.contains_key(&key) {
-                    self.put(item);
+                    self.put(place, item);
                 }
                 return Ok(());
             }
@@ -214,6 +232,7 @@ impl Assignments {
             _ => return Err(invalid("unknown operation")),
         };
         if let Some(stream) = self.streams.get_mut(&consumer.client.key(&consumer.stream)) {
+            stream.consumers_changed_at = place;
             match kind {
                 kind::REMOVE_CONSUMER => stream.consumers.remove(&consumer.name),
                 _ => stream.consumers.insert(
@@ -228,5 +247,35 @@ impl Assignments {
             };
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_own_limits_and_consumers_count_as_changes_of_a_stream() {
+        let mut all = Assignments::default();
+        let log = [
+            (kind::ADD_STREAM, r#"{"name": "S", "max_msgs": 9}"#),
+            (kind::UPDATE_STREAM, r#"{"name": "S", "max_msgs": 5}"#),
+            (kind::ADD_CONSUMER, r#""S""#),
+            (
+                kind::UPDATE_STREAM,
+                r#"{"name": "S", "max_msgs": 5, "description": "new"}"#,
+            ),
+            (kind::ADD_STREAM, r#"{"name": "T", "max_msgs": 9}"#),
+            (kind::ADD_CONSUMER, r#""T""#),
+        ];
+        for (index, (kind, stream)) in (1..).zip(log) {
+            let entry = format!(r#"{{"stream": {stream}}}"#);
+            all.apply((1, index), kind, entry.as_bytes()).unwrap();
+        }
+        let changes = all
+            .streams
+            .values()
+            .map(|it| (it.rules_changed_at.1, it.consumers_changed_at.1));
+        assert_eq!(Vec::from_iter(changes), [(2, 3), (0, 6)]);
     }
 }

@@ -336,24 +336,23 @@ fn majority_with_a_tail_replaces_a_longer_copy_that_has_lost_messages() {
 #[test]
 fn copy_that_may_have_missed_an_update_needs_a_majority() {
     use Retention::{Interest, Limits};
-    for (updates, configured_at, retention, is_heard) in [
-        (0, 6, Limits, true),
-        (1, 6, Limits, false),
-        (1, 4, Limits, true),
-        (1, 4, Interest, false),
+    for (rules, consumers, retention, is_heard) in [
+        ((1, 1), (1, 1), Interest, true),
+        ((1, 2), (1, 1), Limits, false),
+        ((1, 1), (1, 2), Limits, true),
+        ((1, 1), (1, 2), Interest, false),
+        ((1, 1), (2, 2), Interest, true),
     ] {
         let mut all = diverged(["xx", ".x", ".x"], |_, copy| {
             copy.definition.config.retention = retention;
-            copy.end.last_time = 5;
-            copy.configured_at = configured_at;
         });
         for volume in &mut all.0[1..] {
-            let list = volume.assignments.as_mut().unwrap();
-            list.place.1 += 1;
-            list.last_change = (1, 1 + updates);
+            volume.assignments.as_mut().unwrap().place = rules.max(consumers);
+            assignment(volume).rules_changed_at = rules;
+            assignment(volume).consumers_changed_at = consumers;
         }
         let found = with_comparison(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
-        assert_eq!(found, (is_heard, is_heard), "{configured_at} {retention:?}");
+        assert_eq!(found, (is_heard, is_heard), "{rules:?} {consumers:?}");
     }
 }
 

@@ -69,22 +69,20 @@ fn removal_rules(it: &StreamConfig) -> impl PartialEq {
 }
 
 impl Candidate<'_> {
-    /// Returns whether the `other` server knows of later changes to any stream or consumer, and
-    /// these may have removed messages from this copy.
-    fn has_missed_updates(&self, other: &Self) -> bool {
-        let ignores_consumers = self.copy.definition.config.retention == Retention::Limits;
-        if ignores_consumers && other.copy.configured_at < self.copy.end.last_time {
+    /// Returns whether the `other` server knows of later changes that can have removed messages.
+    ///
+    /// A snapshot hides a limit that was lowered and raised again. That is so rare that it may cost
+    /// a needless doubt. Consumers often come and go, so a snapshot counts as their change.
+    fn has_missed_updates(&self, key: &str, other: &Self) -> bool {
+        let own = self.volume.assignments.as_ref();
+        let Some((own, stream)) = own.zip(other.volume.assignment(key)) else {
             return false;
-        }
-        let both = self
-            .volume
-            .assignments
-            .as_ref()
-            .zip(other.volume.assignments.as_ref());
-        both.is_some_and(|(own, other)| {
-            let elections = u64::from(other.last_change.0 > own.place.0);
-            other.last_change.1.saturating_sub(own.place.1) > elections
-        })
+        };
+        let (term, index) = stream.consumers_changed_at;
+        let elections = u64::from(term > own.place.0);
+        stream.rules_changed_at > own.place
+            || (self.copy.definition.config.retention != Retention::Limits
+                && index.saturating_sub(own.place.1) > elections)
     }
 }
 
@@ -102,7 +100,9 @@ impl Choice<'_> {
         }
         let mut sequences = own.copy.held.without(&lasting.suspects);
         // Updates remove messages without an entry in the log of the stream.
-        let updated = copies.iter().filter(|it| own.has_missed_updates(it));
+        let updated = copies
+            .iter()
+            .filter(|it| own.has_missed_updates(self.key, it));
         let mut is_uninformed = 2 * updated.count() > config.replicas();
         if config.retention != Retention::Limits {
             sequences = sequences.without(&self.finished_elsewhere(own));
