@@ -139,6 +139,7 @@ pub(super) fn renamed<'a>(
     transform: Option<&SubjectTransform>,
     buffer: &'a mut Vec<u8>,
 ) -> Record<'a> {
+    buffer.clear();
     match transform.is_some_and(|it| it.apply(record.subject, record.sequence, buffer)) {
         true => Record {
             subject: buffer,
@@ -151,6 +152,22 @@ pub(super) fn renamed<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_message_gets_its_own_subject_from_one_buffer() {
+        let json = r#"{"subject_transform": {"src": "in.*", "dest": "out.$1"}}"#;
+        let config: crate::api::StreamConfig = serde_json::from_str(json).unwrap();
+        let transform = config.subject_transform.unwrap().compile().ok();
+        let mut buffer = Vec::new();
+        for (subject, expected) in [("in.a", "out.a"), ("in.b", "out.b"), ("c", "c")] {
+            let record = Record {
+                subject: subject.as_bytes(),
+                ..Record::default()
+            };
+            let found = renamed(record, transform.as_ref(), &mut buffer);
+            assert_eq!(found.subject, expected.as_bytes());
+        }
+    }
 
     #[test]
     fn purge_leaves_at_least_the_sequences_that_it_keeps() {

@@ -66,7 +66,7 @@ pub(super) struct GoCopy {
     pub(super) tail: Option<Tail>,
     /// The Raft logs of the consumers.
     pub(super) consumer_logs: BTreeMap<String, ConsumerLog>,
-    /// The jobs of a work queue that these logs acknowledge. Their removal can be missing.
+    /// The messages that these logs acknowledge, if that removes them. The blocks can lack this.
     pub(super) finished: Vec<Range<u64>>,
     /// The consumers. They can be ahead of this copy, if it has lost its last messages.
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
@@ -117,7 +117,7 @@ pub(super) fn tolerate<T>(what: &str, result: io::Result<T>) -> io::Result<Resul
     }
 }
 
-/// Returns the readable logs, and the [finished](GoCopy::finished) jobs in them.
+/// Returns the readable logs, and the [finished](GoCopy::finished) messages in them.
 fn read_consumer_logs(
     groups: &ConsumerGroups,
     retention: Retention,
@@ -125,7 +125,7 @@ fn read_consumer_logs(
     let mut finished = Vec::new();
     let logs = BTreeMap::from_iter(groups.iter().filter_map(|(name, it)| {
         let log = ConsumerLog::read(it, |sequence| {
-            if retention == Retention::WorkQueue {
+            if retention != Retention::Limits {
                 finished.push(sequence..sequence.saturating_add(1));
             }
         });

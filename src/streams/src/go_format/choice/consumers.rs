@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::{CREATION_SPREAD, Candidate, Choice};
-use crate::api::{ConsumerConfig, DeliverPolicy};
+use crate::api::{ConsumerConfig, DeliverPolicy, Retention};
 use crate::files::ConsumerDefinition;
 use crate::go_format::assignments::{AssignedConsumer, Assignment, Group};
 use crate::go_format::content::{Content, SavedConsumer, State};
@@ -108,6 +108,13 @@ impl Choice<'_> {
                 consumer.end_at(self.last());
                 self.consumers.insert(name.clone(), consumer);
             }
+        }
+        // A consumer that is left out may need what the others have acknowledged.
+        let is_imported = |name| self.consumers.contains_key::<String>(name);
+        if self.definition.config.retention == Retention::Interest
+            && !assignment.is_some_and(|it| it.consumers.keys().all(is_imported))
+        {
+            self.finished.clear();
         }
     }
 

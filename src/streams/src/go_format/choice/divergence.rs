@@ -91,10 +91,10 @@ impl<'a> Choice<'a> {
                 .as_ref()
                 .filter(|it| it.is_plain && it.last == last)
         };
+        // An outdated copy can raise a doubt, but cannot end one. Messages may have returned on it.
+        let current = || witnesses.iter().filter(|it| it.is_current());
         let fuller = copies.iter().position(|it| {
-            witnesses
-                .iter()
-                .any(|witness| witness.is_current_on(it.member))
+            current().any(|witness| witness.member == it.member)
                 && it.copy.first_lost.is_none()
                 && (it.copy.end.sequence == last || tail_of(it).is_some())
                 && it.copy.gaps_among(&first.held).is_empty()
@@ -105,9 +105,7 @@ impl<'a> Choice<'a> {
                 copies.swap(0, at);
                 self.copy = Some(copies[0].copy);
                 self.tail = tail_of(&copies[0]);
-                let votes = witnesses
-                    .iter()
-                    .filter(|it| it.missing_in(first) == missing);
+                let votes = current().filter(|it| it.missing_in(first) == missing);
                 if 2 * votes.count() > self.definition.config.replicas() {
                     return None;
                 }

@@ -369,6 +369,37 @@ fn copy_that_has_missed_removals_is_a_witness_but_is_not_taken() {
 }
 
 #[test]
+fn outdated_copy_does_not_help_to_outvote_the_longest_one() {
+    for is_outdated in [false, true] {
+        let mut all = diverged([".xxx", "xxx", "xxx"], |_, copy| {
+            let tail = copy.tail.as_mut().unwrap();
+            tail.last = 4;
+            tail.is_plain = true;
+        });
+        all.1[2].lasting.get_mut(KEY).unwrap().is_outdated = is_outdated;
+        assert_eq!(with_comparison(all, |it| it.doubt.is_some()), is_outdated);
+    }
+}
+
+#[test]
+fn acknowledged_message_stays_for_a_consumer_that_is_left_out() {
+    for (names, expected) in [(&["C"][..], true), (&["C", "lost"], false)] {
+        let mut all = with_copies(|_, copy| {
+            copy.definition.config.retention = Retention::Interest;
+            copy.consumers.insert("C".to_owned(), consumer(2, 2));
+            copy.finished.push(1..2);
+        });
+        for volume in &mut all {
+            let consumers = names
+                .iter()
+                .map(|it| ((*it).to_owned(), Default::default()));
+            assignment(volume).consumers.extend(consumers);
+        }
+        assert_eq!(with_choice(all, |it| it.has_removals()), expected);
+    }
+}
+
+#[test]
 fn job_is_not_missing_if_its_consumer_has_finished_it_on_other_members() {
     for open in [1, 2] {
         let mut all = diverged(["xx", ".x", ".x"], |at, copy| {

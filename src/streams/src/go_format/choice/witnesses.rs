@@ -11,7 +11,7 @@ use crate::interface::Member;
 
 /// A witness with the messages that it vouches for.
 pub(super) struct Witness<'a> {
-    member: &'a Member,
+    pub(super) member: &'a Member,
     lasting: &'a Lasting,
     sequences: Runs,
 }
@@ -24,9 +24,9 @@ impl Witness<'_> {
         copy.gaps_among(&self.sequences).without(&trimmed)
     }
 
-    /// Returns whether this is the copy on a `member`, and has missed no removal.
-    pub(super) fn is_current_on(&self, member: &Member) -> bool {
-        self.member == member && !self.lasting.is_outdated
+    /// Returns whether the copy has missed no removal.
+    pub(super) fn is_current(&self) -> bool {
+        !self.lasting.is_outdated
     }
 }
 
