@@ -91,7 +91,7 @@ impl<'a> Choice<'a> {
                 .as_ref()
                 .filter(|it| it.is_plain && it.last == last)
         };
-        // An outdated copy can raise a doubt, but cannot end one. Messages may have returned on it.
+        // An outdated copy can raise a doubt, but cannot end one.
         let current = || witnesses.iter().filter(|it| it.is_current());
         let fuller = copies.iter().position(|it| {
             current().any(|witness| witness.member == it.member)
@@ -105,7 +105,10 @@ impl<'a> Choice<'a> {
                 copies.swap(0, at);
                 self.copy = Some(copies[0].copy);
                 self.tail = tail_of(&copies[0]);
-                let votes = current().filter(|it| it.missing_in(first) == missing);
+                // After a kill, messages return on all such copies alike.
+                let votes = current()
+                    .filter(|it| it.is_clean || !first.is_clean)
+                    .filter(|it| it.missing_in(first) == missing);
                 if 2 * votes.count() > self.definition.config.replicas() {
                     return None;
                 }

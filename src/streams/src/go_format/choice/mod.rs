@@ -239,6 +239,7 @@ impl<'a> Volumes<'a> {
             copies.swap(0, at);
         }
         let tail = tail.map(|it| it.1);
+        let retention = definition.config.retention;
         let mut choice = Choice {
             key,
             definition,
@@ -246,6 +247,7 @@ impl<'a> Volumes<'a> {
             tail: tail.filter(|it| it.is_plain),
             finished: copies
                 .iter()
+                .filter(|it| it.copy.definition.config.retention == retention)
                 .flat_map(|it| it.copy.finished.clone())
                 .collect(),
             warnings,
@@ -418,38 +420,33 @@ fn count(copies: &[Candidate], is_counted: impl Fn(&GoCopy) -> bool) -> usize {
 /// Puts the best copy first.
 fn rank(key: &str, copies: &mut [Candidate]) {
     let all = copies.to_vec();
-    copies.sort_by_key(
-        |Candidate {
-             member,
-             copy,
-             knows_group,
-             ..
-         }| {
-            let is_current = 0
-                == count(&all, |it| {
-                    copy.tail
-                        .as_ref()
-                        .zip(it.tail.as_ref())
-                        .is_some_and(|(own, other)| own.extent.is_behind(&other.extent))
-                });
-            let agreeing = count(&all, |it| {
-                (it.end.sequence, &it.held, it.checksum)
-                    == (copy.end.sequence, &copy.held, copy.checksum)
-            });
-            // This spreads the imports of equal copies over the members.
-            let lot = crc32fast::hash(format!("{member}{key}").as_bytes());
-            Reverse((
-                copy.end.sequence,
-                copy.first_lost.is_none(),
-                *knows_group,
-                2 * agreeing > all.len(),
-                is_current,
-                copy.is_clean,
-                copy.held.count(),
-                lot,
-            ))
-        },
-    );
+    let knows_limits = |own: &Candidate| !all.iter().any(|it| own.has_missed_limits(key, it));
+    copies.sort_by_key(|own| {
+        let Candidate { member, copy, .. } = own;
+        let ahead = count(&all, |it| {
+            let both = copy.tail.as_ref().zip(it.tail.as_ref());
+            both.is_some_and(|(own, other)| own.extent.is_behind(&other.extent))
+        });
+        // A copy that has missed a lower limit looks like a killed one, whose messages return.
+        let agreeing = all.iter().filter(|it| {
+            (it.copy.end.sequence, &it.copy.held, it.copy.checksum)
+                == (copy.end.sequence, &copy.held, copy.checksum)
+                && knows_limits(it)
+        });
+        // This spreads the imports of equal copies over the members.
+        let lot = crc32fast::hash(format!("{member}{key}").as_bytes());
+        Reverse((
+            copy.end.sequence,
+            copy.first_lost.is_none(),
+            own.knows_group,
+            2 * agreeing.count() > all.len(),
+            ahead == 0,
+            knows_limits(own),
+            copy.is_clean,
+            copy.held.count(),
+            lot,
+        ))
+    });
 }
 
 /// Returns the newest tail with the place of its copy, if a majority may have logged messages

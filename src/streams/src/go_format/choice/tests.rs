@@ -369,15 +369,19 @@ fn copy_that_has_missed_removals_is_a_witness_but_is_not_taken() {
 }
 
 #[test]
-fn outdated_copy_does_not_help_to_outvote_the_longest_one() {
-    for is_outdated in [false, true] {
-        let mut all = diverged([".xxx", "xxx", "xxx"], |_, copy| {
+fn outdated_or_killed_copies_do_not_outvote_a_clean_one() {
+    for (is_outdated, is_killed) in [(false, false), (true, false), (false, true)] {
+        let mut all = diverged([".xxx", "xxx", "xxx"], |at, copy| {
+            copy.is_clean = at == 0 || !is_killed;
             let tail = copy.tail.as_mut().unwrap();
             tail.last = 4;
             tail.is_plain = true;
         });
         all.1[2].lasting.get_mut(KEY).unwrap().is_outdated = is_outdated;
-        assert_eq!(with_comparison(all, |it| it.doubt.is_some()), is_outdated);
+        assert_eq!(
+            with_comparison(all, |it| it.doubt.is_some()),
+            is_outdated || is_killed
+        );
     }
 }
 
@@ -396,6 +400,43 @@ fn acknowledged_message_stays_for_a_consumer_that_is_left_out() {
             assignment(volume).consumers.extend(consumers);
         }
         assert_eq!(with_choice(all, |it| it.has_removals()), expected);
+    }
+}
+
+#[test]
+fn acknowledgements_from_before_a_change_of_the_retention_remove_nothing() {
+    let all = with_copies(|at, copy| {
+        if at == 2 {
+            copy.definition.config.retention = Retention::Interest;
+            copy.finished.push(1..2);
+        }
+    });
+    assert!(!with_choice(all, |it| it.has_removals()));
+}
+
+/// `c` has missed a limit that was lowered and raised again. If `a` was killed, the removed message
+/// has returned there.
+#[test]
+fn missed_limit_brings_nothing_back_in_silence() {
+    for (is_killed, is_logged) in [(false, false), (false, true), (true, false), (true, true)] {
+        let first = if is_killed { "xx" } else { ".x" };
+        let mut all = diverged([first, ".x", "xx"], |at, copy| {
+            copy.is_clean = at > 0 || !is_killed;
+            copy.configured_at = (at < 2).into();
+        });
+        for volume in &mut all.0[..2] {
+            volume.assignments.as_mut().unwrap().place = (1, 3);
+            let stream = assignment(volume);
+            stream.is_in_snapshot = !is_logged;
+            match is_logged {
+                true => stream.rules_changed_at = (1, 3),
+                false => stream.consumers_changed_at = (1, 3),
+            }
+        }
+        with_comparison(all, |it| {
+            assert_eq!(it.doubt.is_some(), is_killed);
+            assert!(is_killed || it.copy.unwrap().held.count() == 1);
+        });
     }
 }
 

@@ -12,6 +12,8 @@ use crate::interface::Member;
 /// A witness with the messages that it vouches for.
 pub(super) struct Witness<'a> {
     pub(super) member: &'a Member,
+    /// See [`GoCopy::is_clean`].
+    pub(super) is_clean: bool,
     lasting: &'a Lasting,
     sequences: Runs,
 }
@@ -69,20 +71,38 @@ fn removal_rules(it: &StreamConfig) -> impl PartialEq {
 }
 
 impl Candidate<'_> {
-    /// Returns whether the `other` server knows of later changes that can have removed messages.
-    ///
-    /// A snapshot hides a limit that was lowered and raised again. That is so rare that it may cost
-    /// a needless doubt. Consumers often come and go, so a snapshot counts as their change.
-    fn has_missed_updates(&self, key: &str, other: &Self) -> bool {
+    /// Returns whether the `other` server may know of later changes to the consumers of a stream.
+    fn has_missed_consumers(&self, key: &str, other: &Self) -> bool {
+        let own = self.volume.assignments.as_ref();
+        own.zip(other.volume.assignment(key))
+            .is_some_and(|(own, stream)| {
+                let (term, index) = stream.consumers_changed_at;
+                let elections = u64::from(term > own.place.0);
+                index.saturating_sub(own.place.1) > elections
+            })
+    }
+
+    /// Returns whether the `other` server knows of a later change to the limits of a stream.
+    pub(super) fn has_missed_limits(&self, key: &str, other: &Self) -> bool {
         let own = self.volume.assignments.as_ref();
         let Some((own, stream)) = own.zip(other.volume.assignment(key)) else {
             return false;
         };
-        let (term, index) = stream.consumers_changed_at;
-        let elections = u64::from(term > own.place.0);
-        stream.rules_changed_at > own.place
+        // Behind a snapshot of the list, only the time of a file shows an update. A restart sets
+        // that time, too. It counts only for an idle stream, which gets no snapshot of its own.
+        let known_until = self.copy.configured_at.max(self.copy.end.last_time);
+        let may_be_hidden = stream.is_in_snapshot
+            && self.has_missed_consumers(key, other)
+            && self.copy.end.sequence == other.copy.end.sequence
+            && other.copy.configured_at > known_until;
+        stream.rules_changed_at > own.place || may_be_hidden
+    }
+
+    /// Returns whether the `other` server knows of later changes that can have removed messages.
+    fn has_missed_updates(&self, key: &str, other: &Self) -> bool {
+        self.has_missed_limits(key, other)
             || (self.copy.definition.config.retention != Retention::Limits
-                && index.saturating_sub(own.place.1) > elections)
+                && self.has_missed_consumers(key, other))
     }
 }
 
@@ -124,6 +144,7 @@ impl Choice<'_> {
         }
         Some(Witness {
             member: own.member,
+            is_clean: own.copy.is_clean,
             lasting,
             sequences,
         })

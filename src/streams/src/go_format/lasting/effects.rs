@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::{Discard, PublishHeaders, StreamConfig};
 use crate::format::{Record, Runs};
 use crate::go_format::input::{hasher, invalid};
-use crate::go_format::operations::{Operation, Removal, decode, kind, renamed};
+use crate::go_format::operations::{Removal, decode, kind, renamed};
 use crate::go_format::purges::Purges;
 use crate::go_format::raft::{GoGroup, Place};
 use crate::go_format::tail::Size;
@@ -41,8 +41,6 @@ pub(super) struct Effects {
     pub(super) purged_end: u64,
     /// The messages, if they can displace others.
     pub(super) size: Size,
-    /// Whether they can evict the oldest messages despite `discard: new`.
-    pub(super) may_evict: bool,
     /// The number of messages by [`subject_id`], if subjects have a limit.
     pub(super) counts: BTreeMap<u64, u64>,
     /// The time up to which a subject may be rolled up, by its [`subject_id`].
@@ -64,10 +62,7 @@ pub(super) struct Log<'a> {
 
 /// An operation as far as it can remove messages.
 pub(super) enum Change<'a> {
-    Message {
-        record: &'a Record<'a>,
-        is_before_2_12: bool,
-    },
+    Message(&'a Record<'a>),
     Deletion(u64),
     /// The filter, which may be empty, and the sequence before which the purge may apply.
     Purge(&'a str, u64),
@@ -94,14 +89,7 @@ impl Log<'_> {
             decode(place.1, kind, data, |operation| {
                 if let Some(record) = operation.message() {
                     let record = renamed(record, transform.as_ref(), &mut subject);
-                    let is_before_2_12 = matches!(operation, Operation::StoredMessage(_));
-                    visit(
-                        place,
-                        Change::Message {
-                            record: &record,
-                            is_before_2_12,
-                        },
-                    );
+                    visit(place, Change::Message(&record));
                 }
                 Ok(())
             })
@@ -113,7 +101,7 @@ impl Log<'_> {
     pub(super) fn count(&self, is_wanted: impl Fn(Place) -> bool) -> io::Result<u64> {
         let mut count = 0;
         self.replay(|place, change| {
-            count += u64::from(matches!(change, Change::Message { .. }) && is_wanted(place));
+            count += u64::from(matches!(change, Change::Message(_)) && is_wanted(place));
         })?;
         Ok(count)
     }
@@ -124,14 +112,7 @@ impl Log<'_> {
         let mut deleted = Vec::new();
         self.replay(|place, change| match change {
             _ if !is_wanted(place) => {}
-            Change::Message {
-                record,
-                is_before_2_12,
-            } => {
-                // These versions let a slightly larger message replace one of its subject.
-                effects.may_evict |= is_before_2_12 && self.config.max_msgs_per_subject > 0;
-                effects.add_message(record, self.config);
-            }
+            Change::Message(record) => effects.add_message(record, self.config),
             Change::Deletion(sequence) => deleted.push(sequence..sequence.saturating_add(1)),
             Change::Purge("", end) => effects.purged_end = end.max(effects.purged_end),
             Change::Purge(filter, end) => Purges::add(&mut effects.purges, (filter, end)),
@@ -180,7 +161,6 @@ impl Effects {
         }
         self.purged_end = self.purged_end.max(other.purged_end);
         self.size = self.size.plus(other.size);
-        self.may_evict |= other.may_evict;
         for (subject, count) in &other.counts {
             let known = self.counts.entry(*subject).or_default();
             *known = known.saturating_add(*count);

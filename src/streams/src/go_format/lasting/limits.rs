@@ -51,8 +51,6 @@ struct Subject {
 /// The possible effects of the logged messages on one copy.
 pub(super) struct Limits<'a> {
     config: &'a StreamConfig,
-    /// Whether a full stream removes its oldest messages.
-    evicts: bool,
     /// Time of the first message in the log of the copy.
     first_time: Nanos,
     /// The snapshot and the log, without the older messages that have passed.
@@ -103,7 +101,6 @@ impl<'a> Limits<'a> {
         let unseen = start.last_sequence.saturating_sub(last);
         Self {
             config,
-            evicts: config.discard == Discard::Old || (effects.may_evict && config.max_bytes > 0),
             first_time: Nanos::MAX,
             size: Size::new(messages, bytes).plus(effects.size),
             rest: effects.size,
@@ -138,7 +135,7 @@ impl<'a> Limits<'a> {
     }
 
     fn overflows(&self, size: Size) -> bool {
-        self.evicts && size.exceeds(self.config)
+        self.config.discard == Discard::Old && size.exceeds(self.config)
     }
 
     /// Returns whether a message precedes those in the log.

@@ -155,7 +155,7 @@ impl<'a> Suspicions<'a> {
         let mut limits = Limits::new(config, &start, &effects, copy.end.sequence);
         if let Some(log) = log {
             log.replay(|_, change| {
-                if let Change::Message { record, .. } = change {
+                if let Change::Message(record) = change {
                     limits.pass_logged(record);
                 }
             })?;
