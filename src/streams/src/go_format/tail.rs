@@ -215,9 +215,7 @@ impl Tail {
         let (place, snapshot) = group.snapshot()?;
         let mut sequence_max = Snapshot::decode(&snapshot).last_seq;
         tail.extent = replay(group, place, |operation| {
-            if let Some(record) = operation.message() {
-                sequence_max = sequence_max.max(record.sequence);
-            }
+            sequence_max = sequence_max.max(operation.message().map_or(0, |it| it.sequence));
             let (mut record, is_in_batch) = match operation {
                 Operation::Message {
                     record,
