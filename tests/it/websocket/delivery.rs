@@ -150,7 +150,8 @@ fn a_late_reader_gets_whole_frames_its_pongs_and_the_answer_to_its_close_frame()
                     match at {
                         ..4 => client.write(&frame(0x89, b"ping")),
                         4 => client.write(&frame(0x88, &4000_u16.to_be_bytes())),
-                        _ => {}
+                        // These pongs must not reset the connection.
+                        _ => client.write(&frame(0x8a, b"")),
                     }
                     assert!(client.message().payload == *payload, "message {at}");
                 }

@@ -115,6 +115,9 @@ impl Engine {
             } = self;
             parts.cx.quota.charge(STEP_WORK);
             match parts.connections.pop_timer(&mut parts.cx) {
+                Some(Due::Lingering(key)) => {
+                    parts.connections.check_lingering(&mut parts.cx, edge, key)
+                }
                 Some(Due::Deadline(key)) => {
                     match (parts.connections[key].peer.protocol(), routes, leaves) {
                         (Protocol::Route, Some(routes), _) => {

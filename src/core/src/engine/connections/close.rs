@@ -18,9 +18,11 @@ use crate::engine::{Edge, Level, Received};
 use crate::interest::{ConnKey, Interest};
 use crate::port::PortKind;
 use crate::proto::{ParseError, ProtocolError, connect};
+use crate::time::Time;
 
-/// How long input is discarded after the write side was closed.
-const LINGER_MAX: Duration = Duration::from_secs(1);
+/// How long input is discarded after the write side was closed. It is repeated while the peer has
+/// not received everything.
+const LINGER_TIME: Duration = Duration::from_secs(1);
 /// Most bytes of input that are discarded before the connection is reset.
 const DISCARDED_BYTES_MAX: u32 = 4 * 1024 * 1024;
 /// Number of subscriptions of one connection that are removed before other jobs get their turn.
@@ -32,6 +34,7 @@ pub(crate) enum Farewell {
     /// The socket is closed without writing the pending data.
     AtOnce,
     /// The socket is closed when the pending data is written. The client has finished sending.
+    /// Frames can follow the close frame of WebSocket, so such a connection lingers.
     Flush,
     /// Like `Flush`, but the client may still be sending, so its input is discarded for a while.
     Linger,
@@ -74,7 +77,8 @@ impl Connections {
             Farewell::LingerFor(time) => cx.now + time,
             _ => cx.now + self[key].write_deadline(cx),
         };
-        let lingers = matches!(how, Farewell::Linger | Farewell::LingerFor(_));
+        let lingers = matches!(how, Farewell::Linger | Farewell::LingerFor(_))
+            || self[key].peer.kind == PortKind::WebSocket;
         let connection = self.table.at(key);
         connection.state = ConnectionState::Flushing {
             until,
@@ -282,7 +286,9 @@ impl Connections {
     pub(crate) fn finish_flushing(&mut self, cx: &mut Context, edge: &mut impl Edge, key: ConnKey) {
         let connection = &mut self[key];
         let ConnectionState::Flushing {
-            lingers, reason, ..
+            until,
+            lingers,
+            reason,
         } = connection.state
         else {
             return;
@@ -292,16 +298,31 @@ impl Connections {
             connection.is_blocked = true;
             edge.arm_write(key);
         } else if lingers {
-            let until = cx.now + LINGER_MAX;
             connection.state = ConnectionState::Lingering {
                 until,
                 discarded_bytes: 0,
             };
             edge.shutdown_write(key);
             connection.mark_ready(cx, Class::Busy);
-            self.schedule_timer(key, until);
+            // An earlier timer would end the lingering too soon.
+            connection.timer_at = Time::NEVER;
+            self.schedule_timer(key, cx.now + LINGER_TIME);
         } else {
             self.drop_socket(cx, key);
+        }
+    }
+
+    /// Handles the timer of a lingering connection. Input for a closed socket causes a reset, which
+    /// would drop the data that the peer has not received.
+    pub(crate) fn check_lingering(&mut self, cx: &mut Context, edge: &impl Edge, key: ConnKey) {
+        match self[key].state {
+            // The end of the stream counts as one byte.
+            ConnectionState::Lingering { until, .. }
+                if until > cx.now && edge.unacknowledged_bytes(key) > 1 =>
+            {
+                self.schedule_timer(key, until.min(cx.now + LINGER_TIME))
+            }
+            _ => self.drop_socket(cx, key),
         }
     }
 

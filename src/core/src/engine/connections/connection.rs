@@ -54,8 +54,8 @@ pub(crate) enum ConnectionState {
         lingers: bool,
         reason: CloseReason,
     },
-    /// The write side is closed, and input is discarded until the given time. Closing a socket with
-    /// unread input would reset the connection and lose the last `-ERR`.
+    /// The write side is closed, and input is discarded. Closing a socket with unread input would
+    /// reset the connection and lose the last data. The peer has until the given time to receive it.
     Lingering { until: Time, discarded_bytes: u32 },
     /// The socket is closed when the current step of the turn has ended.
     Dropped,

@@ -31,6 +31,8 @@ const FIRST_PING_AGE: Duration = Duration::from_secs(2);
 pub(crate) enum Due {
     /// One of the deadlines of this open connection may have passed.
     Deadline(ConnKey),
+    /// The socket of a connection that has ended may be closed.
+    Lingering(ConnKey),
     /// This open connection may need a PING.
     Ping(ConnKey),
 }
@@ -172,9 +174,8 @@ impl Connections {
                 self.plan_first_ping(cx, key);
                 return self[key].is_open().then_some(Due::Deadline(key));
             }
-            ConnectionState::Lingering { until, .. } | ConnectionState::Flushing { until, .. }
-                if until > cx.now =>
-            {
+            ConnectionState::Lingering { .. } => return Some(Due::Lingering(key)),
+            ConnectionState::Flushing { until, .. } if until > cx.now => {
                 self.schedule_timer(key, until)
             }
             _ => self.drop_socket(cx, key),

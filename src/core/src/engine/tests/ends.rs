@@ -77,6 +77,22 @@ fn lingering_is_limited_in_time_and_bytes() {
 }
 
 #[test]
+fn lingering_lasts_until_the_data_has_arrived_or_the_deadline_has_passed() {
+    for (arrival, end) in [(2, 3), (9, 5)] {
+        let mut config = config();
+        config.limits.write_deadline = millis(5000);
+        let mut w = TestShard::configured(config);
+        let a = violate_protocol(&mut w);
+        for second in 0..end {
+            assert!(!w.socket(a).is_cut);
+            w.socket(a).unacknowledged_bytes = if second < arrival { 100 } else { 0 };
+            w.advance(millis(1000));
+        }
+        assert!(w.socket(a).is_released);
+    }
+}
+
+#[test]
 fn last_error_waits_for_room_until_the_deadline() {
     let mut w = TestShard::new();
     let a = w.connect();
