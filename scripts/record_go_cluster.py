@@ -1,4 +1,4 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
@@ -6,6 +6,7 @@ the stores n0 to n2, and in expected.json the last answers of nats-server about 
 
 With "killed", the volumes are equal, but all members are killed before they have written an index.
 With "lagging", n0 is killed before the last changes of buckets and rings, and the others are killed afterwards.
+"mixed" is like that for streams with several limits or kinds of consumers. It waits minutes for a snapshot.
 """
 
 import json
@@ -200,7 +201,42 @@ def lagging_history(servers: list[Server]) -> dict[str, Any]:
     return {}
 
 
-HISTORIES = {"": differing_history, "killed": killed_history, "lagging": lagging_history}
+def mixed_history(servers: list[Server]) -> dict[str, Any]:
+    """Publishes six messages to each stream. The changes that n0 misses remove the first, but not the second."""
+    server = servers[2]
+    configs: dict[str, dict[str, Any]] = {
+        "CAPPED": {"max_msgs_per_subject": 2, "max_msgs": 6}, "UNSEEN": {"max_msgs_per_subject": 2},
+        "MEMORY_JOBS": {"retention": "workqueue"}, "FILTERED_JOBS": {"retention": "workqueue"},
+        "MEMORY_INTEREST": {"retention": "interest"}, "CHANGED_INTEREST": {"retention": "interest"},
+    }
+    queues = [name for name, config in configs.items() if "retention" in config]
+    for name, config in configs.items():
+        define(server, "CREATE", name, **config)
+        leader(server, f"STREAM.INFO.{name}")
+    for name in queues:
+        add_consumer(server, name, "a", filter_subject=f"{name}.a", mem_storage=name.startswith("MEMORY"))
+        add_consumer(server, name, "b", filter_subject=f"{name}.b", mem_storage=name == "MEMORY_JOBS")
+    time.sleep(1)
+    for name in configs:
+        for key in "abacde":
+            request(server, f"{name}.{key}")
+    time.sleep(2)
+    servers[0].stop()
+    leader(server, "STREAM.INFO.UNSEEN")
+    for key in "xyz":
+        request(server, f"UNSEEN.{key}")
+    # nats-server takes a snapshot of each changed stream within this time.
+    time.sleep(160)
+    for subject in ["UNSEEN.a", "UNSEEN.b", "CAPPED.a", "CAPPED.a", "CAPPED.a"]:
+        request(server, subject)
+    for name in queues:
+        work(server, f"{name}.a", True, True)
+    for name in ["MEMORY_JOBS", "CHANGED_INTEREST"]:
+        add_consumer(server, name, "x", filter_subject=f"{name}.x")
+    return {}
+
+
+HISTORIES = {"": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history}
 
 
 def main(program: str, archive: str, mode: str = "") -> None:
@@ -216,6 +252,6 @@ def main(program: str, archive: str, mode: str = "") -> None:
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 
 
-if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["killed"], ["lagging"]):
+if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["killed"], ["lagging"], ["mixed"]):
     sys.exit(__doc__)
 main(*sys.argv[1:])

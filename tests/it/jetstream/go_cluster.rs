@@ -62,8 +62,8 @@ fn go_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// Compares each message and each consumer of a stream with what nats-server has told.
-fn expect_stream(server: &Server, name: &str, expected: &Value) {
+/// Compares each message of a stream with what nats-server has told. Returns the stream's info.
+fn expect_messages(server: &Server, name: &str, expected: &Value) -> Value {
     let expected = &expected[name];
     let info = server.wait_stream(name, |_| true);
     for field in [
@@ -88,7 +88,14 @@ fn expect_stream(server: &Server, name: &str, expected: &Value) {
         );
         assert_eq!(found["message"], *message, "{name} {sequence}");
     }
-    let consumers = expected["consumers"].as_array().unwrap();
+    info
+}
+
+/// Like [`expect_messages`], and also compares each consumer.
+fn expect_stream(server: &Server, name: &str, expected: &Value) {
+    let info = expect_messages(server, name, expected);
+    let client = &mut login(server, "");
+    let consumers = expected[name]["consumers"].as_array().unwrap();
     assert_eq!(info["state"]["consumer_count"], consumers.len(), "{name}");
     for consumer in consumers {
         let subject = format!(
@@ -497,6 +504,39 @@ fn lagging_copy_vouches_for_the_messages_that_the_later_entries_have_left() {
                 match lost {
                     1 => expect_stream(&all[0], name, &expected),
                     _ => expect_doubt(&all[0], name, "lacks the sequence 2, unlike n0"),
+                }
+            }
+        }
+    }
+}
+
+/// The streams have several limits, or consumers with filters and in memory.
+#[test]
+fn removals_on_one_subject_do_not_excuse_a_loss_on_another() {
+    for version in ["2.10.29-mixed", "2.12.4-mixed", "2.15.3-mixed"] {
+        for lost in [1, 2] {
+            let (members, expected) = volumes_of(version);
+            let names = Vec::from_iter(expected.as_object().unwrap().keys().cloned());
+            for (at, name) in names.iter().flat_map(|it| [(1, it), (2, it)]) {
+                keep_records(&members, at, name, |it| it[4] > lost);
+                // An index would show the loss as damage. Not each copy has one.
+                let _ = fs::remove_file(go_stream(&members, at, name).join("msgs/index.db"));
+            }
+            let all = members.start();
+            for name in &names {
+                if lost == 1 && name.starts_with("MEMORY") {
+                    // Their consumers start again.
+                    expect_messages(&all[0], name, &expected);
+                } else if lost == 1 {
+                    expect_stream(&all[0], name, &expected);
+                } else if version.starts_with("2.10") && name == "MEMORY_JOBS" {
+                    // This version leaves no trace of these acknowledgements.
+                    let warning = "takes the sequences 1-3 on n0 for removed";
+                    wait_until(TIMEOUT, warning, || {
+                        all.iter().any(|it| it.log().contains(warning))
+                    });
+                } else {
+                    expect_doubt(&all[0], name, "the sequence 2, unlike");
                 }
             }
         }

@@ -299,11 +299,11 @@ impl Takeover {
         let Some((own, volumes)) = self.own.clone().zip(volumes.collect::<Option<Vec<_>>>()) else {
             return;
         };
-        self.spawn(move |disk, _| {
+        self.spawn(move |disk, progress| {
             let volumes = Vec::from_iter(volumes.iter().map(|it| (it.0.clone(), &*it.1)));
             Ok(Done::ReadSequels(
                 processes,
-                Sequels::read(disk, &own, &volumes)?,
+                Sequels::read(disk, &own, &volumes, progress)?,
             ))
         });
     }

@@ -53,8 +53,11 @@ pub(super) struct Assignment {
     pub(super) rules_changed_at: Place,
     /// Whether an update in the log has raised or removed `max_msgs_per_subject`.
     pub(super) has_raised_subject_limit: bool,
-    /// Whether the stream is older than the log.
-    pub(super) is_in_snapshot: bool,
+    /// The place of the snapshot, if the stream is older than the log.
+    pub(super) snapshot: Option<Place>,
+    /// Whether its own log deletes the messages that consumers have finished, as since
+    /// nats-server 2.11.
+    pub(super) logs_acknowledgements: bool,
 }
 
 /// One consumer of the cluster.
@@ -105,6 +108,7 @@ struct Client {
 #[serde(default)]
 struct Config {
     name: String,
+    metadata: Value,
     #[serde(flatten)]
     rules: Rules,
 }
@@ -160,7 +164,7 @@ impl Assignments {
             let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
             streams.into_iter().for_each(|it| all.put(place, it));
             for stream in all.streams.values_mut() {
-                stream.is_in_snapshot = true;
+                stream.snapshot = Some(place);
                 stream.consumers_changed_at = place;
             }
         }
@@ -197,6 +201,8 @@ impl Assignments {
             stream.rules_changed_at = place;
         }
         stream.rules = Some(rules);
+        // The same version has introduced this key.
+        stream.logs_acknowledgements = item.stream.metadata.get("_nats.req.level").is_some();
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();

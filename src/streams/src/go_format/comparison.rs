@@ -8,6 +8,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use super::content::Sink;
 use super::go_stream::GoStream;
 use super::lasting::{Lasting, Sequels, Suspicions};
 use super::progress::ImportProgress;
@@ -38,19 +39,18 @@ impl Comparison {
         let mut comparison = Self::default();
         for (key, copy) in own.readable_copies() {
             let stream = GoStream::of_key(key);
-            let path = stream.path();
-            let unreadable = |error| io::Error::other(format!("it cannot read {path:?}: {error}"));
-            let mut suspicions = Suspicions::read(disk, key, member, own, all, now)?;
+            let read = |sink: Sink| {
+                progress.begin(format!("compares {:?}", stream.path()));
+                stream.read_messages(disk, progress, sink)
+            };
+            let mut suspicions = Suspicions::read(disk, key, (member, own), all, &read, now)?;
             let mut others = Vec::from_iter(all.iter().filter_map(|(member, volume, _)| {
                 let held = &volume.copy(key)?.held;
                 let is_partial = !copy.held.without(held).is_empty();
                 is_partial.then(|| (*member, held.tester(), Checksum::default()))
             }));
             if !others.is_empty() {
-                progress.begin(format!("compares {path:?}"));
-                let reader = stream.open(disk).map_err(unreadable)?;
-                let result = reader.read(&mut |record| {
-                    progress.add(&record);
+                read(&mut |record| {
                     suspicions.iter_mut().for_each(|it| it.pass(&record));
                     for (_, is_shared, checksum) in &mut others {
                         if is_shared(record.sequence) {
@@ -58,8 +58,7 @@ impl Comparison {
                         }
                     }
                     Ok(())
-                });
-                result.map_err(unreadable)?;
+                })?;
                 let checksums = others.iter().map(|it| (it.0.clone(), it.2)).collect();
                 comparison.checksums.insert(key.clone(), checksums);
             }

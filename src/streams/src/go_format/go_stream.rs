@@ -179,6 +179,23 @@ impl GoStream {
         })
     }
 
+    /// Passes the messages of a stream that has been readable before to a `sink`.
+    pub(super) fn read_messages(
+        &self,
+        disk: &dyn Disk,
+        progress: &ImportProgress,
+        sink: Sink,
+    ) -> io::Result<()> {
+        let result = self.open(disk).and_then(|reader| {
+            reader.read(&mut |record| {
+                progress.add(&record);
+                sink(record)
+            })
+        });
+        let explain = |error| format!("it cannot read {:?}: {error}", self.path());
+        result.map(drop).map_err(|it| io::Error::other(explain(it)))
+    }
+
     /// Returns whether the directory still has the definition of a stream.
     pub(super) fn is_defined(&self, disk: &dyn Disk) -> io::Result<bool> {
         Ok(list(disk, &self.path())?

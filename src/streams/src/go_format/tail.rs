@@ -68,6 +68,13 @@ impl Size {
         }
     }
 
+    pub(super) fn minus(self, other: Self) -> Self {
+        Self {
+            messages: self.messages.saturating_sub(other.messages),
+            bytes: self.bytes.saturating_sub(other.bytes),
+        }
+    }
+
     pub(super) fn remove(&mut self, record: &Record) {
         self.messages = self.messages.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(record.length() as u64);

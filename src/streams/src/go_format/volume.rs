@@ -11,7 +11,7 @@ use super::assignments::{Assignment, Assignments};
 use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
-use super::raft::{Extent, GoGroup};
+use super::raft::{Extent, GoGroup, Place};
 use super::receipt::Receipt;
 use super::tail::{Size, StoredEnd, Tail};
 use super::unindexed::Unindexed;
@@ -170,6 +170,18 @@ impl Volume {
     /// See [`Assignments::digest`].
     pub(super) fn digest(&self) -> u32 {
         self.assignments.as_ref().map_or(0, Assignments::digest)
+    }
+
+    /// Returns the last entry that this server had of the list of streams.
+    pub(super) fn place(&self) -> Option<Place> {
+        self.assignments.as_ref().map(|it| it.place)
+    }
+
+    /// Returns whether this server has missed operations of that list up to a place.
+    pub(super) fn has_missed(&self, (term, index): Place) -> bool {
+        // The first entry of a term only lists the peers.
+        self.place()
+            .is_some_and(|own| index.saturating_sub(own.1) > u64::from(term > own.0))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -55,7 +55,7 @@ pub(crate) enum ConnectionState {
         reason: CloseReason,
     },
     /// The write side is closed, and input is discarded. Closing a socket with unread input would
-    /// reset the connection and lose the last data. The peer has until the given time to receive it.
+    /// reset the connection and lose the last data. The peer must receive it by the given time.
     Lingering { until: Time, discarded_bytes: u32 },
     /// The socket is closed when the current step of the turn has ended.
     Dropped,

@@ -44,10 +44,7 @@ fn merge(
         let agreeing = all
             .iter()
             .filter(|other| other.1.definition.config == it.definition.config);
-        (
-            agreeing.count(),
-            holder.volume.assignments.as_ref().map(|it| it.place),
-        )
+        (agreeing.count(), holder.volume.place())
     })?;
     Some(SavedConsumer {
         definition: defining.definition.clone(),

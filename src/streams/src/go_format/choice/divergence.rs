@@ -92,7 +92,7 @@ impl<'a> Choice<'a> {
                 .filter(|it| it.is_plain && it.last == last)
         };
         // An outdated copy can raise a doubt, but cannot end one.
-        let current = || witnesses.iter().filter(|it| it.is_current());
+        let current = || witnesses.iter().filter(|it| !it.is_outdated);
         let fuller = copies.iter().position(|it| {
             current().any(|witness| witness.member == it.member)
                 && it.copy.first_lost.is_none()

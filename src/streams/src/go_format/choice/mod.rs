@@ -222,11 +222,7 @@ impl<'a> Volumes<'a> {
             let votes = count(&copies, |other| {
                 other.definition.config == it.copy.definition.config
             });
-            (
-                it.knows_group,
-                votes,
-                it.volume.assignments.as_ref().map(|it| it.place),
-            )
+            (it.knows_group, votes, it.volume.place())
         }) else {
             return self.without_copy(key);
         };

@@ -218,7 +218,7 @@ fn update_after_the_index_may_hide_a_lower_limit() {
         });
         for volume in &mut all {
             let stream = assignment(volume);
-            stream.is_in_snapshot = is_in_snapshot;
+            stream.snapshot = is_in_snapshot.then_some((1, 1));
             stream.has_raised_subject_limit = is_raised;
         }
         assert_eq!(
@@ -245,7 +245,7 @@ fn update_long_before_the_first_unindexed_message_is_in_the_index() {
             copy.configured_at = seconds * SECOND;
         });
         all.iter_mut()
-            .for_each(|it| assignment(it).is_in_snapshot = true);
+            .for_each(|it| assignment(it).snapshot = Some((1, 1)));
         assert_eq!(with_choice(all, |it| it.may_be_raised), expected);
     }
 }
@@ -261,7 +261,8 @@ fn assignment(volume: &mut Volume) -> &mut Assignment {
 }
 
 /// Returns volumes on which each `x` is a lasting message. A limit of the stream may have removed
-/// each `t`, and something else each `?`.
+/// each `t`, and something else each `?`. The fate of each `u` is unknown, and that of an `f` if
+/// it was the first one.
 fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> Compared {
     let runs = |at: usize, marks: &str| {
         let marked = (1..)
@@ -270,7 +271,7 @@ fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> Compare
         Runs::from_iter(marked.map(|it| it.0..it.0 + 1))
     };
     let all = with_copies(|at, copy| {
-        copy.held = runs(at, "xt?");
+        copy.held = runs(at, "xt?uf");
         copy.end.sequence = messages[at].len() as u64;
         copy.tail.as_mut().unwrap().extent.committed = 2;
         change(at, copy);
@@ -279,7 +280,9 @@ fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> Compare
         let lasting = Lasting {
             suspects: runs(at, "?"),
             trimmed_end: runs(at, "t").end(),
-            ..Lasting::default()
+            unsure: runs(at, "u"),
+            unsure_if_first: runs(at, "f"),
+            is_outdated: false,
         };
         let mut comparison = Comparison::default();
         comparison.lasting.insert(KEY.to_owned(), lasting);
@@ -335,25 +338,21 @@ fn majority_with_a_tail_replaces_a_longer_copy_that_has_lost_messages() {
 
 #[test]
 fn copy_that_may_have_missed_an_update_needs_a_majority() {
-    use Retention::{Interest, Limits};
-    for (rules, consumers, retention, is_heard) in [
-        ((1, 1), (1, 1), Interest, true),
-        ((1, 2), (1, 1), Limits, false),
-        ((1, 1), (1, 2), Limits, true),
-        ((1, 1), (1, 2), Interest, false),
-        ((1, 1), (2, 2), Interest, true),
-    ] {
-        let mut all = diverged(["xx", ".x", ".x"], |_, copy| {
-            copy.definition.config.retention = retention;
-        });
+    for (rules, is_heard) in [((1, 1), true), ((1, 2), false)] {
+        let mut all = diverged(["xx", ".x", ".x"], |_, _| {});
         for volume in &mut all.0[1..] {
-            volume.assignments.as_mut().unwrap().place = rules.max(consumers);
+            volume.assignments.as_mut().unwrap().place = (1, 2);
             assignment(volume).rules_changed_at = rules;
-            assignment(volume).consumers_changed_at = consumers;
         }
         let found = with_comparison(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
-        assert_eq!(found, (is_heard, is_heard), "{rules:?} {consumers:?}");
+        assert_eq!(found, (is_heard, is_heard), "{rules:?}");
     }
+}
+
+#[test]
+fn election_is_no_missed_change() {
+    let missed = [(1, 1), (1, 2), (2, 2), (2, 3)].map(|it| volume(1, "a", None).has_missed(it));
+    assert_eq!(missed, [false, true, false, true]);
 }
 
 #[test]
@@ -427,33 +426,15 @@ fn missed_limit_brings_nothing_back_in_silence() {
         for volume in &mut all.0[..2] {
             volume.assignments.as_mut().unwrap().place = (1, 3);
             let stream = assignment(volume);
-            stream.is_in_snapshot = !is_logged;
             match is_logged {
                 true => stream.rules_changed_at = (1, 3),
-                false => stream.consumers_changed_at = (1, 3),
+                false => stream.snapshot = Some((1, 3)),
             }
         }
         with_comparison(all, |it| {
             assert_eq!(it.doubt.is_some(), is_killed);
             assert!(is_killed || it.copy.unwrap().held.count() == 1);
         });
-    }
-}
-
-#[test]
-fn job_is_not_missing_if_its_consumer_has_finished_it_on_other_members() {
-    for open in [1, 2] {
-        let mut all = diverged(["xx", ".x", ".x"], |at, copy| {
-            copy.definition.config.retention = Retention::WorkQueue;
-            copy.consumers
-                .extend((at > 0).then(|| ("C".to_owned(), consumer(2, open))));
-        });
-        for volume in &mut all.0 {
-            assignment(volume)
-                .consumers
-                .insert("C".to_owned(), Default::default());
-        }
-        assert_eq!(with_comparison(all, |it| it.doubt.is_some()), open == 1);
     }
 }
 
@@ -472,16 +453,16 @@ fn log_has_the_sequences_that_the_reason_leaves_out() {
 }
 
 #[test]
-fn majority_decides_about_the_jobs_of_a_consumer_without_a_state() {
-    for (messages, is_in_doubt) in [([".xx", "xx", "xx"], true), ([".xx", ".x", "xx"], false)] {
-        let mut all = diverged(messages, |_, copy| {
-            copy.definition.config.retention = Retention::WorkQueue
-        });
-        for volume in &mut all.0 {
-            assignment(volume)
-                .consumers
-                .insert("C".to_owned(), Default::default());
-        }
-        assert_eq!(with_comparison(all, |it| it.doubt.is_some()), is_in_doubt);
+fn majority_decides_about_messages_whose_removal_leaves_no_trace() {
+    for (messages, is_in_doubt) in [
+        ([".xx", "ux", "ux"], true),
+        ([".xx", ".x", "ux"], false),
+        (["x.x", "x.", "xu"], false),
+        ([".xx", "fx", "fx"], true),
+        ([".xx", ".x", "fx"], false),
+        (["x.x", "x.", "xf"], true),
+    ] {
+        let found = with_comparison(diverged(messages, |_, _| {}), |it| it.doubt.is_some());
+        assert_eq!(found, is_in_doubt, "{messages:?}");
     }
 }

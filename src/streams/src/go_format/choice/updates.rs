@@ -30,7 +30,7 @@ impl Choice<'_> {
             )
             .max(self.definition.created.saturating_add(CREATION_SPREAD));
         let has_unknown_update =
-            logged().all(|it| it.is_in_snapshot) && updated_at > Some(known_until);
+            logged().all(|it| it.snapshot.is_some()) && updated_at > Some(known_until);
         config.max_msgs_per_subject != 1
             && (has_unknown_update || logged().any(|it| it.has_raised_subject_limit))
     }

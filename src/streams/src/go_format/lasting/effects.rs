@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::LazyLock;
 
-use highway::{HighwayHash, HighwayHasher};
 use serde::{Deserialize, Serialize};
 
+use super::tallies::{Tallies, subject_id};
 use crate::api::{Discard, PublishHeaders, StreamConfig};
 use crate::format::{Record, Runs};
-use crate::go_format::input::{hasher, invalid};
+use crate::go_format::input::invalid;
 use crate::go_format::operations::{Removal, decode, kind, renamed};
 use crate::go_format::purges::Purges;
 use crate::go_format::raft::{GoGroup, Place};
@@ -24,12 +23,6 @@ pub(super) fn can_displace(config: &StreamConfig) -> bool {
         || (config.discard == Discard::Old && config.max_msgs.max(config.max_bytes) > 0)
 }
 
-/// Returns the hash that stands for a subject on all members.
-pub(super) fn subject_id(subject: &[u8]) -> u64 {
-    static HASHER: LazyLock<HighwayHasher> = LazyLock::new(|| hasher(""));
-    HASHER.clone().hash64(subject)
-}
-
 /// The sum of logged operations. It grows with their subjects and removals, and not with their
 /// messages.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -41,8 +34,8 @@ pub(super) struct Effects {
     pub(super) purged_end: u64,
     /// The messages, if they can displace others.
     pub(super) size: Size,
-    /// The number of messages by [`subject_id`], if subjects have a limit.
-    pub(super) counts: BTreeMap<u64, u64>,
+    /// The messages by their subjects, if those have a limit.
+    pub(super) subjects: Tallies,
     /// The time up to which a subject may be rolled up, by its [`subject_id`].
     pub(super) rollups: BTreeMap<u64, Nanos>,
     /// The time up to which all subjects may be rolled up.
@@ -128,7 +121,7 @@ impl Effects {
             self.size.add(record);
         }
         if config.max_msgs_per_subject > 0 {
-            *self.counts.entry(subject_id(record.subject)).or_default() += 1;
+            self.subjects.add(subject_id(record.subject), record);
         }
         let fields = PublishHeaders::parse(record.headers);
         // The messages of an atomic batch share their time.
@@ -161,10 +154,7 @@ impl Effects {
         }
         self.purged_end = self.purged_end.max(other.purged_end);
         self.size = self.size.plus(other.size);
-        for (subject, count) in &other.counts {
-            let known = self.counts.entry(*subject).or_default();
-            *known = known.saturating_add(*count);
-        }
+        self.subjects.add_all(&other.subjects);
         for (subject, until) in &other.rollups {
             self.roll_up(*subject, *until);
         }

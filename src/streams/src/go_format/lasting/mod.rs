@@ -1,98 +1,144 @@
 //! The *lasting* messages of a copy: those that nothing on its volume, and nothing in the newer
 //! logs of other volumes, can have removed.
 //!
-//! Another copy lacks such a message only if the replicas have diverged, or by an update or a
-//! consumer that this one has missed. The rules here overestimate removals, so they must never
-//! remove a message.
+//! Another copy lacks such a message only if the replicas have diverged, or by an update that this
+//! one has missed. The rules here overestimate removals, so they must never remove a message.
 
 mod effects;
 mod limits;
+mod retention;
 mod sequels;
+mod start;
+mod tallies;
+#[cfg(test)]
+mod tests;
 
-use std::collections::BTreeMap;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::assignments::Assignment;
-use super::content::{SavedConsumer, has_expired};
+use super::content::{Sink, has_expired};
 use super::purges::Purges;
 use super::raft::GoGroup;
 use super::snapshot::Snapshot;
 use super::volume::{GoCopy, Volume, have_different_gaps, tolerate};
-use crate::api::{ConsumerConfig, Retention, StreamConfig};
+use crate::api::StreamConfig;
 use crate::format::{Record, Runs, Searcher};
 use crate::interface::{Disk, Member, Nanos};
-use crate::subjects::{Filter, FilterIndex};
-use effects::{Change, Effects, Log};
-use limits::{Limits, Start};
+use effects::{Change, Effects, Log, can_displace};
+use limits::Limits;
+use retention::{Consumers, Fate};
 pub(crate) use sequels::Sequels;
 use sequels::{Sequel, chain};
+use start::Start;
+use tallies::subject_id;
 
-/// The lasting messages of one copy.
+/// Function that passes the messages in the blocks of a copy to a sink.
+type ReadCopy<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
+
+/// The lasting messages of one copy, among those for which another copy has a gap.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Lasting {
-    /// The messages of the copy that are not lasting.
+    /// The messages that are not lasting.
     pub(super) suspects: Runs,
     /// The sequence before which the others may be removed after all, but only with all earlier
     /// ones.
     pub(super) trimmed_end: u64,
-    /// The sequence before which they are older than the group, and may have been displaced then.
-    pub(super) unlogged_end: u64,
+    /// The messages whose removal would have left no trace.
+    pub(super) unsure: Runs,
+    /// The messages whose removal would have left no trace if all earlier ones are gone, too.
+    pub(super) unsure_if_first: Runs,
     /// Whether the log of the copy lacks entries that may have removed a message.
     pub(super) is_outdated: bool,
 }
 
-/// The consumers of a work queue or an interest stream.
-struct Consumers<'a> {
-    retention: Retention,
-    /// The filters, by the places in `states`.
-    filters: FilterIndex,
-    /// `None` if another volume has the state.
-    states: Vec<Option<&'a SavedConsumer>>,
-    found: Vec<u64>,
+/// A snapshot with all entries that follow it. The whole log of the own copy counts, committed or
+/// not.
+struct History<'a> {
+    start: Start,
+    effects: Effects,
+    /// The limits after the messages in that log.
+    limits: Limits<'a>,
 }
 
-impl<'a> Consumers<'a> {
-    fn new(
-        retention: Retention,
-        assignment: Option<&Assignment>,
-        saved: &'a BTreeMap<String, SavedConsumer>,
-    ) -> Self {
-        let mut filters = FilterIndex::default();
-        let mut states = Vec::new();
-        for (id, (name, it)) in (0..).zip(assignment.iter().flat_map(|it| &it.consumers)) {
-            let config = ConsumerConfig::deserialize(&it.consumer).unwrap_or_default();
-            filters.set(&Filter::new(config.filters()), id, true);
-            states.push(saved.get(name));
+impl<'a> History<'a> {
+    /// Continues the log of a `group` with its `sequels`, unless these have a later snapshot.
+    fn read(
+        config: &'a StreamConfig,
+        group: Option<&GoGroup>,
+        sequels: &[&Sequel],
+    ) -> io::Result<Self> {
+        let mut start = sequels.first().and_then(|it| it.start.clone());
+        let mut log = None;
+        if let Some(group) = group.filter(|_| start.is_none()) {
+            let (place, snapshot) = group.snapshot()?;
+            let snapshot = Snapshot::decode(&snapshot);
+            start = Some(Start::new(&snapshot));
+            log = Some(Log {
+                group,
+                config,
+                start: place,
+                last_sequence: snapshot.last_seq,
+            });
         }
-        Self {
-            retention,
-            filters,
-            states,
-            found: Vec::new(),
+        let mut start = start.unwrap_or_default();
+        // A supplement has only the subjects of its own sequel.
+        start.supplement.take_if(|_| sequels.len() > 1);
+        let mut effects = log.map_or(Ok(Effects::default()), |it| it.effects(|_| true))?;
+        sequels.iter().for_each(|it| effects.add(&it.effects));
+        let mut limits = Limits::new(config, &effects);
+        if let Some(log) = log {
+            log.replay(|_, change| {
+                if let Change::Message(record) = change {
+                    limits.pass_logged(record);
+                }
+            })?;
         }
-    }
-
-    fn have_finished(&mut self, record: &Record) -> bool {
-        if self.retention == Retention::Limits {
-            return false;
-        }
-        self.filters.find(record.subject, &mut self.found);
-        let mut states = self.found.iter().map(|it| self.states[*it as usize]);
-        (self.retention == Retention::Interest || !self.found.is_empty())
-            && states.all(|it| it.is_some_and(|it| it.has_passed(record.sequence)))
+        Ok(Self {
+            start,
+            effects,
+            limits,
+        })
     }
 }
 
-/// What the Raft group of a stream may have removed from one copy. The whole log of that copy
-/// counts, committed or not.
+/// What all volumes tell about the stream of one copy.
+struct Others<'a> {
+    /// The messages that any copy has which is at least as long.
+    held: Runs,
+    /// The messages of the copy for which another one has a gap.
+    gaps: Runs,
+    consumers: Consumers<'a>,
+}
+
+impl<'a> Others<'a> {
+    fn new(key: &str, own: &'a Volume, copy: &GoCopy, volumes: &[&'a Volume]) -> Self {
+        let mut others = Self {
+            held: Runs::default(),
+            gaps: Runs::default(),
+            consumers: Consumers::new(key, copy.definition.config.retention, own, volumes),
+        };
+        for other in volumes.iter().filter_map(|it| it.copy(key)) {
+            others.gaps = others.gaps.union(&other.gaps_among(&copy.held));
+            if other.end.sequence >= copy.end.sequence {
+                others.held = others.held.union(&other.held);
+            }
+        }
+        others
+    }
+}
+
+/// What the Raft group and the consumers of a stream may have removed from one copy.
 pub(super) struct Suspicions<'a> {
     config: &'a StreamConfig,
     now: Nanos,
+    /// See [`Others::gaps`].
+    gaps: Searcher,
     consumers: Consumers<'a>,
     /// What the snapshot lacks.
     earlier: Searcher,
+    /// Whether messages that precede the log may have been displaced before it.
+    has_unknown_start: bool,
     deleted: Searcher,
     purges: Purges,
     limits: Limits<'a>,
@@ -106,12 +152,13 @@ impl<'a> Suspicions<'a> {
     pub(super) fn read(
         disk: &dyn Disk,
         key: &str,
-        member: &Member,
-        own: &'a Volume,
-        all: &[(&Member, &Volume, &Sequels)],
+        (member, own): (&Member, &'a Volume),
+        all: &[(&Member, &'a Volume, &Sequels)],
+        read_copy: ReadCopy,
         now: Nanos,
     ) -> io::Result<Option<Self>> {
-        let is_needed = have_different_gaps(key, all.iter().map(|it| it.1));
+        let volumes = Vec::from_iter(all.iter().map(|it| it.1));
+        let is_needed = have_different_gaps(key, volumes.iter().copied());
         let copy = own.copy(key).filter(|_| is_needed);
         let Some((copy, sequels)) = copy.zip(chain(key, member, all)) else {
             return Ok(None);
@@ -120,57 +167,58 @@ impl<'a> Suspicions<'a> {
         if group.is_none() && sequels.is_empty() {
             return Ok(None);
         }
-        let suspicions = Self::new(copy, own.assignment(key), group.as_ref(), &sequels, now);
-        Ok(tolerate(&format!("the Raft log of {key:?}"), suspicions)?.ok())
+        let history = History::read(&copy.definition.config, group.as_ref(), &sequels);
+        let Ok(history) = tolerate(&format!("the Raft log of {key:?}"), history)? else {
+            return Ok(None);
+        };
+        let others = Others::new(key, own, copy, &volumes);
+        let mut suspicions = Self::new(copy, history, others, read_copy, now)?;
+        suspicions.found.is_outdated = sequels.iter().any(|it| **it != Sequel::default());
+        Ok(Some(suspicions))
     }
 
     fn new(
         copy: &'a GoCopy,
-        assignment: Option<&Assignment>,
-        group: Option<&GoGroup>,
-        sequels: &[&Sequel],
+        history: History<'a>,
+        others: Others<'a>,
+        read_copy: ReadCopy,
         now: Nanos,
     ) -> io::Result<Self> {
+        let History {
+            mut start,
+            effects,
+            mut limits,
+        } = history;
         let config = &copy.definition.config;
-        // A snapshot in a sequel takes the place of all that precedes it.
-        let first = sequels.iter().rposition(|it| it.start.is_some());
-        let mut start = first.and_then(|at| sequels[at].start.clone());
-        let mut log = None;
-        if let Some(group) = group.filter(|_| start.is_none()) {
-            let (place, snapshot) = group.snapshot()?;
-            let snapshot = Snapshot::decode(&snapshot);
-            start = Some(Start::new(&snapshot));
-            log = Some(Log {
-                group,
-                config,
-                start: place,
-                last_sequence: snapshot.last_seq,
-            });
-        }
-        let start = start.unwrap_or_default();
-        let mut effects = log.map_or(Ok(Effects::default()), |it| it.effects(|_| true))?;
-        for sequel in &sequels[first.unwrap_or(0)..] {
-            effects.add(&sequel.effects);
-        }
-        let mut limits = Limits::new(config, &start, &effects, copy.end.sequence);
-        if let Some(log) = log {
-            log.replay(|_, change| {
-                if let Change::Message(record) = change {
-                    limits.pass_logged(record);
+        let census = start.census(copy, &others.held, &effects);
+        let mut older = start.supplement.take().unwrap_or_default().subjects;
+        if !effects.subjects.is_empty() && !others.gaps.is_empty() {
+            let sequences = start.sequences(copy);
+            let mut is_in_snapshot = sequences.tester();
+            read_copy(&mut |record| {
+                let subject = subject_id(record.subject);
+                if limits.is_older(&record)
+                    && is_in_snapshot(record.sequence)
+                    && effects.subjects.get(subject).is_some()
+                {
+                    older.add(subject, &record);
                 }
+                Ok(())
             })?;
         }
+        limits.add_older(census, older, &effects);
         Ok(Self {
             config,
             now,
-            consumers: Consumers::new(config.retention, assignment, &copy.consumers),
+            gaps: others.gaps.searcher(),
+            consumers: others.consumers,
             earlier: start.removed.searcher(),
+            has_unknown_start: start.is_unknown() && can_displace(config),
             deleted: effects.deleted.searcher(),
             purges: Purges::new(effects.purges),
             limits,
             found: Lasting {
                 trimmed_end: effects.purged_end,
-                is_outdated: sequels.iter().any(|it| **it != Sequel::default()),
                 ..Lasting::default()
             },
         })
@@ -179,28 +227,32 @@ impl<'a> Suspicions<'a> {
     /// Notes the next message of the copy.
     pub(super) fn pass(&mut self, record: &Record) {
         let sequence = record.sequence;
+        let is_older = self.limits.is_older(record);
         let was_removed = self.earlier.contains(sequence);
-        let is_suspect = (was_removed && self.limits.is_older(record)) || {
-            self.limits.pass(record);
-            self.deleted.contains(sequence)
-                || self.purges.cover(record)
-                || has_expired(record, self.config, self.now)
-                // No consumer knows a message that uses a sequence again.
-                || (!was_removed && self.consumers.have_finished(record))
-        };
-        if is_suspect {
-            self.found.suspects.push(sequence..sequence + 1);
+        let is_displaced = (was_removed && is_older) || self.limits.pass(record);
+        if !self.gaps.contains(sequence) {
+            return;
         }
+        let is_suspect = is_displaced
+            || self.deleted.contains(sequence)
+            || self.purges.cover(record)
+            || has_expired(record, self.config, self.now);
+        let group = match self.consumers.fate(record) {
+            _ if is_suspect => &mut self.found.suspects,
+            // No consumer knows a message that uses a sequence again.
+            Fate::Finished if !was_removed => &mut self.found.suspects,
+            Fate::Unknown => &mut self.found.unsure,
+            _ if is_older && self.has_unknown_start => &mut self.found.unsure,
+            Fate::UnknownIfFirst => &mut self.found.unsure_if_first,
+            Fate::Finished | Fate::Kept => return,
+        };
+        group.push(sequence..sequence + 1);
     }
 
     /// Returns what lasts of the messages that have passed.
     pub(super) fn finish(self) -> Lasting {
-        let unlogged_end = self.limits.unlogged_end();
-        let (displaced, end) = self.limits.finish();
         Lasting {
-            suspects: self.found.suspects.union(&displaced),
-            trimmed_end: self.found.trimmed_end.max(end),
-            unlogged_end,
+            trimmed_end: self.found.trimmed_end.max(self.limits.trimmed_end()),
             ..self.found
         }
     }

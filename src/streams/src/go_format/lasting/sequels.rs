@@ -8,9 +8,12 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use super::ReadCopy;
 use super::effects::{Effects, Log, can_displace};
-use super::limits::Start;
+use super::start::{Start, Supplement};
 use crate::api::{Retention, StreamConfig};
+use crate::go_format::go_stream::GoStream;
+use crate::go_format::progress::ImportProgress;
 use crate::go_format::raft::{Extent, GoGroup, Place};
 use crate::go_format::snapshot::Snapshot;
 use crate::go_format::volume::{GoCopy, Volume, have_different_gaps, tolerate};
@@ -46,7 +49,7 @@ fn may_be_committed(place: Place, logs: &[&Extent], replicas: usize) -> bool {
 
 /// Returns whether a copy has missed entries of the `other` one. The sequences decide first,
 /// because nats-server can reset a log, whose terms and indexes then start again.
-fn is_behind(copy: &GoCopy, other: &GoCopy) -> bool {
+fn has_missed_entries(copy: &GoCopy, other: &GoCopy) -> bool {
     let is_shorter = |a: &GoCopy, b: &GoCopy| a.sequence_max() < b.end.sequence;
     let place = |it: &GoCopy| it.log().map(|it| it.last);
     is_shorter(copy, other) || (place(copy) < place(other) && !is_shorter(other, copy))
@@ -60,6 +63,7 @@ impl Sequel {
         own: &GoCopy,
         older: &GoCopy,
         logs: &[&Extent],
+        read_own: ReadCopy,
     ) -> io::Result<Option<Self>> {
         let config = &own.definition.config;
         if is_append_only(config) {
@@ -90,9 +94,22 @@ impl Sequel {
         if !snapshot.is_consistent() || !is_complete(snapshot.last_seq, log.count(|_| true)?) {
             return Ok(None);
         }
+        let mut start = Start::new(&snapshot);
+        let effects = log.effects(counts)?;
+        let wanted = start.sequences(older).without(&older.held);
+        if !(effects.subjects.is_empty() || wanted.is_empty() || start.is_unknown()) {
+            let supplement = start.supplement.insert(Supplement::default());
+            let mut is_wanted = wanted.tester();
+            read_own(&mut |record| {
+                if is_wanted(record.sequence) {
+                    supplement.add(&record, &effects);
+                }
+                Ok(())
+            })?;
+        }
         Ok(Some(Self {
-            start: Some(Start::new(&snapshot)),
-            effects: log.effects(counts)?,
+            start: Some(start),
+            effects,
         }))
     }
 }
@@ -104,6 +121,7 @@ impl Sequels {
         disk: &dyn Disk,
         own: &Volume,
         volumes: &[(Member, &Volume)],
+        progress: &ImportProgress,
     ) -> io::Result<Self> {
         let mut all = Self::default();
         for (key, copy) in own.readable_copies() {
@@ -116,8 +134,18 @@ impl Sequels {
             let peers = volumes.iter().filter(|it| it.1.shares_group(own, key));
             let peers = Vec::from_iter(peers.filter_map(|it| Some((&it.0, it.1.copy(key)?))));
             let logs = Vec::from_iter(peers.iter().filter_map(|it| it.1.log()));
-            for (member, older) in peers.into_iter().filter(|it| is_behind(it.1, copy)) {
-                let sequel = Sequel::read(&group, copy, older, &logs);
+            for (member, older) in peers
+                .into_iter()
+                .filter(|it| has_missed_entries(it.1, copy))
+            {
+                let stream = GoStream::of_key(key);
+                progress.begin(format!(
+                    "reads what {member} has missed of {:?}",
+                    stream.path()
+                ));
+                let sequel = Sequel::read(&group, copy, older, &logs, &|sink| {
+                    stream.read_messages(disk, progress, sink)
+                });
                 let sequel = tolerate(&format!("the Raft log of {key:?}"), sequel)?;
                 let stream = all.0.entry(key.clone()).or_default();
                 stream.insert(member.clone(), sequel.ok().flatten());
@@ -129,16 +157,24 @@ impl Sequels {
 
 /// Returns the sequels that lead from the log of a `member` to the newest one, or `None` if a part
 /// is unknown. Entries tell more than a snapshot, which also lacks the messages that were lost.
+/// Only the first sequel can have a snapshot, because that takes the place of all before it.
 pub(super) fn chain<'a>(
     key: &str,
-    mut member: &'a Member,
+    member: &'a Member,
     all: &[(&'a Member, &Volume, &'a Sequels)],
 ) -> Option<Vec<&'a Sequel>> {
     let mut chain = Vec::new();
+    let mut reached = member;
     // Each step reaches a newer log, so a chain needs no member twice.
     for _ in all {
         let offers = all.iter().filter_map(|(sender, volume, sequels)| {
-            let sequel = sequels.0.get(key)?.get(member)?.as_ref();
+            let offered = sequels.0.get(key)?;
+            let mut sequel = offered.get(reached)?.as_ref();
+            // A snapshot comes with the supplement for its receiver.
+            if sequel.is_some_and(|it| it.start.is_some()) {
+                let direct = offered.get(member).and_then(Option::as_ref);
+                sequel = direct.filter(|it| it.start.is_some()).or(sequel);
+            }
             Some((*sender, sequel, volume.copy(key)?.log()?.last))
         });
         let Some((sender, sequel, _)) =
@@ -146,8 +182,11 @@ pub(super) fn chain<'a>(
         else {
             break;
         };
+        if sequel?.start.is_some() {
+            chain.clear();
+        }
         chain.push(sequel?);
-        member = sender;
+        reached = sender;
     }
     Some(chain)
 }
@@ -199,7 +238,7 @@ mod tests {
             (copy(0, 9, 0), copy(5, 9, 9)),
             (copy(32, 69, 70), copy(4, 142, 142)),
         ] {
-            assert!(is_behind(&older, &newer) && !is_behind(&newer, &older));
+            assert!(has_missed_entries(&older, &newer) && !has_missed_entries(&newer, &older));
         }
     }
 
@@ -238,7 +277,8 @@ mod tests {
         for (for_a, for_b, expected) in [
             (Some(false), Some(false), Some(vec![2])),
             (Some(true), Some(false), Some(vec![1, 3])),
-            (None, Some(true), Some(vec![1, 3])),
+            (Some(true), Some(true), Some(vec![2])),
+            (None, Some(true), Some(vec![3])),
             (None, None, None),
         ] {
             let of_c = vec![for_a.map(|it| sequel(2, it)), for_b.map(|it| sequel(3, it))];
