@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::input::invalid;
 use super::raft::{DATA_BYTES_MAX, GoGroup, Place, expand};
 use super::s2::Decoder;
-use crate::api::Time;
+use crate::api::{ConsumerConfig, Time};
 use crate::interface::{Disk, Nanos};
 
 /// Kinds of the operations in the log of the group `_meta_`.
@@ -24,6 +24,9 @@ mod kind {
     pub(super) const ADD_COMPRESSED_CONSUMER: u8 = 9;
     pub(super) const UPDATE_STREAM: u8 = 11;
 }
+
+/// Key in the metadata of the streams and consumers that nats-server 2.11 or later has configured.
+const LEVEL_KEY: &str = "_nats.req.level";
 
 /// The state of the group `_meta_` on one server.
 #[derive(Default, Serialize, Deserialize)]
@@ -55,20 +58,21 @@ pub(super) struct Assignment {
     pub(super) has_raised_subject_limit: bool,
     /// The place of the snapshot, if the stream is older than the log.
     pub(super) snapshot: Option<Place>,
-    /// Whether its own log deletes the messages that consumers have finished, as since
-    /// nats-server 2.11.
-    pub(super) logs_acknowledgements: bool,
+    /// Whether its metadata has [`LEVEL_KEY`].
+    pub(super) has_level: bool,
 }
 
 /// One consumer of the cluster.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AssignedConsumer {
-    name: String,
+    pub(super) name: String,
     pub(super) created: Time,
     pub(super) group: Option<Group>,
     /// The configuration.
     pub(super) consumer: Value,
+    /// Its earlier filters, each set with the place of the entry that has replaced it.
+    pub(super) former_filters: Vec<(Place, Vec<String>)>,
 }
 
 /// The Raft group of a stream.
@@ -137,7 +141,35 @@ impl Group {
     }
 }
 
+impl AssignedConsumer {
+    pub(super) fn filters(&self) -> Vec<String> {
+        let config = ConsumerConfig::deserialize(&self.consumer).unwrap_or_default();
+        config.filters().to_vec()
+    }
+}
+
 impl Assignment {
+    /// Returns whether the log of the stream deletes the messages that consumers have finished, as
+    /// since nats-server 2.11. A client can copy the key to an older server, so all must have it.
+    pub(super) fn logs_acknowledgements(&self) -> bool {
+        let mut all = self.consumers.values().map(|it| &it.consumer["metadata"]);
+        self.has_level && all.all(|it| it.get(LEVEL_KEY).is_some())
+    }
+
+    /// Creates or updates a consumer by the entry at a `place`.
+    pub(super) fn put_consumer(&mut self, place: Place, mut new: AssignedConsumer) {
+        if let Some(old) = self
+            .consumers
+            .remove(&new.name)
+            .filter(|it| it.created == new.created)
+        {
+            let replaced = Some(old.filters()).filter(|it| *it != new.filters());
+            new.former_filters = old.former_filters;
+            new.former_filters.extend(replaced.map(|it| (place, it)));
+        }
+        self.consumers.insert(new.name.clone(), new);
+    }
+
     /// Returns whether both are states of one stream. nats-server 2.9 draws a new identity when a
     /// client repeats the creation, and others rename the group when it grows.
     pub(super) fn is_same_stream(&self, other: &Self) -> bool {
@@ -201,8 +233,7 @@ impl Assignments {
             stream.rules_changed_at = place;
         }
         stream.rules = Some(rules);
-        // The same version has introduced this key.
-        stream.logs_acknowledgements = item.stream.metadata.get("_nats.req.level").is_some();
+        stream.has_level = item.stream.metadata.get(LEVEL_KEY).is_some();
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();
@@ -240,17 +271,18 @@ impl Assignments {
         if let Some(stream) = self.streams.get_mut(&consumer.client.key(&consumer.stream)) {
             stream.consumers_changed_at = place;
             match kind {
-                kind::REMOVE_CONSUMER => stream.consumers.remove(&consumer.name),
-                _ => stream.consumers.insert(
-                    consumer.name.clone(),
+                kind::REMOVE_CONSUMER => drop(stream.consumers.remove(&consumer.name)),
+                _ => stream.put_consumer(
+                    place,
                     AssignedConsumer {
                         name: consumer.name,
                         created: consumer.created,
                         group: consumer.group,
                         consumer: consumer.consumer,
+                        former_filters: Vec::new(),
                     },
                 ),
-            };
+            }
         }
         Ok(())
     }
@@ -259,6 +291,23 @@ impl Assignments {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn level_that_a_client_has_copied_into_a_stream_tells_no_version() {
+        let level = r#""metadata": {"_nats.req.level": "0"}"#;
+        for (of_stream, of_consumer) in [(level, level), (level, ""), ("", level)] {
+            let mut all = Assignments::default();
+            let entry = format!(
+                r#"{{"stream": {{{of_stream}}}, "Consumers": [{{"consumer": {{{of_consumer}}}}}]}}"#
+            );
+            all.apply((1, 1), kind::ADD_STREAM, entry.as_bytes())
+                .unwrap();
+            assert_eq!(
+                all.streams["/"].logs_acknowledgements(),
+                of_stream == of_consumer
+            );
+        }
+    }
 
     #[test]
     fn only_its_own_limits_and_consumers_count_as_changes_of_a_stream() {

@@ -71,6 +71,17 @@ impl<'a> Choice<'a> {
                     other.member
                 ));
             }
+            let extra = other
+                .copy
+                .gaps_among(&own.copy.held)
+                .without(&self.disputed);
+            if !extra.is_empty() {
+                self.warnings.push(format!(
+                    "its blocks have {}, which {} has removed or lost",
+                    listed(&extra),
+                    other.member
+                ));
+            }
         }
     }
 
@@ -100,45 +111,42 @@ impl<'a> Choice<'a> {
                 && it.copy.gaps_among(&first.held).is_empty()
                 && missing_in(it.copy).is_empty()
         });
-        let finding =
-            if let Some(at) = fuller {
-                copies.swap(0, at);
-                self.copy = Some(copies[0].copy);
-                self.tail = tail_of(&copies[0]);
-                // After a kill, messages return on all such copies alike.
-                let votes = current()
-                    .filter(|it| it.is_clean || !first.is_clean)
-                    .filter(|it| it.missing_in(first) == missing);
-                if 2 * votes.count() > self.definition.config.replicas() {
-                    return None;
-                }
-                let lacking = copies
-                    .iter()
-                    .filter(|it| !it.copy.gaps_among(&missing).is_empty());
-                format!(
-                    "has {}, unlike {}",
-                    listed(&missing),
-                    names(lacking.map(|it| it.member))
-                )
-            } else {
-                let holders = copies
-                    .iter()
-                    .filter(|it| !it.copy.held.intersection(&missing).is_empty());
-                let whole = first
-                    .held
-                    .union(&Runs::from(first.end.sequence + 1..last + 1));
-                for holder in holders.clone() {
-                    let absent = whole.without(&holder.copy.held);
-                    self.warnings.extend((!absent.is_empty()).then(|| {
-                        format!("the blocks on {} lack {}", holder.member, listed(&absent))
-                    }));
-                }
-                format!(
-                    "lacks {}, unlike {}",
-                    listed(&missing),
-                    names(holders.map(|it| it.member))
-                )
-            };
+        let finding = if let Some(at) = fuller {
+            copies.swap(0, at);
+            self.copy = Some(copies[0].copy);
+            self.tail = tail_of(&copies[0]);
+            // After a kill, messages return on all such copies alike.
+            let votes = current()
+                .filter(|it| it.is_clean || !first.is_clean)
+                .filter(|it| it.missing_in(first) == missing);
+            if 2 * votes.count() > self.definition.config.replicas() {
+                return None;
+            }
+            let lacking = copies
+                .iter()
+                .filter(|it| !it.copy.gaps_among(&missing).is_empty());
+            format!(
+                "has {}, unlike {}",
+                listed(&missing),
+                names(lacking.map(|it| it.member))
+            )
+        } else {
+            let holders = copies
+                .iter()
+                .filter(|it| !it.copy.held.intersection(&missing).is_empty());
+            for holder in holders.clone().filter(|it| it.copy.end.sequence < last) {
+                let absent = listed(&Runs::from(holder.copy.end.sequence + 1..last + 1));
+                self.warnings.push(format!(
+                    "the blocks on {} end before {absent}",
+                    holder.member
+                ));
+            }
+            format!(
+                "lacks {}, unlike {}",
+                listed(&missing),
+                names(holders.map(|it| it.member))
+            )
+        };
         self.disputed = missing;
         Some(finding)
     }

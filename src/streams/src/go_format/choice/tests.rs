@@ -294,7 +294,7 @@ fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> Compare
 #[test]
 fn messages_of_a_witness_are_kept_or_leave_a_doubt() {
     for (messages, count, reason, warnings) in [
-        (["x.x", "xxx", "xxx"], 3, None, 0),
+        (["x.x", "xxx", "xxx"], 3, None, 1),
         (
             ["..x", "..x", "xxx"],
             3,

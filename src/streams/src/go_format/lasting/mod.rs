@@ -104,7 +104,7 @@ impl<'a> History<'a> {
 
 /// What all volumes tell about the stream of one copy.
 struct Others<'a> {
-    /// The messages that any copy has which is at least as long.
+    /// The messages of all copies that do not end before this one.
     held: Runs,
     /// The messages of the copy for which another one has a gap.
     gaps: Runs,

@@ -1,8 +1,8 @@
 //! Which messages the consumers of a work queue or an interest stream may have removed.
 
-use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::{ConsumerConfig, Retention};
+use crate::api::Retention;
 use crate::format::Record;
 use crate::go_format::assignments::AssignedConsumer;
 use crate::go_format::content::SavedConsumer;
@@ -22,14 +22,48 @@ pub(super) enum Fate {
     Kept,
 }
 
-/// One consumer with one set of filters.
+/// One consumer, from the end of a copy to the end of the cluster.
 struct Consumer<'a> {
     /// Its states on all volumes. A consumer in memory has none.
     states: Vec<&'a SavedConsumer>,
-    /// Whether the server of the copy knew it like this.
-    is_known: bool,
-    /// Whether the cluster had it like this at its end.
-    is_final: bool,
+    /// Each filter that the files show for this time.
+    filters: Vec<Filter>,
+    /// Whether it has existed all this time.
+    is_permanent: bool,
+}
+
+impl<'a> Consumer<'a> {
+    /// Joins the `versions` of a consumer: those of the `own` and of the newest volume.
+    fn new(
+        key: &str,
+        own: &Volume,
+        volumes: &[&'a Volume],
+        versions: &[&AssignedConsumer],
+    ) -> Self {
+        let AssignedConsumer { name, created, .. } = versions[0];
+        let holders = volumes.iter().filter(|volume| {
+            let stream = volume.assignment(key);
+            stream.is_none_or(|it| {
+                it.consumers
+                    .get(name)
+                    .is_some_and(|it| it.created == *created)
+            })
+        });
+        let former = versions.iter().flat_map(|it| &it.former_filters);
+        let missed = former
+            .filter(|it| Some(it.0) > own.place())
+            .map(|it| it.1.clone());
+        let filters = BTreeSet::from_iter(versions.iter().map(|it| it.filters()).chain(missed));
+        Self {
+            states: Vec::from_iter(holders.filter_map(|it| it.copy(key)?.consumers.get(name))),
+            filters: filters.into_iter().map(Filter::new).collect(),
+            is_permanent: versions.len() > 1,
+        }
+    }
+
+    fn has_always_matched(&self, record: &Record) -> bool {
+        self.is_permanent && self.filters.iter().all(|it| it.matches(record.subject))
+    }
 }
 
 /// The consumers that the server of a copy knew, and those that the cluster had at its end.
@@ -44,10 +78,6 @@ pub(super) struct Consumers<'a> {
     /// The filters, by the places in `all`.
     filters: FilterIndex,
     found: Vec<u64>,
-}
-
-fn config(consumer: &AssignedConsumer) -> ConsumerConfig {
-    ConsumerConfig::deserialize(&consumer.consumer).unwrap_or_default()
 }
 
 impl<'a> Consumers<'a> {
@@ -74,29 +104,18 @@ impl<'a> Consumers<'a> {
             .filter(|it| it.1.is_same_stream(known))
             .max_by_key(|it| it.0)
             .map_or(known, |it| it.1);
-        consumers.are_logged = known.logs_acknowledgements;
+        consumers.are_logged = known.logs_acknowledgements() && last.logs_acknowledgements();
         consumers.may_be_incomplete = own.has_missed(last.consumers_changed_at);
-        for (name, consumer) in known.consumers.iter().chain(&last.consumers) {
-            let is_same = |it: &AssignedConsumer| it.created == consumer.created;
-            let wanted = config(consumer);
-            let [is_known, is_final] = [known, last].map(|stream| {
-                let found = stream.consumers.get(name);
-                found.is_some_and(|it| is_same(it) && config(it).filters() == wanted.filters())
-            });
-            let holders = volumes.iter().filter(|volume| {
-                let stream = volume.assignment(key);
-                stream.is_none_or(|it| it.consumers.get(name).is_some_and(is_same))
-            });
-            let states = holders.filter_map(|it| it.copy(key)?.consumers.get(name));
-            let id = consumers.all.len() as u64;
-            consumers
-                .filters
-                .set(&Filter::new(wanted.filters()), id, true);
-            consumers.all.push(Consumer {
-                states: states.collect(),
-                is_known,
-                is_final,
-            });
+        let mut versions = BTreeMap::<_, Vec<_>>::new();
+        for (name, it) in known.consumers.iter().chain(&last.consumers) {
+            versions.entry((name, it.created.0)).or_default().push(it);
+        }
+        for (id, versions) in (0..).zip(versions.values()) {
+            let consumer = Consumer::new(key, own, volumes, versions);
+            for filter in &consumer.filters {
+                consumers.filters.set(filter, id, true);
+            }
+            consumers.all.push(consumer);
         }
         consumers
     }
@@ -104,14 +123,15 @@ impl<'a> Consumers<'a> {
     pub(super) fn fate(&mut self, record: &Record) -> Fate {
         self.filters.find(record.subject, &mut self.found);
         let matching = || self.found.iter().map(|it| &self.all[*it as usize]);
-        let fates = matching().map(|it| self.fate_with(it, record.sequence));
+        let fates = matching().map(|it| self.fate_with(it, record));
         match self.retention {
             Retention::Limits => Fate::Kept,
             // One consumer is enough to keep a message here, and to remove it from a work queue.
             Retention::Interest => fates.max().unwrap_or(Fate::Finished),
             Retention::WorkQueue => {
                 // A work queue refuses a further consumer for the subjects of another one.
-                let may_have_other = self.may_be_incomplete && !matching().any(|it| it.is_known);
+                let may_have_other =
+                    self.may_be_incomplete && !matching().any(|it| it.has_always_matched(record));
                 let other = (may_have_other && !self.are_logged).then_some(Fate::Unknown);
                 fates.chain(other).min().unwrap_or(Fate::Kept)
             }
@@ -119,13 +139,17 @@ impl<'a> Consumers<'a> {
     }
 
     /// Returns the fate of a message if it depends on only one `consumer`.
-    fn fate_with(&self, consumer: &Consumer, sequence: u64) -> Fate {
+    fn fate_with(&self, consumer: &Consumer, record: &Record) -> Fate {
         let is_queue = self.retention == Retention::WorkQueue;
-        if consumer.states.iter().any(|it| it.has_passed(sequence)) {
+        if consumer
+            .states
+            .iter()
+            .any(|it| it.has_passed(record.sequence))
+        {
             Fate::Finished
         } else if is_queue && self.are_logged {
             Fate::Kept
-        } else if !(consumer.is_known && consumer.is_final) {
+        } else if !consumer.has_always_matched(record) {
             Fate::Unknown
         } else if !consumer.states.is_empty() {
             Fate::Kept
@@ -150,19 +174,23 @@ mod tests {
     use crate::go_format::volume::GoCopy;
 
     /// Returns a volume whose list has changed at an `index`. Each word is a consumer: its name,
-    /// its filter, and its position unless it is in memory.
+    /// its filter, and its position unless it is in memory. A repeated name is an update.
     fn volume(index: u64, consumers: &str, are_logged: bool) -> Volume {
         let mut stream = Assignment::default();
-        stream.logs_acknowledgements = are_logged;
+        stream.has_level = are_logged;
         stream.consumers_changed_at = (1, index);
         let mut copy = GoCopy::default();
         for word in consumers.split_whitespace() {
             let name = word[..1].to_owned();
-            let assigned = stream.consumers.entry(name.clone()).or_default();
-            assigned.consumer = json!({"filter_subject": word[1..2]});
+            let consumer = AssignedConsumer {
+                name: name.clone(),
+                consumer: json!({"filter_subject": word[1..2], "metadata": {"_nats.req.level": "0"}}),
+                ..AssignedConsumer::default()
+            };
+            stream.put_consumer((1, index), consumer);
             if let Ok(position) = word[2..].parse() {
                 let mut state = SavedConsumer {
-                    definition: ConsumerDefinition::new(0, config(assigned)),
+                    definition: ConsumerDefinition::new(0, Default::default()),
                     position: Default::default(),
                     unacknowledged: Default::default(),
                     deaths: Default::default(),
@@ -207,6 +235,7 @@ mod tests {
             ("Bb", "Bb", 0, [Kept; 2]),
             ("Aa", "Aa", 0, [Unknown, Kept]),
             ("Aa0", "", 1, [Unknown, Kept]),
+            ("Aa0", "Aa0 Ab0 Aa0", 4, [Unknown, Kept]),
             ("", "", 2, [Unknown, Kept]),
         ] {
             let found = fates(Retention::WorkQueue, own, last, missed);
@@ -223,6 +252,9 @@ mod tests {
             ("Aa0 B*", "Aa0 C*", 2, [Kept; 2]),
             ("Aa1 B*", "Aa1 B*", 0, [Unknown, UnknownIfFirst]),
             ("Aa B*0", "Aa", 1, [Unknown; 2]),
+            ("Aa0", "Aa0 A*0", 1, [Kept; 2]),
+            ("Ab0 Aa0", "Aa0", 0, [Kept; 2]),
+            ("Aa0", "Aa0 Ab0 Aa0", 2, [Unknown; 2]),
             ("Aa0", "Ab0", 1, [Unknown; 2]),
             ("Aa0", "Ba0", 2, [Unknown; 2]),
         ] {
