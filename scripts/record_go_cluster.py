@@ -1,4 +1,4 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
@@ -7,6 +7,7 @@ the stores n0 to n2, and in expected.json the last answers of nats-server about 
 With "killed", the volumes are equal, but all members are killed before they have written an index.
 With "lagging", n0 is killed before the last changes of buckets and rings, and the others are killed afterwards.
 "mixed" is like that for streams with several limits or kinds of consumers. It waits minutes for a snapshot.
+With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.
 """
 
 import json
@@ -90,7 +91,8 @@ def describe(server: Server, name: str) -> dict[str, Any]:
     info = api(server, f"STREAM.INFO.{name}")
     answers = [api(server, f"STREAM.MSG.GET.{name}", {"seq": it + 1}, bool) for it in range(info["state"]["last_seq"])]
     names = api(server, f"CONSUMER.NAMES.{name}")["consumers"]
-    consumers = [api(server, f"CONSUMER.INFO.{name}.{it}") for it in names]
+    # nats-server can list a consumer that it has refused.
+    consumers = [api(server, f"CONSUMER.INFO.{name}.{it}") for it in names if it != "refused"]
     return {"info": info, "messages": [it.get("message") for it in answers], "consumers": consumers}
 
 
@@ -236,7 +238,32 @@ def mixed_history(servers: list[Server]) -> dict[str, Any]:
     return {}
 
 
-HISTORIES = {"": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history}
+def queues_history(servers: list[Server]) -> dict[str, Any]:
+    server = servers[2]
+    for name in ["SOURCED", "MIRRORED", "REFUSED"]:
+        define(server, "CREATE", name, retention="workqueue")
+    source = {"name": "SOURCED", "filter_subject": "SOURCED.0"}
+    define(server, "CREATE", "DRAINED", retention="workqueue", sources=[source])
+    define(server, "CREATE", "MIRROR", subjects=[], mirror={"name": "MIRRORED"})
+    define(server, "CREATE", "BACKLOG", retention="interest")
+    for name in ["DRAINED", "REFUSED", "BACKLOG"]:
+        add_consumer(server, name, "worker", filter_subject="BACKLOG.0" if name == "BACKLOG" else "")
+    time.sleep(1)
+    config = {"durable_name": "refused", "ack_policy": "explicit", "filter_subject": "REFUSED.0"}
+    api(server, "CONSUMER.CREATE.REFUSED.refused", {"stream_name": "REFUSED", "config": config}, bool)
+    publish(server, "BACKLOG", 1)
+    add_consumer(server, "BACKLOG", "memory", mem_storage=True, deliver_policy="new")
+    time.sleep(3)
+    for name in ["SOURCED", "MIRRORED", "REFUSED", "BACKLOG"]:
+        publish(server, name, 5)
+    work(server, "DRAINED.worker", True, True)
+    return {}
+
+
+HISTORIES = {
+    "": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history,
+    "queues": queues_history,
+}
 
 
 def main(program: str, archive: str, mode: str = "") -> None:
@@ -247,11 +274,11 @@ def main(program: str, archive: str, mode: str = "") -> None:
         expected |= {name: describe(servers[2], name) for name in names if name not in expected}
         pathlib.Path(folder, "expected.json").write_text(json.dumps(expected))
         for server in servers:
-            server.process.send_signal(signal.SIGKILL if mode else signal.SIGTERM)
+            server.process.send_signal(signal.SIGTERM if mode in ("", "queues") else signal.SIGKILL)
             server.process.wait()
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 
 
-if len(sys.argv) < 3 or sys.argv[3:] not in ([], ["killed"], ["lagging"], ["mixed"]):
+if len(sys.argv) < 3 or " ".join(sys.argv[3:]) not in HISTORIES:
     sys.exit(__doc__)
 main(*sys.argv[1:])

@@ -543,6 +543,26 @@ fn removals_on_one_subject_do_not_excuse_a_loss_on_another() {
     }
 }
 
+/// The followers of 2.10 keep copied jobs, and later versions list a consumer that they refused.
+#[test]
+fn queues_hand_out_each_job_once_and_keep_their_backlogs() {
+    for version in ["2.10.29-queues", "2.12.4-queues", "2.15.3-queues"] {
+        let (members, expected) = volumes_of(version);
+        let all = members.start();
+        for name in ["SOURCED", "MIRRORED", "MIRROR", "DRAINED", "BACKLOG"] {
+            expect_messages(&all[0], name, &expected);
+        }
+        expect_stream(&all[0], "REFUSED", &expected);
+        let client = &mut login(&all[0], "");
+        let info = request(client, "$JS.API.CONSUMER.INFO.BACKLOG.memory", "");
+        assert_eq!(info["num_pending"], 5);
+        assert_eq!(request(client, "SOURCED.0", "next")["seq"], 6);
+        all[0].wait_stream("DRAINED", |it| it["state"]["messages"] != 0);
+        let next = request(client, "$JS.API.STREAM.MSG.GET.DRAINED", r#"{"seq":3}"#);
+        assert_eq!(next["message"]["data"], "bmV4dA==");
+    }
+}
+
 /// The others have stopped cleanly, so only their snapshots tell what `n0` has missed.
 #[test]
 fn early_copy_vouches_for_the_messages_that_a_later_snapshot_has() {

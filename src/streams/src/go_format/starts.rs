@@ -92,26 +92,42 @@ impl HistoryEnds {
 }
 
 /// Puts consumers whose state is lost where new ones would start, if the messages decide that.
-pub(super) struct Restarts<'a>(Vec<(&'a mut SavedConsumer, Filter)>);
+pub(super) struct Restarts<'a> {
+    consumers: Vec<(&'a mut SavedConsumer, Filter)>,
+    /// Whether only the messages from before the creation of a consumer decide.
+    keeps_backlogs: bool,
+}
 
 impl<'a> Restarts<'a> {
-    pub(super) fn new(consumers: impl Iterator<Item = &'a mut SavedConsumer>) -> Self {
-        Self(Vec::from_iter(consumers.filter_map(|it| {
+    pub(super) fn new(
+        consumers: impl Iterator<Item = &'a mut SavedConsumer>,
+        keeps_backlogs: bool,
+    ) -> Self {
+        let consumers = consumers.filter_map(|it| {
             let config = &it.definition.config;
             let filter = Filter::new(config.filters());
             matches!(
                 config.deliver_policy,
-                DeliverPolicy::Last | DeliverPolicy::ByStartTime
+                DeliverPolicy::New | DeliverPolicy::Last | DeliverPolicy::ByStartTime
             )
             .then_some((it, filter))
-        })))
+        });
+        Self {
+            consumers: consumers.collect(),
+            keeps_backlogs,
+        }
     }
 
     /// Notes the next message of the stream.
     pub(super) fn pass(&mut self, record: &Record) {
-        for (consumer, filter) in &mut self.0 {
-            let passed = match consumer.definition.config.opt_start_time {
+        for (consumer, filter) in &mut self.consumers {
+            let config = &consumer.definition.config;
+            let passed = match config.opt_start_time {
                 Some(start) if record.time < start.0 => record.sequence,
+                None if self.keeps_backlogs && record.time >= consumer.definition.created => {
+                    continue;
+                }
+                None if config.deliver_policy == DeliverPolicy::New => record.sequence,
                 None if filter.matches(record.subject) => record.sequence - 1,
                 _ => continue,
             };
@@ -128,18 +144,28 @@ mod tests {
 
     #[test]
     fn restarted_consumers_follow_their_policies() {
+        assert_eq!(restarted(false), [0, 5, 2, 3]);
+        assert_eq!(restarted(true), [0, 2, 0, 3]);
+    }
+
+    /// Returns the positions of consumers that were created with the third of five messages.
+    fn restarted(keeps_backlogs: bool) -> [u64; 4] {
         let mut consumers = [
             r#"{"deliver_policy":"all"}"#,
+            r#"{"deliver_policy":"new"}"#,
             r#"{"deliver_policy":"last","filter_subject":"a"}"#,
             r#"{"deliver_policy":"by_start_time","opt_start_time":"1970-01-01T00:00:04Z"}"#,
         ]
         .map(|json| SavedConsumer {
-            definition: ConsumerDefinition::new(0, serde_json::from_str(json).unwrap()),
+            definition: ConsumerDefinition::new(
+                3 * crate::api::SECOND,
+                serde_json::from_str(json).unwrap(),
+            ),
             position: Default::default(),
             unacknowledged: Default::default(),
             deaths: Default::default(),
         });
-        let mut restarts = Restarts::new(consumers.iter_mut());
+        let mut restarts = Restarts::new(consumers.iter_mut(), keeps_backlogs);
         for (sequence, subject) in (1_u64..).zip([b"a", b"b", b"a", b"b", b"b"]) {
             restarts.pass(&Record {
                 sequence,
@@ -148,6 +174,6 @@ mod tests {
                 ..Record::default()
             });
         }
-        assert_eq!(consumers.map(|it| it.position.stream_sequence), [0, 2, 3]);
+        consumers.map(|it| it.position.stream_sequence)
     }
 }

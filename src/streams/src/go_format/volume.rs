@@ -70,6 +70,8 @@ pub(super) struct GoCopy {
     pub(super) finished: Vec<Range<u64>>,
     /// The consumers. They can be ahead of this copy, if it has lost its last messages.
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
+    /// The positions of its sources and what belongs to them, by their keys.
+    pub(super) sources: BTreeMap<String, u64>,
     pub(super) receipt: Receipt,
 }
 
@@ -282,6 +284,7 @@ impl Volume {
             tail,
             consumer_logs,
             finished: finished.iter().collect(),
+            sources: content.sources.into_iter().collect(),
             receipt,
         })
     }

@@ -62,6 +62,7 @@ impl Choice<'_> {
     }
 
     pub(super) fn add_consumers(&mut self, copies: &[Candidate], assignment: Option<&Assignment>) {
+        let mut stateless = Vec::new();
         let stored = copies.iter().flat_map(|it| it.copy.consumers.keys());
         for name in
             BTreeSet::from_iter(stored.chain(assignment.iter().flat_map(|it| it.consumers.keys())))
@@ -89,13 +90,10 @@ impl Choice<'_> {
             let (consumer, warning) = match (merge(self.key, name, group, &all), assigned) {
                 (_, None) if assignment.is_some() => (None, "is left out, because it was deleted"),
                 (found, None) if 2 * all.len() <= copies.len() => (found, "may have been deleted"),
-                (None, Some(it)) => match self.restart(name, it) {
-                    None => (None, "is left out, because no volume has its state"),
-                    new => {
-                        self.restarted.insert(name.clone());
-                        (new, "starts again, because no volume has its state")
-                    }
-                },
+                (None, Some(it)) => {
+                    stateless.push((name, it));
+                    continue;
+                }
                 (found, _) => (found, ""),
             };
             self.warnings
@@ -106,6 +104,7 @@ impl Choice<'_> {
                 self.consumers.insert(name.clone(), consumer);
             }
         }
+        self.add_stateless(stateless);
         // A consumer that is left out may need what the others have acknowledged.
         let is_imported = |name| self.consumers.contains_key::<String>(name);
         if self.definition.config.retention == Retention::Interest
@@ -115,14 +114,48 @@ impl Choice<'_> {
         }
     }
 
-    /// Returns a consumer as nats-server would create it again at its start. The import
-    /// moves it if its start depends on the messages.
+    /// Adds the consumers whose state no volume has. The list of nats-server also has those that it
+    /// has refused, which are usually the later ones, and not in memory.
+    fn add_stateless(&mut self, mut all: Vec<(&String, &AssignedConsumer)>) {
+        all.sort_by_key(|(_, it)| (it.consumer["mem_storage"] != true, it.created.0));
+        for (name, assigned) in all {
+            let warning = match self.restart(name, assigned) {
+                None => "is left out, because no volume has its state",
+                Some(it) if self.has_rival(&it.definition.config) => {
+                    "is left out, because it has no state, and another one gets its jobs"
+                }
+                Some(consumer) => {
+                    self.restarted.insert(name.clone());
+                    self.consumers.insert(name.clone(), consumer);
+                    "starts again, because no volume has its state"
+                }
+            };
+            self.warnings.push(format!("consumer {name:?} {warning}"));
+        }
+    }
+
+    /// Returns whether a work queue already has a consumer for some of these messages.
+    fn has_rival(&self, config: &ConsumerConfig) -> bool {
+        let mut others = self.consumers.values().map(|it| &it.definition.config);
+        self.definition.config.retention == Retention::WorkQueue
+            && others.any(|it| !it.feeds_copy() && config.shares_messages_with(it).unwrap_or(false))
+    }
+
+    /// Returns whether consumers without a state start again where they were created, and not at
+    /// the end. An interest stream would otherwise remove the messages that wait for them.
+    pub(in crate::go_format) fn keeps_backlogs(&self) -> bool {
+        self.definition.config.retention == Retention::Interest
+    }
+
+    /// Returns a consumer without progress. The import moves it if its start depends on the
+    /// messages.
     fn restart(&self, name: &str, assigned: &AssignedConsumer) -> Option<SavedConsumer> {
         let is_feed = feeds_a_copy(assigned.consumer.to_string().as_bytes());
         let config = ConsumerConfig::deserialize(&assigned.consumer)
             .ok()
             .filter(|it| it.lasts_in_cluster() && !is_feed)?;
         let start = match config.deliver_policy {
+            _ if self.keeps_backlogs() => 0,
             DeliverPolicy::New => self.last(),
             DeliverPolicy::Last if config.filters().is_empty() => self.last().saturating_sub(1),
             _ => 0,
@@ -134,7 +167,7 @@ impl Choice<'_> {
         content
             .add_consumer(
                 name,
-                ConsumerDefinition::new(0, config),
+                ConsumerDefinition::new(assigned.created.0, config),
                 &State::behind(start),
                 &self.definition.config,
             )

@@ -37,7 +37,27 @@ fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
     Vec::from_iter(BTreeSet::from_iter(members.map(|it| &**it))).join(", ")
 }
 
+impl Candidate<'_> {
+    /// Returns the jobs that another replica has removed after a mirror or source had got them.
+    fn copied(&self, key: &str) -> Runs {
+        let lasting = self.comparison.lasting.get(key);
+        lasting.map(|it| it.copied.clone()).unwrap_or_default()
+    }
+}
+
 impl<'a> Choice<'a> {
+    /// Leaves the [copied](Candidate::copied) jobs of the `chosen` copy out.
+    pub(super) fn remove_copied(&mut self, chosen: &Candidate) {
+        let copied = chosen.copied(self.key);
+        self.removed.extend(copied.iter());
+        self.warnings.extend((!copied.is_empty()).then(|| {
+            format!(
+                "it leaves out {}, which a mirror or source has taken",
+                listed(&copied)
+            )
+        }));
+    }
+
     /// Compares the first of the `copies` with the others, and puts a fuller one first if needed.
     pub(super) fn compare(&mut self, copies: &mut [Candidate<'a>]) {
         let mut findings = Vec::from_iter(self.hear_witnesses(copies));
@@ -74,6 +94,7 @@ impl<'a> Choice<'a> {
             let extra = other
                 .copy
                 .gaps_among(&own.copy.held)
+                .without(&own.copied(self.key))
                 .without(&self.disputed);
             if !extra.is_empty() {
                 self.warnings.push(format!(
@@ -122,11 +143,16 @@ impl<'a> Choice<'a> {
             if 2 * votes.count() > self.definition.config.replicas() {
                 return None;
             }
+            let extra = first.gaps_among(&copies[0].copy.held).without(&missing);
+            let rest = match extra.without(&copies[0].copied(self.key)) {
+                it if it.is_empty() => String::new(),
+                it => format!(", and can bring back {}, probably removed", listed(&it)),
+            };
             let lacking = copies
                 .iter()
                 .filter(|it| !it.copy.gaps_among(&missing).is_empty());
             format!(
-                "has {}, unlike {}",
+                "has {}, unlike {}{rest}",
                 listed(&missing),
                 names(lacking.map(|it| it.member))
             )

@@ -44,7 +44,7 @@ pub(super) struct Choice<'a> {
     pub(super) tail: Option<&'a Tail>,
     /// The index up to which a majority may have the Raft log of that copy.
     pub(super) confirmed: u64,
-    /// The sequences whose removal may be only in the Raft logs.
+    /// The sequences whose removal may be only in the Raft logs, or on another replica.
     removed: Vec<Range<u64>>,
     /// See [`GoCopy::finished`].
     finished: Vec<Range<u64>>,
@@ -257,6 +257,7 @@ impl<'a> Volumes<'a> {
         let tail = choice.tail;
         let logs = tail.into_iter().chain(majority_log(&copies, replicas));
         choice.removed = logs.flat_map(|it| it.removed.clone()).collect();
+        choice.remove_copied(&copies[0]);
         choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1);
         choice.holders = Vec::from_iter(copies.iter().take(replicas).map(|it| it.member.clone()));
         choice.may_be_raised = choice.suspects_lower_limit(&copies);

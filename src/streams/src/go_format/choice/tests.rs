@@ -282,7 +282,7 @@ fn diverged(messages: [&str; 3], change: impl Fn(usize, &mut GoCopy)) -> Compare
             trimmed_end: runs(at, "t").end(),
             unsure: runs(at, "u"),
             unsure_if_first: runs(at, "f"),
-            is_outdated: false,
+            ..Lasting::default()
         };
         let mut comparison = Comparison::default();
         comparison.lasting.insert(KEY.to_owned(), lasting);
@@ -303,6 +303,12 @@ fn messages_of_a_witness_are_kept_or_leave_a_doubt() {
         ),
         (["..x", "..x", "ttx"], 1, None, 1),
         (["t.x", "t.x", "ttx"], 3, Some("c has the sequence 2,"), 0),
+        (
+            ["..x", "..x", "?xx"],
+            3,
+            Some("sequence 2, unlike a, b, and can bring back the sequence 1,"),
+            2,
+        ),
         (["..x", "..x", "??x"], 1, None, 1),
         (
             ["x.x", "x.x", ".xx"],

@@ -3,7 +3,9 @@
 //!
 //! Another copy lacks such a message only if the replicas have diverged, or by an update that this
 //! one has missed. The rules here overestimate removals, so they must never remove a message.
+//! Only [`Lasting::copied`] has the evidence of a second stream for that.
 
+mod copiers;
 mod effects;
 mod limits;
 mod retention;
@@ -25,6 +27,7 @@ use super::volume::{GoCopy, Volume, have_different_gaps, tolerate};
 use crate::api::StreamConfig;
 use crate::format::{Record, Runs, Searcher};
 use crate::interface::{Disk, Member, Nanos};
+use copiers::Copiers;
 use effects::{Change, Effects, Log, can_displace};
 use limits::Limits;
 use retention::{Consumers, Fate};
@@ -41,6 +44,8 @@ type ReadCopy<'a> = &'a dyn Fn(Sink) -> io::Result<()>;
 pub(super) struct Lasting {
     /// The messages that are not lasting.
     pub(super) suspects: Runs,
+    /// Those of them that [`Copiers`] have taken, and that no consumer needs.
+    pub(super) copied: Runs,
     /// The sequence before which the others may be removed after all, but only with all earlier
     /// ones.
     pub(super) trimmed_end: u64,
@@ -109,6 +114,7 @@ struct Others<'a> {
     /// The messages of the copy for which another one has a gap.
     gaps: Runs,
     consumers: Consumers<'a>,
+    copiers: Copiers<'a>,
 }
 
 impl<'a> Others<'a> {
@@ -117,6 +123,7 @@ impl<'a> Others<'a> {
             held: Runs::default(),
             gaps: Runs::default(),
             consumers: Consumers::new(key, copy.definition.config.retention, own, volumes),
+            copiers: Copiers::new(&copy.definition, volumes),
         };
         for other in volumes.iter().filter_map(|it| it.copy(key)) {
             others.gaps = others.gaps.union(&other.gaps_among(&copy.held));
@@ -135,6 +142,7 @@ pub(super) struct Suspicions<'a> {
     /// See [`Others::gaps`].
     gaps: Searcher,
     consumers: Consumers<'a>,
+    copiers: Copiers<'a>,
     /// What the snapshot lacks.
     earlier: Searcher,
     /// Whether messages that precede the log may have been displaced before it.
@@ -212,6 +220,7 @@ impl<'a> Suspicions<'a> {
             now,
             gaps: others.gaps.searcher(),
             consumers: others.consumers,
+            copiers: others.copiers,
             earlier: start.removed.searcher(),
             has_unknown_start: start.is_unknown() && can_displace(config),
             deleted: effects.deleted.searcher(),
@@ -233,7 +242,12 @@ impl<'a> Suspicions<'a> {
         if !self.gaps.contains(sequence) {
             return;
         }
-        let is_suspect = is_displaced
+        let is_copied = self.copiers.have_passed(record) && self.consumers.have_passed(record);
+        if is_copied {
+            self.found.copied.push(sequence..sequence + 1);
+        }
+        let is_suspect = is_copied
+            || is_displaced
             || self.deleted.contains(sequence)
             || self.purges.cover(record)
             || has_expired(record, self.config, self.now);

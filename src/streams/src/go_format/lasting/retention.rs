@@ -61,6 +61,19 @@ impl<'a> Consumer<'a> {
         }
     }
 
+    fn has_passed(&self, record: &Record) -> bool {
+        self.states.iter().any(|it| it.has_passed(record.sequence))
+    }
+
+    /// Returns whether a message has had its last delivery. nats-server can then remove it.
+    fn has_exhausted(&self, record: &Record) -> bool {
+        self.states.iter().any(|state| {
+            let limit = state.definition.config.max_deliver.cast_unsigned();
+            let open = state.unacknowledged.get(&record.sequence);
+            open.is_some_and(|it| it.consumer_sequence == 0 || (1..=it.deliveries).contains(&limit))
+        })
+    }
+
     fn has_always_matched(&self, record: &Record) -> bool {
         self.is_permanent && self.filters.iter().all(|it| it.matches(record.subject))
     }
@@ -120,6 +133,14 @@ impl<'a> Consumers<'a> {
         consumers
     }
 
+    /// Returns whether each consumer that matches a message is done with it.
+    pub(super) fn have_passed(&mut self, record: &Record) -> bool {
+        self.filters.find(record.subject, &mut self.found);
+        self.found
+            .iter()
+            .all(|it| self.all[*it as usize].has_passed(record))
+    }
+
     pub(super) fn fate(&mut self, record: &Record) -> Fate {
         self.filters.find(record.subject, &mut self.found);
         let matching = || self.found.iter().map(|it| &self.all[*it as usize]);
@@ -141,17 +162,13 @@ impl<'a> Consumers<'a> {
     /// Returns the fate of a message if it depends on only one `consumer`.
     fn fate_with(&self, consumer: &Consumer, record: &Record) -> Fate {
         let is_queue = self.retention == Retention::WorkQueue;
-        if consumer
-            .states
-            .iter()
-            .any(|it| it.has_passed(record.sequence))
-        {
+        if consumer.has_passed(record) {
             Fate::Finished
         } else if is_queue && self.are_logged {
             Fate::Kept
         } else if !consumer.has_always_matched(record) {
             Fate::Unknown
-        } else if !consumer.states.is_empty() {
+        } else if !consumer.states.is_empty() && !consumer.has_exhausted(record) {
             Fate::Kept
         } else if self.are_logged && !self.may_be_incomplete {
             // A follower removes the first message of an interest stream ahead of the log. The end
@@ -174,7 +191,8 @@ mod tests {
     use crate::go_format::volume::GoCopy;
 
     /// Returns a volume whose list has changed at an `index`. Each word is a consumer: its name,
-    /// its filter, and its position unless it is in memory. A repeated name is an update.
+    /// its filter, and its position unless it is in memory. A repeated name is an update. With
+    /// `!`, the first message has exhausted its deliveries.
     fn volume(index: u64, consumers: &str, are_logged: bool) -> Volume {
         let mut stream = Assignment::default();
         stream.has_level = are_logged;
@@ -188,7 +206,7 @@ mod tests {
                 ..AssignedConsumer::default()
             };
             stream.put_consumer((1, index), consumer);
-            if let Ok(position) = word[2..].parse() {
+            if let Ok(position) = word[2..].trim_end_matches('!').parse() {
                 let mut state = SavedConsumer {
                     definition: ConsumerDefinition::new(0, Default::default()),
                     position: Default::default(),
@@ -196,6 +214,9 @@ mod tests {
                     deaths: Default::default(),
                 };
                 state.position.stream_sequence = position;
+                state
+                    .unacknowledged
+                    .extend(word.ends_with('!').then(|| (1, Default::default())));
                 copy.consumers.insert(name, state);
             }
         }
@@ -234,6 +255,7 @@ mod tests {
             ("Aa0 Bb", "Aa0", 1, [Kept; 2]),
             ("Bb", "Bb", 0, [Kept; 2]),
             ("Aa", "Aa", 0, [Unknown, Kept]),
+            ("Aa2!", "Aa2!", 0, [Unknown, Kept]),
             ("Aa0", "", 1, [Unknown, Kept]),
             ("Aa0", "Aa0 Ab0 Aa0", 4, [Unknown, Kept]),
             ("", "", 2, [Unknown, Kept]),

@@ -131,6 +131,7 @@ fn lasting(config: StreamConfig, steps: &[Step], snapshot: usize, stop: usize) -
         held: newest.sequences(),
         gaps: copy.held.clone(),
         consumers: Consumers::default(),
+        copiers: Copiers::default(),
     };
     let read = |sink: Sink| own.held.iter().try_for_each(|it| sink(*it));
     let mut suspicions = Suspicions::new(&copy, history, others, &read, 0).unwrap();

@@ -1,0 +1,134 @@
+//! The jobs of a work queue that the mirrors and sources of its account have copied.
+//!
+//! Before 2.11, nats-server removes such a job only from the replica that has sent it. An import of
+//! another replica would hand it out again.
+
+use std::collections::BTreeMap;
+
+use crate::api::source_keys::{doubt_keys, source_key};
+use crate::api::{Retention, Source};
+use crate::files::StreamDefinition;
+use crate::format::Record;
+use crate::go_format::volume::{GoCopy, Volume};
+use crate::interface::Nanos;
+use crate::subjects::Filter;
+
+/// A mirror or source with its furthest progress on any volume.
+struct Copier<'a> {
+    source: &'a Source,
+    filter: Filter,
+    /// The last sequence that it has surely copied.
+    position: u64,
+    /// The time before which it may have copied further jobs, whose copies are removed.
+    uncopied_since: Nanos,
+    /// Time of the last message of its stream. A younger job is from a queue that was created anew.
+    last_time: Nanos,
+}
+
+impl<'a> Copier<'a> {
+    fn new(source: &'a Source) -> Self {
+        Self {
+            source,
+            filter: Filter::new(source.filters()),
+            position: 0,
+            uncopied_since: 0,
+            last_time: 0,
+        }
+    }
+
+    /// Adds the progress in one `copy` of its stream.
+    fn add(&mut self, copy: &GoCopy) {
+        let key = source_key(self.source);
+        let [_, uncopied, _] = doubt_keys(&key);
+        let number = |key| copy.sources.get(key).copied().unwrap_or(0);
+        self.position = self.position.max(match copy.definition.config.mirror {
+            Some(_) => copy.end.sequence,
+            None => number(&key),
+        });
+        self.uncopied_since = self.uncopied_since.max(number(&uncopied).cast_signed());
+        self.last_time = self.last_time.max(copy.end.last_time);
+    }
+
+    fn wants(&self, job: &Record) -> bool {
+        job.sequence >= self.source.opt_start_seq
+            && self.source.opt_start_time.is_none_or(|it| job.time >= it.0)
+            && self.filter.matches(job.subject)
+    }
+
+    fn has_passed(&self, job: &Record) -> bool {
+        job.time <= self.last_time
+            && (job.sequence <= self.position || job.time < self.uncopied_since)
+    }
+}
+
+/// The mirrors and sources of one work queue.
+#[derive(Default)]
+pub(super) struct Copiers<'a>(Vec<Copier<'a>>);
+
+impl<'a> Copiers<'a> {
+    /// Finds those that the cluster had at its end. Other streams than work queues have none.
+    pub(super) fn new(queue: &StreamDefinition, volumes: &[&'a Volume]) -> Self {
+        let newest = volumes.iter().max_by_key(|it| it.place());
+        let Some(newest) = newest.filter(|_| queue.config.retention == Retention::WorkQueue) else {
+            return Self::default();
+        };
+        let copies = volumes.iter().flat_map(|volume| {
+            volume.readable_copies().filter(|(key, it)| {
+                it.definition.account == queue.account && volume.shares_group(newest, key)
+            })
+        });
+        let mut all = BTreeMap::new();
+        for (key, copy) in copies {
+            let origins = copy.definition.config.origins();
+            for source in origins.filter(|it| it.name == queue.config.name && it.external.is_none())
+            {
+                let entry = all.entry((key, source_key(source)));
+                entry.or_insert_with(|| Copier::new(source)).add(copy);
+            }
+        }
+        Self(all.into_values().collect())
+    }
+
+    /// Returns whether some of them want a job, and each of these has passed it.
+    pub(super) fn have_passed(&self, job: &Record) -> bool {
+        let mut wanting = self.0.iter().filter(|it| it.wants(job)).peekable();
+        wanting.peek().is_some() && wanting.all(|it| it.has_passed(job))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The jobs 1 to 6 have their sequences as their times, and the odd ones have the subject `a`.
+    #[test]
+    fn job_counts_as_copied_within_the_filter_the_start_and_the_progress() {
+        for (json, position, uncopied_since, last_time, expected) in [
+            ("{}", 2, 0, 9, &[1, 2][..]),
+            ("{}", 0, 4, 9, &[1, 2, 3]),
+            ("{}", 6, 0, 1, &[1]),
+            (r#"{"filter_subject": "a"}"#, 4, 0, 9, &[1, 3]),
+            (r#"{"opt_start_seq": 3}"#, 4, 0, 9, &[3, 4]),
+        ] {
+            let source = serde_json::from_str(json).unwrap();
+            let mut copiers = Copiers(vec![Copier {
+                position,
+                uncopied_since,
+                last_time,
+                ..Copier::new(&source)
+            }]);
+            let job = |sequence: u64| Record {
+                sequence,
+                time: sequence.cast_signed(),
+                subject: [b"b", b"a"][sequence as usize % 2],
+                ..Record::default()
+            };
+            assert_eq!(
+                Vec::from_iter((1..=6).filter(|it| copiers.have_passed(&job(*it)))),
+                expected
+            );
+            copiers.0.push(Copier::new(&source));
+            assert!(!copiers.have_passed(&job(expected[0])));
+        }
+    }
+}
