@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::{CREATION_SPREAD, Candidate, Choice};
-use crate::api::{ConsumerConfig, DeliverPolicy, Retention};
+use crate::api::{ConsumerConfig, DeliverPolicy, Retention, covers};
 use crate::files::ConsumerDefinition;
 use crate::go_format::assignments::{AssignedConsumer, Assignment, Group};
 use crate::go_format::content::{Content, SavedConsumer, State};
@@ -121,8 +121,8 @@ impl Choice<'_> {
         for (name, assigned) in all {
             let warning = match self.restart(name, assigned) {
                 None => "is left out, because no volume has its state",
-                Some(it) if self.has_rival(&it.definition.config) => {
-                    "is left out, because it has no state, and another one gets its jobs"
+                Some(it) if self.was_refused(&it.definition.config) => {
+                    "is left out, because it has no state, and the work queue would refuse it"
                 }
                 Some(consumer) => {
                     self.restarted.insert(name.clone());
@@ -134,11 +134,20 @@ impl Choice<'_> {
         }
     }
 
-    /// Returns whether a work queue already has a consumer for some of these messages.
-    fn has_rival(&self, config: &ConsumerConfig) -> bool {
+    /// Returns whether a work queue seems to have refused a consumer without a state. nats-server
+    /// lets an update overlap other consumers, so one in memory stays if only it serves a subject.
+    fn was_refused(&self, config: &ConsumerConfig) -> bool {
+        let is_rival = |other: &ConsumerConfig| match (config.mem_storage, other.filters()) {
+            (false, _) | (_, []) => config.shares_messages_with(other).unwrap_or(false),
+            (true, theirs) => {
+                let is_served = |own: &String| theirs.iter().any(|it| covers(it, own));
+                !config.filters().is_empty() && config.filters().iter().all(is_served)
+            }
+        };
         let mut others = self.consumers.values().map(|it| &it.definition.config);
         self.definition.config.retention == Retention::WorkQueue
-            && others.any(|it| !it.feeds_copy() && config.shares_messages_with(it).unwrap_or(false))
+            && (config.deliver_policy != DeliverPolicy::All
+                || others.any(|it| !it.feeds_copy() && is_rival(it)))
     }
 
     /// Returns whether consumers without a state start again where they were created, and not at

@@ -257,7 +257,7 @@ impl<'a> Volumes<'a> {
         let tail = choice.tail;
         let logs = tail.into_iter().chain(majority_log(&copies, replicas));
         choice.removed = logs.flat_map(|it| it.removed.clone()).collect();
-        choice.remove_copied(&copies[0]);
+        choice.judge_copied(&copies);
         choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1);
         choice.holders = Vec::from_iter(copies.iter().take(replicas).map(|it| it.member.clone()));
         choice.may_be_raised = choice.suspects_lower_limit(&copies);

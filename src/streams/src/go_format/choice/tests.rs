@@ -472,3 +472,52 @@ fn majority_decides_about_messages_whose_removal_leaves_no_trace() {
         assert_eq!(found, is_in_doubt, "{messages:?}");
     }
 }
+
+#[test]
+fn job_that_an_intact_replica_lacks_is_left_out_if_it_is_copied_and_else_in_doubt() {
+    for (is_copied, is_damaged) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut all = diverged([".x", "xx", "xx"], |at, copy| {
+            copy.first_lost = (is_damaged && at == 0).then_some(1);
+        });
+        for comparison in &mut all.1[1..] {
+            let lasting = comparison.lasting.get_mut(KEY).unwrap();
+            match is_copied {
+                true => lasting.copied.push(1..2),
+                false => lasting.possibly_copied.push(1..2),
+            }
+        }
+        let found = with_comparison(all, |it| (it.has_removals(), it.doubt.is_some()));
+        assert_eq!(found, (is_copied && !is_damaged, !is_copied && !is_damaged));
+    }
+}
+
+#[test]
+fn consumer_without_a_state_gives_way_unless_it_was_in_memory_and_has_subjects_of_its_own() {
+    for (filter, is_in_memory, policy, is_kept) in [
+        ("b", false, "all", true),
+        ("b", false, "new", false),
+        ("*", false, "all", false),
+        ("*", true, "all", true),
+        ("a", true, "all", false),
+    ] {
+        let mut all = with_copies(|_, copy| {
+            copy.definition.config.retention = Retention::WorkQueue;
+            let mut worker = consumer(0, 0);
+            worker.definition.config.filter_subject = "a".into();
+            copy.consumers.insert("C".to_owned(), worker);
+        });
+        for volume in &mut all {
+            let consumers = &mut assignment(volume).consumers;
+            consumers.insert("C".to_owned(), Default::default());
+            consumers.entry("B".to_owned()).or_default().consumer = serde_json::json!({
+                "durable_name": "B", "ack_policy": "explicit", "filter_subject": filter,
+                "mem_storage": is_in_memory, "deliver_policy": policy,
+            });
+        }
+        assert_eq!(
+            with_choice(all, |it| it.consumers.contains_key("B")),
+            is_kept,
+            "{filter}"
+        );
+    }
+}

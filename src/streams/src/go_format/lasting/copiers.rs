@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::api::source_keys::{doubt_keys, source_key};
-use crate::api::{Retention, Source};
+use crate::api::{Discard, Retention, Source};
 use crate::files::StreamDefinition;
 use crate::format::Record;
 use crate::go_format::volume::{GoCopy, Volume};
@@ -23,6 +23,8 @@ struct Copier<'a> {
     uncopied_since: Nanos,
     /// Time of the last message of its stream. A younger job is from a queue that was created anew.
     last_time: Nanos,
+    /// The length in bytes above which its stream may have refused a job. The queue loses those.
+    length_max: usize,
 }
 
 impl<'a> Copier<'a> {
@@ -33,6 +35,7 @@ impl<'a> Copier<'a> {
             position: 0,
             uncopied_since: 0,
             last_time: 0,
+            length_max: usize::MAX,
         }
     }
 
@@ -47,6 +50,14 @@ impl<'a> Copier<'a> {
         });
         self.uncopied_since = self.uncopied_since.max(number(&uncopied).cast_signed());
         self.last_time = self.last_time.max(copy.end.last_time);
+        let config = &copy.definition.config;
+        let has_limit = config.max_msgs.max(config.max_bytes) > 0 || config.discard_new_per_subject;
+        if config.sealed || (config.discard == Discard::New && has_limit) {
+            self.length_max = 0;
+        } else if let Ok(limit @ 1..) = usize::try_from(config.max_msg_size) {
+            // A source adds a header with its key, the sequence and the subject.
+            self.length_max = self.length_max.min(limit.saturating_sub(key.len() + 64));
+        }
     }
 
     fn wants(&self, job: &Record) -> bool {
@@ -56,7 +67,8 @@ impl<'a> Copier<'a> {
     }
 
     fn has_passed(&self, job: &Record) -> bool {
-        job.time <= self.last_time
+        job.length() <= self.length_max
+            && job.time <= self.last_time
             && (job.sequence <= self.position || job.time < self.uncopied_since)
     }
 }
@@ -99,6 +111,29 @@ impl<'a> Copiers<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn job_that_the_stream_may_have_refused_is_not_copied() {
+        for (limits, expected) in [
+            (r#""max_msgs": 2"#, true),
+            (r#""max_msgs": 2, "discard": "new""#, false),
+            (r#""max_msg_size": 1000"#, true),
+            (r#""max_msg_size": 100"#, false),
+        ] {
+            let mut copy = GoCopy::default();
+            copy.end.sequence = 1;
+            let json = format!(r#"{{"mirror": {{"name": "Q"}}, {limits}}}"#);
+            copy.definition.config = serde_json::from_str(&json).unwrap();
+            let mut copier = Copier::new(copy.definition.config.mirror.as_ref().unwrap());
+            copier.add(&copy);
+            let job = Record {
+                sequence: 1,
+                payload: &[0; 100],
+                ..Record::default()
+            };
+            assert_eq!(copier.has_passed(&job), expected, "{limits}");
+        }
+    }
 
     /// The jobs 1 to 6 have their sequences as their times, and the odd ones have the subject `a`.
     #[test]

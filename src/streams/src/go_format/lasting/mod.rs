@@ -46,6 +46,8 @@ pub(super) struct Lasting {
     pub(super) suspects: Runs,
     /// Those of them that [`Copiers`] have taken, and that no consumer needs.
     pub(super) copied: Runs,
+    /// The other jobs that a mirror or source may have taken.
+    pub(super) possibly_copied: Runs,
     /// The sequence before which the others may be removed after all, but only with all earlier
     /// ones.
     pub(super) trimmed_end: u64,
@@ -251,6 +253,9 @@ impl<'a> Suspicions<'a> {
             || self.deleted.contains(sequence)
             || self.purges.cover(record)
             || has_expired(record, self.config, self.now);
+        if !is_suspect && self.consumers.may_have_left_to_copiers(record) {
+            self.found.possibly_copied.push(sequence..sequence + 1);
+        }
         let group = match self.consumers.fate(record) {
             _ if is_suspect => &mut self.found.suspects,
             // No consumer knows a message that uses a sequence again.

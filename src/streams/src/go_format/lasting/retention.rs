@@ -7,6 +7,7 @@ use crate::format::Record;
 use crate::go_format::assignments::AssignedConsumer;
 use crate::go_format::content::SavedConsumer;
 use crate::go_format::volume::Volume;
+use crate::interface::Nanos;
 use crate::subjects::{Filter, FilterIndex};
 
 /// What the consumers have done to a message, unless the log of its stream deletes it.
@@ -30,6 +31,7 @@ struct Consumer<'a> {
     filters: Vec<Filter>,
     /// Whether it has existed all this time.
     is_permanent: bool,
+    created: Nanos,
 }
 
 impl<'a> Consumer<'a> {
@@ -58,6 +60,7 @@ impl<'a> Consumer<'a> {
             states: Vec::from_iter(holders.filter_map(|it| it.copy(key)?.consumers.get(name))),
             filters: filters.into_iter().map(Filter::new).collect(),
             is_permanent: versions.len() > 1,
+            created: created.0,
         }
     }
 
@@ -139,6 +142,18 @@ impl<'a> Consumers<'a> {
         self.found
             .iter()
             .all(|it| self.all[*it as usize].has_passed(record))
+    }
+
+    /// Returns whether a mirror or source can have taken a job from one replica alone, because it
+    /// had no consumer when it arrived.
+    pub(super) fn may_have_left_to_copiers(&mut self, record: &Record) -> bool {
+        self.retention == Retention::WorkQueue
+            && !self.are_logged
+            && self.fate(record) != Fate::Finished
+            && self
+                .found
+                .iter()
+                .all(|it| self.all[*it as usize].created > record.time)
     }
 
     pub(super) fn fate(&mut self, record: &Record) -> Fate {
