@@ -15,7 +15,7 @@
 //! | `block.rs`, `index.rs`, `loss.rs`, `content/` | messages, their fate, and consumers |
 //! | `replaced.rs`, `schedules.rs` | what later messages have done to earlier ones |
 //! | `unindexed.rs`, `room.rs` | what a kill leaves unknown, and what that means for the limits |
-//! | `feeds.rs` | the consumers of mirrors and sources |
+//! | `feeds.rs`, `copiers.rs` | the consumers of mirrors and sources, and the jobs that they took |
 //! | `starts.rs`, `last_copies.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
@@ -27,6 +27,7 @@ mod choice;
 mod chosen;
 mod comparison;
 mod content;
+mod copiers;
 mod deletions;
 mod feeds;
 pub(crate) mod fuzzing;

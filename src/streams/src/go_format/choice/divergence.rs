@@ -21,7 +21,7 @@ fn join(runs: impl Iterator<Item = Range<u64>>) -> String {
     Vec::from_iter(runs).join(", ")
 }
 
-fn listed(sequences: &Runs) -> String {
+pub(super) fn listed(sequences: &Runs) -> String {
     let list = join(sequences.iter());
     match sequences.iter().nth(LISTED_MAX) {
         Some(_) => format!(
@@ -37,46 +37,7 @@ fn names<'a>(members: impl Iterator<Item = &'a Member>) -> String {
     Vec::from_iter(BTreeSet::from_iter(members.map(|it| &**it))).join(", ")
 }
 
-impl Candidate<'_> {
-    /// Returns the jobs that another replica has removed after a mirror or source had got them.
-    fn copied(&self, key: &str) -> Runs {
-        let lasting = self.comparison.lasting.get(key);
-        lasting.map(|it| it.copied.clone()).unwrap_or_default()
-    }
-}
-
 impl<'a> Choice<'a> {
-    /// Leaves the [copied](Candidate::copied) jobs of the first of the `copies` out, and doubts
-    /// those that may be copied.
-    pub(super) fn judge_copied(&mut self, copies: &[Candidate]) {
-        let own = copies[0];
-        let Some(lasting) = own.comparison.lasting.get(self.key) else {
-            return;
-        };
-        let intact = copies.iter().filter(|it| it.copy.first_lost.is_none());
-        let gaps = intact.fold(Runs::default(), |all, it| {
-            all.union(&it.copy.gaps_among(&own.copy.held))
-        });
-        let unsure = lasting
-            .possibly_copied
-            .intersection(&gaps)
-            .without(&self.disputed);
-        if !unsure.is_empty() {
-            self.add_doubt(format!(
-                "a replica has removed {}, which a mirror or source may have taken",
-                listed(&unsure)
-            ));
-        }
-        let copied = lasting.copied.intersection(&gaps);
-        self.removed.extend(copied.iter());
-        self.warnings.extend((!copied.is_empty()).then(|| {
-            format!(
-                "it leaves out {}, which a mirror or source has passed",
-                listed(&copied)
-            )
-        }));
-    }
-
     /// Compares the first of the `copies` with the others, and puts a fuller one first if needed.
     pub(super) fn compare(&mut self, copies: &mut [Candidate<'a>]) {
         let mut findings = Vec::from_iter(self.hear_witnesses(copies));

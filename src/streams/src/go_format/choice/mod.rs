@@ -2,6 +2,7 @@
 //! CLUSTER.md in this crate has the rules.
 
 mod consumers;
+mod copied;
 mod divergence;
 #[cfg(test)]
 mod tests;
@@ -172,6 +173,8 @@ impl<'a> Volumes<'a> {
         let is_lost = |[its_domain, account, name]: [&str; 3]| {
             its_domain == domain && in_memory.contains(&format!("{account}/{name}"))
         };
+        let volumes = Vec::from_iter(self.all.iter().map(|it| it.1));
+        choices.iter_mut().for_each(|it| it.doubt_repeats(&volumes));
         choices.sort_by_key(|it| it.definition.created);
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {

@@ -5,7 +5,6 @@
 //! one has missed. The rules here overestimate removals, so they must never remove a message.
 //! Only [`Lasting::copied`] has the evidence of a second stream for that.
 
-mod copiers;
 mod effects;
 mod limits;
 mod retention;
@@ -20,6 +19,7 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::content::{Sink, has_expired};
+use super::copiers::Copiers;
 use super::purges::Purges;
 use super::raft::GoGroup;
 use super::snapshot::Snapshot;
@@ -27,7 +27,6 @@ use super::volume::{GoCopy, Volume, have_different_gaps, tolerate};
 use crate::api::StreamConfig;
 use crate::format::{Record, Runs, Searcher};
 use crate::interface::{Disk, Member, Nanos};
-use copiers::Copiers;
 use effects::{Change, Effects, Log, can_displace};
 use limits::Limits;
 use retention::{Consumers, Fate};

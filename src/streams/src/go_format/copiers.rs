@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use super::volume::{GoCopy, Volume};
 use crate::api::source_keys::{doubt_keys, source_key};
-use crate::api::{Discard, Retention, Source};
+use crate::api::{ConsumerConfig, Discard, Retention, Source};
 use crate::files::StreamDefinition;
 use crate::format::Record;
-use crate::go_format::volume::{GoCopy, Volume};
 use crate::interface::Nanos;
 use crate::subjects::Filter;
 
@@ -101,6 +101,23 @@ impl<'a> Copiers<'a> {
         Self(all.into_values().collect())
     }
 
+    /// Returns whether a source without a position may have copied jobs that the `queue` still has
+    /// for a `consumer`. It would copy them again.
+    pub(super) fn may_repeat(&self, queue: &GoCopy, consumer: &ConsumerConfig) -> bool {
+        let Some([(_, first_time), (last, _)]) = queue.ends else {
+            return false;
+        };
+        let unsure = self
+            .0
+            .iter()
+            .filter(|it| first_time < it.uncopied_since && last > it.position);
+        let mut readers = unsure.map(|it| ConsumerConfig {
+            filter_subjects: it.source.filters().into_iter().map(String::from).collect(),
+            ..ConsumerConfig::default()
+        });
+        readers.any(|it| it.shares_messages_with(consumer).unwrap_or(true))
+    }
+
     /// Returns whether some of them want a job, and each of these has passed it.
     pub(super) fn have_passed(&self, job: &Record) -> bool {
         let mut wanting = self.0.iter().filter(|it| it.wants(job)).peekable();
@@ -132,6 +149,32 @@ mod tests {
                 ..Record::default()
             };
             assert_eq!(copier.has_passed(&job), expected, "{limits}");
+        }
+    }
+
+    #[test]
+    fn source_may_repeat_only_earlier_jobs_that_it_shares_with_a_consumer() {
+        let source = serde_json::from_str(r#"{"filter_subject": "a"}"#).unwrap();
+        let queue = GoCopy {
+            ends: Some([(3, 3), (4, 4)]),
+            ..GoCopy::default()
+        };
+        for (filter, position, uncopied_since, expected) in [
+            ("*", 0, 4, true),
+            ("b", 0, 4, false),
+            ("*", 0, 3, false),
+            ("*", 4, 9, false),
+        ] {
+            let copiers = Copiers(vec![Copier {
+                position,
+                uncopied_since,
+                ..Copier::new(&source)
+            }]);
+            let consumer = ConsumerConfig {
+                filter_subject: filter.into(),
+                ..ConsumerConfig::default()
+            };
+            assert_eq!(copiers.may_repeat(&queue, &consumer), expected);
         }
     }
 
