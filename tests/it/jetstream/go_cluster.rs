@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use gnatsd_support::{Members, TIMEOUT, wait_until};
+use gnatsd_tiers::by_tier;
 
 use super::*;
 
@@ -513,7 +514,8 @@ fn lagging_copy_vouches_for_the_messages_that_the_later_entries_have_left() {
 /// The streams have several limits, or consumers with filters and in memory.
 #[test]
 fn removals_on_one_subject_do_not_excuse_a_loss_on_another() {
-    for version in ["2.10.29-mixed", "2.12.4-mixed", "2.15.3-mixed"] {
+    let versions = ["2.12.4-mixed", "2.10.29-mixed", "2.15.3-mixed"];
+    for version in &versions[..by_tier(1, 3)] {
         for lost in [1, 2] {
             let (members, expected) = volumes_of(version);
             let names = Vec::from_iter(expected.as_object().unwrap().keys().cloned());
@@ -546,7 +548,8 @@ fn removals_on_one_subject_do_not_excuse_a_loss_on_another() {
 /// The followers of 2.10 keep copied jobs, and later versions list a consumer that they refused.
 #[test]
 fn queues_hand_out_each_job_once_and_keep_their_backlogs() {
-    for version in ["2.10.29-queues", "2.12.4-queues", "2.15.3-queues"] {
+    let versions = ["2.10.29-queues", "2.12.4-queues", "2.15.3-queues"];
+    for version in &versions[..by_tier(2, 3)] {
         let (members, expected) = volumes_of(version);
         let all = members.start();
         for name in ["SOURCED", "MIRRORED", "MIRROR", "DRAINED", "BACKLOG"] {

@@ -159,7 +159,7 @@ fn limits(max_bytes: impl Strategy<Value = i64>) -> impl Strategy<Value = Stream
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 2000,
+        cases: gnatsd_tiers::cases(20_000),
         rng_seed: prop::test_runner::RngSeed::Fixed(1),
         ..Default::default()
     })]
