@@ -29,7 +29,8 @@ const TEMPORARY_STORES_MAX: usize = 1000;
 #[derive(Debug)]
 pub struct Store {
     disk: Arc<RealDisk>,
-    /// Free space at the start in bytes, including that of our own files.
+    /// Free space at the start in bytes, including that of our files and those of nats-server. The
+    /// default limit would otherwise fall below the streams that an import copies.
     available_bytes: u64,
 }
 
@@ -45,7 +46,9 @@ impl Store {
             .free_bytes()
             .map_err(|e| format!("Can't start JetStream in {own:?}: {}", error_text(&e)))?;
         info!("JetStream stores its files in {own:?}");
+        let mut used = bytes_below(&place.shared());
         if place.is_outside() {
+            used = used.saturating_add(bytes_below(&own));
             warn!(
                 "This store lies outside of {:?}. A volume, copy or removal of that directory does \
                  not include it",
@@ -57,7 +60,7 @@ impl Store {
         }
         Ok(Store {
             disk: Arc::new(disk),
-            available_bytes: free.saturating_add(bytes_below(&own)),
+            available_bytes: free.saturating_add(used),
         })
     }
 

@@ -236,6 +236,23 @@ fn import_goes_on_after_kills_and_notices_a_return_to_nats_server() {
 }
 
 #[test]
+fn default_limit_counts_the_old_files_and_one_that_is_too_low_is_named() {
+    const OLD_BYTES: u64 = 1 << 40;
+    let (members, _) = volumes_of("2.15.3");
+    let sparse = fs::File::create(members.store(0).join("jetstream/$SYS/_js_/sparse"));
+    sparse.unwrap().set_len(OLD_BYTES).unwrap();
+    let all = members.start_with(|at, member| match at {
+        2 => member.conf(&members.conf(at, "max_file_store: 1KB", "")),
+        _ => member,
+    });
+    let limit = all[0].http("/jsz").json()["config"]["max_storage"].as_u64();
+    assert!(limit > Some(OLD_BYTES / 4 * 3), "{limit:?}");
+    let warning = "Import exceeds max_file_store by 1 MiB";
+    all[2].wait_log(warning, TIMEOUT);
+    assert!(!all[1].log().contains(warning));
+}
+
+#[test]
 fn damaged_copies_give_way_or_leave_their_stream_in_doubt() {
     let (members, expected) = volumes_of("2.15.3");
     for (at, name) in [(1, "RENEWED"), (1, "BEHIND"), (2, "BEHIND")] {

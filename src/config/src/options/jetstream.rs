@@ -144,7 +144,8 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     },
     Opt {
         keys: &["max_file_store", "max_file"],
-        about: "Bytes of all streams in files. The default is 75 % of the space for them.",
+        about: "Bytes of all streams in files. The default is 75 % of the free space and the \
+                store at the start, including the files of nats-server.",
         example: "10GB",
         is_unset: values::is_empty_or_false,
         change: Change::Live,

@@ -324,6 +324,7 @@ impl Takeover {
         let terms = Terms {
             domain: self.cluster.services().options().domain.clone(),
             spare_bytes: headroom_bytes(self.cluster.services()),
+            max_storage: self.cluster.services().options().max_storage,
             are_others_overdue: self.last_arrival + PATIENCE <= self.cluster.now(),
             time_of_day: self.cluster.runtime().time_of_day(),
         };

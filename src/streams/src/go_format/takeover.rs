@@ -64,6 +64,8 @@ pub(crate) struct Terms {
     pub(crate) domain: String,
     /// Bytes that the disk must keep free.
     pub(crate) spare_bytes: u64,
+    /// The limit of this member for all streams in files, in bytes.
+    pub(crate) max_storage: u64,
     /// Whether the servers that have not come as members may be taken for lost.
     pub(crate) are_others_overdue: bool,
     pub(crate) time_of_day: Nanos,
@@ -167,6 +169,7 @@ pub(crate) fn take_over(
     wanted.retain(|it| !finished.contains(&it.0.id()));
 
     check_space(disk, own, &choices, &wanted, terms.spare_bytes)?;
+    check_limit(own, &choices, terms.max_storage);
     files::rescue::write(disk, FILE, Some(&takings))?;
     for (at, (directory, choice)) in wanted.iter().enumerate() {
         let place = format!("{} of {}", at + 1, wanted.len());
@@ -248,6 +251,22 @@ fn check_space(
     }
 
     Ok(())
+}
+
+/// Warns if the streams of the member `own` exceed its limit, so that it will refuse messages.
+fn check_limit(own: &Member, choices: &[Choice], max_storage: u64) {
+    let held = choices.iter().filter(|it| it.holders.contains(own));
+    let sizes = held.filter_map(|it| Some(it.copy?.plain_bytes));
+    if let excess @ 1.. = sizes
+        .fold(0, u64::saturating_add)
+        .saturating_sub(max_storage)
+    {
+        log::warn!(
+            "Import exceeds max_file_store by {} MiB, so this member will refuse messages. Raise \
+             that limit, and reload",
+            excess.div_ceil(1 << 20)
+        );
+    }
 }
 
 /// Returns the ids of the imports that an earlier attempt has finished. Sets those aside whose
