@@ -194,7 +194,7 @@ fn read_entries(input: &mut impl Read, config: &StreamConfig, sink: Sink) -> io:
         .values_mut()
         .filter(|it| it.definition.created == made_at);
     undated.for_each(|it| it.position.only_last_until = 0);
-    let mut ends = HistoryEnds::new(content.consumers.iter());
+    let mut ends = HistoryEnds::new(&content.consumers);
     loop {
         let record = read_entry(input, &mut buffer)?;
         if record == Record::default() {

@@ -146,11 +146,11 @@ pub(super) fn read(site: Site, choice: &Choice, sink: Sink) -> io::Result<Conten
     let mut has_logged_removals = false;
     let mut removed_ids = BTreeMap::new();
     let mut consumers = choice.consumers.clone();
-    let is_restarted = |name| choice.restarted.contains::<String>(name);
-    let has_backlog = |name| choice.keeps_backlogs() || !choice.restarted.contains::<String>(name);
-    let mut ends = HistoryEnds::new(choice.consumers.iter().filter(|it| has_backlog(it.0)));
-    let restarted = consumers.iter_mut().filter(|it| is_restarted(it.0));
-    let mut restarts = Restarts::new(restarted.map(|it| it.1), choice.keeps_backlogs());
+    let mut ends = HistoryEnds::with_starts(&consumers, |name, it| choice.start_time(name, it));
+    let restarted = consumers
+        .iter_mut()
+        .filter(|it| choice.restarted.contains(it.0));
+    let mut restarts = Restarts::new(restarted.map(|(name, it)| (choice.start_time(name, it), it)));
     let mut keep = |record: Record| {
         site.progress.add(&record);
         let is_replaced = replaced.as_ref().is_some_and(|it| it.contains(&record));

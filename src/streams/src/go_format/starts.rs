@@ -55,19 +55,26 @@ impl<'a> Starts<'a> {
 /// Finds where the history ends that an unused consumer with `last_per_subject` leaves out. It must
 /// get each message that is younger than itself.
 pub(super) struct HistoryEnds {
-    /// The creation times and names of those that are younger than all messages so far, with the
+    /// The start times and names of those that are younger than all messages so far, with the
     /// oldest at the end.
     waiting: Vec<(Nanos, String)>,
     found: BTreeMap<String, u64>,
 }
 
 impl HistoryEnds {
-    pub(super) fn new<'a>(
-        consumers: impl Iterator<Item = (&'a String, &'a SavedConsumer)>,
+    pub(super) fn new(consumers: &BTreeMap<String, SavedConsumer>) -> Self {
+        Self::with_starts(consumers, |_, it| it.definition.created)
+    }
+
+    /// Works like [`new`](Self::new) for consumers whose `start` is not their creation time.
+    pub(super) fn with_starts(
+        consumers: &BTreeMap<String, SavedConsumer>,
+        start: impl Fn(&str, &SavedConsumer) -> Nanos,
     ) -> Self {
-        let unused = consumers.filter(|(_, it)| it.position.only_last_until > 0);
-        let mut waiting =
-            Vec::from_iter(unused.map(|(name, it)| (it.definition.created, name.clone())));
+        let unused = consumers
+            .iter()
+            .filter(|(_, it)| it.position.only_last_until > 0);
+        let mut waiting = Vec::from_iter(unused.map(|(name, it)| (start(name, it), name.clone())));
         waiting.sort_by_key(|it| Reverse(it.0));
         Self {
             waiting,
@@ -93,40 +100,33 @@ impl HistoryEnds {
 
 /// Puts consumers whose state is lost where new ones would start, if the messages decide that.
 pub(super) struct Restarts<'a> {
-    consumers: Vec<(&'a mut SavedConsumer, Filter)>,
-    /// Whether only the messages from before the creation of a consumer decide.
-    keeps_backlogs: bool,
+    /// Each consumer has a start time, and only the messages before it decide.
+    consumers: Vec<(Nanos, &'a mut SavedConsumer, Filter)>,
 }
 
 impl<'a> Restarts<'a> {
-    pub(super) fn new(
-        consumers: impl Iterator<Item = &'a mut SavedConsumer>,
-        keeps_backlogs: bool,
-    ) -> Self {
-        let consumers = consumers.filter_map(|it| {
+    pub(super) fn new(consumers: impl Iterator<Item = (Nanos, &'a mut SavedConsumer)>) -> Self {
+        let consumers = consumers.filter_map(|(start_time, it)| {
             let config = &it.definition.config;
             let filter = Filter::new(config.filters());
             matches!(
                 config.deliver_policy,
                 DeliverPolicy::New | DeliverPolicy::Last | DeliverPolicy::ByStartTime
             )
-            .then_some((it, filter))
+            .then_some((start_time, it, filter))
         });
         Self {
             consumers: consumers.collect(),
-            keeps_backlogs,
         }
     }
 
     /// Notes the next message of the stream.
     pub(super) fn pass(&mut self, record: &Record) {
-        for (consumer, filter) in &mut self.consumers {
+        for (start_time, consumer, filter) in &mut self.consumers {
             let config = &consumer.definition.config;
             let passed = match config.opt_start_time {
                 Some(start) if record.time < start.0 => record.sequence,
-                None if self.keeps_backlogs && record.time >= consumer.definition.created => {
-                    continue;
-                }
+                None if record.time >= *start_time => continue,
                 None if config.deliver_policy == DeliverPolicy::New => record.sequence,
                 None if filter.matches(record.subject) => record.sequence - 1,
                 _ => continue,
@@ -144,12 +144,13 @@ mod tests {
 
     #[test]
     fn restarted_consumers_follow_their_policies() {
-        assert_eq!(restarted(false), [0, 5, 2, 3]);
-        assert_eq!(restarted(true), [0, 2, 0, 3]);
+        assert_eq!(restarted(Nanos::MAX), [0, 5, 2, 3]);
+        assert_eq!(restarted(3 * crate::api::SECOND), [0, 2, 0, 3]);
+        assert_eq!(restarted(0), [0, 0, 0, 3]);
     }
 
-    /// Returns the positions of consumers that were created with the third of five messages.
-    fn restarted(keeps_backlogs: bool) -> [u64; 4] {
+    /// Returns the positions of consumers after five messages, of which one arrives each second.
+    fn restarted(start_time: Nanos) -> [u64; 4] {
         let mut consumers = [
             r#"{"deliver_policy":"all"}"#,
             r#"{"deliver_policy":"new"}"#,
@@ -157,15 +158,12 @@ mod tests {
             r#"{"deliver_policy":"by_start_time","opt_start_time":"1970-01-01T00:00:04Z"}"#,
         ]
         .map(|json| SavedConsumer {
-            definition: ConsumerDefinition::new(
-                3 * crate::api::SECOND,
-                serde_json::from_str(json).unwrap(),
-            ),
+            definition: ConsumerDefinition::new(0, serde_json::from_str(json).unwrap()),
             position: Default::default(),
             unacknowledged: Default::default(),
             deaths: Default::default(),
         });
-        let mut restarts = Restarts::new(consumers.iter_mut(), keeps_backlogs);
+        let mut restarts = Restarts::new(consumers.iter_mut().map(|it| (start_time, it)));
         for (sequence, subject) in (1_u64..).zip([b"a", b"b", b"a", b"b", b"b"]) {
             restarts.pass(&Record {
                 sequence,

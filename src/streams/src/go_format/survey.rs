@@ -349,7 +349,7 @@ impl Survey {
         let index = self.index();
         let mut content = self.empty_content();
         self.add_consumers(config, &ConsumerGroups::new(), &mut content)?;
-        let mut ends = HistoryEnds::new(content.consumers.iter());
+        let mut ends = HistoryEnds::new(&content.consumers);
         let consumers = content.consumers.iter_mut();
         let without_state = consumers.filter(|(name, _)| self.consumers[*name].state.is_empty());
         let mut starts = Starts::new(without_state.map(|(_, consumer)| consumer));

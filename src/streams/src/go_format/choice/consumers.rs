@@ -11,6 +11,7 @@ use crate::files::ConsumerDefinition;
 use crate::go_format::assignments::{AssignedConsumer, Assignment, Group};
 use crate::go_format::content::{Content, SavedConsumer, State};
 use crate::go_format::feeds::feeds_a_copy;
+use crate::interface::Nanos;
 
 /// Returns a consumer with the configuration that most of these copies have, and with its furthest
 /// progress. A copy that is behind does not count, because it may have missed a reset.
@@ -152,8 +153,18 @@ impl Choice<'_> {
 
     /// Returns whether consumers without a state start again where they were created, and not at
     /// the end. An interest stream would otherwise remove the messages that wait for them.
-    pub(in crate::go_format) fn keeps_backlogs(&self) -> bool {
+    fn keeps_backlogs(&self) -> bool {
         self.definition.config.retention == Retention::Interest
+    }
+
+    /// Returns the time from which a message counts as younger than the start of a consumer.
+    pub(in crate::go_format) fn start_time(&self, name: &str, consumer: &SavedConsumer) -> Nanos {
+        match self.restarted.contains(name) {
+            true if !self.keeps_backlogs() => Nanos::MAX,
+            // A mirror has the times of its origin, so any message can have arrived later.
+            true if self.definition.config.mirror.is_some() => 0,
+            _ => consumer.definition.created,
+        }
     }
 
     /// Returns a consumer without progress. The import moves it if its start depends on the

@@ -521,3 +521,20 @@ fn consumer_without_a_state_gives_way_unless_it_was_in_memory_and_has_subjects_o
         );
     }
 }
+
+#[test]
+fn restarted_consumer_keeps_its_backlog_only_in_an_interest_stream() {
+    let mut consumer = consumer(0, 0);
+    consumer.definition.created = 7;
+    for (json, expected) in [
+        ("{}", Nanos::MAX),
+        (r#"{"retention": "interest"}"#, 7),
+        (r#"{"retention": "interest", "mirror": {"name": "O"}}"#, 0),
+    ] {
+        let mut choice = Choice::default();
+        choice.definition.config = serde_json::from_str(json).unwrap();
+        choice.restarted.insert("C".to_owned());
+        let starts = ["C", "other"].map(|it| choice.start_time(it, &consumer));
+        assert_eq!(starts, [expected, 7], "{json}");
+    }
+}
