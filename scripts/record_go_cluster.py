@@ -1,4 +1,4 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues|drained]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
@@ -8,6 +8,7 @@ With "killed", the volumes are equal, but all members are killed before they hav
 With "lagging", n0 is killed before the last changes of buckets and rings, and the others are killed afterwards.
 "mixed" is like that for streams with several limits or kinds of consumers. It waits minutes for a snapshot.
 With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.
+With "drained", work queues still have jobs when the streams that copy them are empty. n0 misses the end.
 """
 
 import json
@@ -260,9 +261,33 @@ def queues_history(servers: list[Server]) -> dict[str, Any]:
     return {}
 
 
+def drained_history(servers: list[Server]) -> dict[str, Any]:
+    """Copies the jobs 1 and 4 of each queue to another one, whose worker finishes them. They stay in two queues."""
+    server = servers[2]
+    names = ["HELD", "ORPHANED", "FINISHED"]
+    for name in names:
+        define(server, "CREATE", name, retention="workqueue")
+        add_consumer(server, name, "worker", filter_subject=f"{name}.0")
+        source = {"name": name, "filter_subject": f"{name}.0"}
+        define(server, "CREATE", f"FROM_{name}", retention="workqueue", sources=[source])
+        add_consumer(server, f"FROM_{name}", "worker")
+    add_consumer(server, "FINISHED", "other", filter_subject="FINISHED.1")
+    time.sleep(2)
+    for name in names:
+        publish(server, name, 5)
+    api(server, "CONSUMER.DELETE.ORPHANED.worker")
+    for consumer in ["FINISHED", "FROM_FINISHED", "FROM_ORPHANED"]:
+        work(server, f"{consumer}.worker", True, True)
+    time.sleep(2)
+    servers[0].stop()
+    leader(server, "STREAM.INFO.FROM_HELD")
+    work(server, "FROM_HELD.worker", True, True)
+    return {}
+
+
 HISTORIES = {
     "": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history,
-    "queues": queues_history,
+    "queues": queues_history, "drained": drained_history,
 }
 
 
@@ -274,7 +299,7 @@ def main(program: str, archive: str, mode: str = "") -> None:
         expected |= {name: describe(servers[2], name) for name in names if name not in expected}
         pathlib.Path(folder, "expected.json").write_text(json.dumps(expected))
         for server in servers:
-            server.process.send_signal(signal.SIGTERM if mode in ("", "queues") else signal.SIGKILL)
+            server.process.send_signal(signal.SIGTERM if mode in ("", "queues", "drained") else signal.SIGKILL)
             server.process.wait()
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 

@@ -583,6 +583,46 @@ fn queues_hand_out_each_job_once_and_keep_their_backlogs() {
     }
 }
 
+#[test]
+fn queue_is_in_doubt_only_if_a_drained_source_would_copy_its_jobs_again() {
+    let (members, expected) = volumes_of("2.12.4-drained");
+    let all = members.start();
+    for name in ["HELD", "ORPHANED"] {
+        expect_doubt(&all[0], name, "up to the sequence 4 that a drained source");
+    }
+    for name in ["FROM_FINISHED", "FROM_HELD", "FROM_ORPHANED"] {
+        expect_stream(&all[0], name, &expected);
+    }
+    expect_messages(&all[0], "FINISHED", &expected);
+    let client = &mut login(&all[0], "");
+    assert_eq!(request(client, "FINISHED.0", "next")["seq"], 6);
+    all[0].wait_stream("FROM_FINISHED", |it| it["state"]["messages"] != 0);
+    let next = request(
+        client,
+        "$JS.API.STREAM.MSG.GET.FROM_FINISHED",
+        r#"{"seq":3}"#,
+    );
+    assert_eq!(next["message"]["data"], "bmV4dA==");
+}
+
+#[test]
+fn job_of_2_10_is_in_doubt_without_its_sender_or_after_an_update_of_its_copier() {
+    let (members, _) = volumes_of("2.10.29-queues");
+    // Only this replica has removed the copied jobs.
+    fs::remove_dir_all(go_stream(&members, 1, "SOURCED")).unwrap();
+    for at in 0..3 {
+        let path = go_stream(&members, at, "MIRROR/meta.inf");
+        fs::write(&path, fs::read(&path).unwrap()).unwrap();
+    }
+    let all = members.start();
+    expect_doubt(&all[0], "SOURCED", "a drained source may have copied");
+    expect_doubt(
+        &all[0],
+        "MIRRORED",
+        "a replica has removed the sequences 1-5",
+    );
+}
+
 /// The others have stopped cleanly, so only their snapshots tell what `n0` has missed.
 #[test]
 fn early_copy_vouches_for_the_messages_that_a_later_snapshot_has() {

@@ -1,23 +1,23 @@
-//! The jobs of a work queue that the mirrors and sources of its account have copied.
+//! The jobs of a work queue that mirrors and sources have copied.
 //!
-//! Before 2.11, nats-server removes such a job only from the replica that has sent it. An import of
-//! another replica would hand it out again.
+//! An import must not hand such a job out again. The queue still has it if it waits for a consumer,
+//! too. Before 2.11, nats-server also removes it only from the replica that has sent it.
 
 use std::collections::BTreeMap;
 
 use super::volume::{GoCopy, Volume};
 use crate::api::source_keys::{doubt_keys, source_key};
-use crate::api::{ConsumerConfig, Discard, Retention, Source};
+use crate::api::{Discard, Retention, Source, covers};
 use crate::files::StreamDefinition;
 use crate::format::Record;
 use crate::interface::Nanos;
+use crate::links::protocol::nats_fields;
 use crate::subjects::Filter;
 
-/// A mirror or source with its furthest progress on any volume.
-struct Copier<'a> {
-    source: &'a Source,
-    filter: Filter,
-    /// The last sequence that it has surely copied.
+/// What one copy of a stream tells about its mirror or source.
+#[derive(Default)]
+struct Progress {
+    /// The last sequence that it has surely passed.
     position: u64,
     /// The time before which it may have copied further jobs, whose copies are removed.
     uncopied_since: Nanos,
@@ -25,39 +25,79 @@ struct Copier<'a> {
     last_time: Nanos,
     /// The length in bytes above which its stream may have refused a job. The queue loses those.
     length_max: usize,
+    /// The time before which its stream may have had other limits.
+    configured_at: Nanos,
 }
 
-impl<'a> Copier<'a> {
-    fn new(source: &'a Source) -> Self {
+impl Progress {
+    fn new(source: &Source, copy: &GoCopy) -> Self {
+        let config = &copy.definition.config;
+        let key = source_key(source);
+        let [_, uncopied, _] = doubt_keys(&key);
+        let number = |key| copy.sources.get(key).copied().unwrap_or(0);
+        let has_limit = config.max_msgs.max(config.max_bytes) > 0 || config.discard_new_per_subject;
         Self {
-            source,
-            filter: Filter::new(source.filters()),
-            position: 0,
-            uncopied_since: 0,
-            last_time: 0,
-            length_max: usize::MAX,
+            position: match config.mirror {
+                Some(_) => copy.end.sequence,
+                None => number(&key),
+            },
+            uncopied_since: number(&uncopied).cast_signed(),
+            last_time: copy.end.last_time,
+            length_max: match usize::try_from(config.max_msg_size) {
+                _ if config.sealed || (config.discard == Discard::New && has_limit) => 0,
+                // A source adds a header with its key, the sequence and the subject.
+                Ok(limit @ 1..) => limit.saturating_sub(key.len() + 64),
+                _ => usize::MAX,
+            },
+            configured_at: copy.configured_at,
         }
     }
 
-    /// Adds the progress in one `copy` of its stream.
-    fn add(&mut self, copy: &GoCopy) {
-        let key = source_key(self.source);
-        let [_, uncopied, _] = doubt_keys(&key);
-        let number = |key| copy.sources.get(key).copied().unwrap_or(0);
-        self.position = self.position.max(match copy.definition.config.mirror {
-            Some(_) => copy.end.sequence,
-            None => number(&key),
-        });
-        self.uncopied_since = self.uncopied_since.max(number(&uncopied).cast_signed());
-        self.last_time = self.last_time.max(copy.end.last_time);
-        let config = &copy.definition.config;
-        let has_limit = config.max_msgs.max(config.max_bytes) > 0 || config.discard_new_per_subject;
-        if config.sealed || (config.discard == Discard::New && has_limit) {
-            self.length_max = 0;
-        } else if let Ok(limit @ 1..) = usize::try_from(config.max_msg_size) {
-            // A source adds a header with its key, the sequence and the subject.
-            self.length_max = self.length_max.min(limit.saturating_sub(key.len() + 64));
+    /// Returns whether the stream has passed a job, and had no reason to refuse it.
+    fn has_stored(&self, job: &Record) -> bool {
+        // nats-server 2.9 checks the expectations of a publisher again in each stream.
+        let has_conditions = nats_fields(job.headers).any(|it| it.0.starts_with(b"Expected-"));
+        !has_conditions
+            && job.length() <= self.length_max
+            && (self.configured_at..=self.last_time).contains(&job.time)
+            && (job.sequence <= self.position || job.time < self.uncopied_since)
+    }
+
+    fn may_repeat(&self, job: &Record) -> bool {
+        job.sequence > self.position && job.time < self.uncopied_since
+    }
+}
+
+/// A mirror or source.
+struct Copier<'a> {
+    /// The definition of its stream.
+    stream: &'a StreamDefinition,
+    source: &'a Source,
+    filter: Filter,
+    /// Its progress in each copy of that stream.
+    copies: Vec<Progress>,
+}
+
+impl<'a> Copier<'a> {
+    fn new(stream: &'a StreamDefinition, source: &'a Source) -> Self {
+        Self {
+            stream,
+            source,
+            filter: Filter::new(source.filters()),
+            copies: Vec::new(),
         }
+    }
+
+    /// Returns whether its origin can be a `queue` of the cluster with this `domain`. The import of
+    /// an API can lead to any account.
+    fn may_read(&self, queue: &StreamDefinition, domain: &str) -> bool {
+        let is_neighbour = self.stream.account == queue.account;
+        self.source.name == queue.config.name
+            && match &self.source.external {
+                None => is_neighbour,
+                Some(_) if is_neighbour && self.stream.config.name == queue.config.name => false,
+                Some(it) => !covers("$JS.*.API", &it.api) || it.api == format!("$JS.{domain}.API"),
+            }
     }
 
     fn wants(&self, job: &Record) -> bool {
@@ -65,20 +105,14 @@ impl<'a> Copier<'a> {
             && self.source.opt_start_time.is_none_or(|it| job.time >= it.0)
             && self.filter.matches(job.subject)
     }
-
-    fn has_passed(&self, job: &Record) -> bool {
-        job.length() <= self.length_max
-            && job.time <= self.last_time
-            && (job.sequence <= self.position || job.time < self.uncopied_since)
-    }
 }
 
-/// The mirrors and sources of one work queue.
+/// The mirrors and sources of one work queue. Other streams have none.
 #[derive(Default)]
 pub(super) struct Copiers<'a>(Vec<Copier<'a>>);
 
 impl<'a> Copiers<'a> {
-    /// Finds those that the cluster had at its end. Other streams than work queues have none.
+    /// Finds those that the account of the queue had at the end of the cluster.
     pub(super) fn new(queue: &StreamDefinition, volumes: &[&'a Volume]) -> Self {
         let newest = volumes.iter().max_by_key(|it| it.place());
         let Some(newest) = newest.filter(|_| queue.config.retention == Retention::WorkQueue) else {
@@ -95,33 +129,49 @@ impl<'a> Copiers<'a> {
             for source in origins.filter(|it| it.name == queue.config.name && it.external.is_none())
             {
                 let entry = all.entry((key, source_key(source)));
-                entry.or_insert_with(|| Copier::new(source)).add(copy);
+                let copier = entry.or_insert_with(|| Copier::new(&copy.definition, source));
+                copier.copies.push(Progress::new(source, copy));
             }
         }
         Self(all.into_values().collect())
     }
 
-    /// Returns whether a source without a position may have copied jobs that the `queue` still has
-    /// for a `consumer`. It would copy them again.
-    pub(super) fn may_repeat(&self, queue: &GoCopy, consumer: &ConsumerConfig) -> bool {
-        let Some([(_, first_time), (last, _)]) = queue.ends else {
-            return false;
-        };
-        let unsure = self
-            .0
-            .iter()
-            .filter(|it| first_time < it.uncopied_since && last > it.position);
-        let mut readers = unsure.map(|it| ConsumerConfig {
-            filter_subjects: it.source.filters().into_iter().map(String::from).collect(),
-            ..ConsumerConfig::default()
-        });
-        readers.any(|it| it.shares_messages_with(consumer).unwrap_or(true))
+    /// Finds the sources without a position among the copies that the cluster of a `domain` takes.
+    pub(super) fn without_position(
+        queue: &StreamDefinition,
+        imported: &[&'a GoCopy],
+        domain: &str,
+    ) -> Self {
+        let mut all = Vec::new();
+        let is_queue = queue.config.retention == Retention::WorkQueue;
+        for copy in imported.iter().filter(|_| is_queue) {
+            let sources = copy.definition.config.sources.iter();
+            for source in sources.filter(|it| it.name == queue.config.name) {
+                let progress = Progress::new(source, copy);
+                let mut copier = Copier::new(&copy.definition, source);
+                if progress.uncopied_since > 0 && copier.may_read(queue, domain) {
+                    copier.copies.push(progress);
+                    all.push(copier);
+                }
+            }
+        }
+        Self(all)
     }
 
-    /// Returns whether some of them want a job, and each of these has passed it.
-    pub(super) fn have_passed(&self, job: &Record) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether one of them will copy a job that it may have copied before.
+    pub(super) fn may_repeat(&self, job: &Record) -> bool {
+        let mut wanting = self.0.iter().filter(|it| it.wants(job));
+        wanting.any(|it| it.copies.iter().any(|it| it.may_repeat(job)))
+    }
+
+    /// Returns whether some of them want a job, and each of these has stored it.
+    pub(super) fn have_stored(&self, job: &Record) -> bool {
         let mut wanting = self.0.iter().filter(|it| it.wants(job)).peekable();
-        wanting.peek().is_some() && wanting.all(|it| it.has_passed(job))
+        wanting.peek().is_some() && wanting.all(|it| it.copies.iter().any(|it| it.has_stored(job)))
     }
 }
 
@@ -129,56 +179,74 @@ impl<'a> Copiers<'a> {
 mod tests {
     use super::*;
 
+    /// Returns the jobs 1 to 6 that pass a test. They have their sequences as their times, and the
+    /// odd ones have the subject `a`.
+    fn jobs(is_counted: impl Fn(&Record) -> bool) -> Vec<u64> {
+        let job = |sequence: u64| Record {
+            sequence,
+            time: sequence.cast_signed(),
+            subject: [b"b", b"a"][sequence as usize % 2],
+            ..Record::default()
+        };
+        Vec::from_iter((1..=6).filter(|it| is_counted(&job(*it))))
+    }
+
     #[test]
     fn job_that_the_stream_may_have_refused_is_not_copied() {
-        for (limits, expected) in [
-            (r#""max_msgs": 2"#, true),
-            (r#""max_msgs": 2, "discard": "new""#, false),
-            (r#""max_msg_size": 1000"#, true),
-            (r#""max_msg_size": 100"#, false),
+        for (limits, configured_at, field, expected) in [
+            (r#""max_msgs": 2"#, 0, "Msg-Id", true),
+            (r#""max_msgs": 2"#, 1, "Msg-Id", false),
+            (r#""max_msgs": 2"#, 0, "Expected-Stream", false),
+            (r#""max_msgs": 2, "discard": "new""#, 0, "Msg-Id", false),
+            (r#""max_msg_size": 1000"#, 0, "Msg-Id", true),
+            (r#""max_msg_size": 100"#, 0, "Msg-Id", false),
         ] {
-            let mut copy = GoCopy::default();
+            let mut copy = GoCopy {
+                configured_at,
+                ..GoCopy::default()
+            };
             copy.end.sequence = 1;
             let json = format!(r#"{{"mirror": {{"name": "Q"}}, {limits}}}"#);
             copy.definition.config = serde_json::from_str(&json).unwrap();
-            let mut copier = Copier::new(copy.definition.config.mirror.as_ref().unwrap());
-            copier.add(&copy);
+            let progress = Progress::new(copy.definition.config.mirror.as_ref().unwrap(), &copy);
+            let headers = format!("NATS/1.0\r\nNats-{field}: Q\r\n\r\n");
             let job = Record {
                 sequence: 1,
+                headers: headers.as_bytes(),
                 payload: &[0; 100],
                 ..Record::default()
             };
-            assert_eq!(copier.has_passed(&job), expected, "{limits}");
+            assert_eq!(progress.has_stored(&job), expected, "{limits} {field}");
         }
     }
 
+    /// The source has the position 1, and its stream has removed a message with the time 5.
     #[test]
-    fn source_may_repeat_only_earlier_jobs_that_it_shares_with_a_consumer() {
-        let source = serde_json::from_str(r#"{"filter_subject": "a"}"#).unwrap();
-        let queue = GoCopy {
-            ends: Some([(3, 3), (4, 4)]),
-            ..GoCopy::default()
-        };
-        for (filter, position, uncopied_since, expected) in [
-            ("*", 0, 4, true),
-            ("b", 0, 4, false),
-            ("*", 0, 3, false),
-            ("*", 4, 9, false),
+    fn source_of_any_account_may_repeat_the_older_jobs_behind_its_position() {
+        let mut queue = StreamDefinition::default();
+        queue.config = serde_json::from_str(r#"{"name": "Q", "retention": "workqueue"}"#).unwrap();
+        let through = |api| format!(r#", "external": {{"api": "{api}"}}"#);
+        for (account, name, more, expected) in [
+            ("", "D", String::new(), &[2, 3, 4, 5][..]),
+            ("", "D", r#", "filter_subject": "a""#.into(), &[3, 5]),
+            ("B", "D", String::new(), &[]),
+            ("B", "Q", through("A.API"), &[2, 3, 4, 5]),
+            ("", "Q", through("A.API"), &[]),
+            ("", "D", through("$JS.own.API"), &[2, 3, 4, 5]),
+            ("", "D", through("$JS.other.API"), &[]),
         ] {
-            let copiers = Copiers(vec![Copier {
-                position,
-                uncopied_since,
-                ..Copier::new(&source)
-            }]);
-            let consumer = ConsumerConfig {
-                filter_subject: filter.into(),
-                ..ConsumerConfig::default()
-            };
-            assert_eq!(copiers.may_repeat(&queue, &consumer), expected);
+            let mut copy = GoCopy::default();
+            let json = format!(r#"{{"name": "{name}", "sources": [{{"name": "Q"{more}}}]}}"#);
+            copy.definition.config = serde_json::from_str(&json).unwrap();
+            copy.definition.account = account.into();
+            let key = source_key(&copy.definition.config.sources[0]);
+            let [_, uncopied, _] = doubt_keys(&key);
+            copy.sources = [(key, 1), (uncopied, 6)].into();
+            let copiers = Copiers::without_position(&queue, &[&copy], "own");
+            assert_eq!(jobs(|it| copiers.may_repeat(it)), expected, "{json}");
         }
     }
 
-    /// The jobs 1 to 6 have their sequences as their times, and the odd ones have the subject `a`.
     #[test]
     fn job_counts_as_copied_within_the_filter_the_start_and_the_progress() {
         for (json, position, uncopied_since, last_time, expected) in [
@@ -188,25 +256,22 @@ mod tests {
             (r#"{"filter_subject": "a"}"#, 4, 0, 9, &[1, 3]),
             (r#"{"opt_start_seq": 3}"#, 4, 0, 9, &[3, 4]),
         ] {
+            let stream = StreamDefinition::default();
             let source = serde_json::from_str(json).unwrap();
-            let mut copiers = Copiers(vec![Copier {
+            let progress = Progress {
                 position,
                 uncopied_since,
                 last_time,
-                ..Copier::new(&source)
-            }]);
-            let job = |sequence: u64| Record {
-                sequence,
-                time: sequence.cast_signed(),
-                subject: [b"b", b"a"][sequence as usize % 2],
-                ..Record::default()
+                length_max: usize::MAX,
+                configured_at: 0,
             };
-            assert_eq!(
-                Vec::from_iter((1..=6).filter(|it| copiers.have_passed(&job(*it)))),
-                expected
-            );
-            copiers.0.push(Copier::new(&source));
-            assert!(!copiers.have_passed(&job(expected[0])));
+            let mut copiers = Copiers(vec![Copier {
+                copies: vec![Progress::default(), progress],
+                ..Copier::new(&stream, &source)
+            }]);
+            assert_eq!(jobs(|it| copiers.have_stored(it)), expected);
+            copiers.0.push(Copier::new(&stream, &source));
+            assert!(jobs(|it| copiers.have_stored(it)).is_empty());
         }
     }
 }

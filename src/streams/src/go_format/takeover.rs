@@ -15,6 +15,7 @@ use super::build::build;
 use super::choice::{Choice, Volumes};
 use super::chosen::{self, Site};
 use super::comparison::Comparison;
+use super::content::Sink;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
@@ -183,14 +184,16 @@ pub(crate) fn take_over(
     files::rescue::write(disk, FILE, Some(&takings))
 }
 
-/// [Makes room](make_room) in one stream.
+/// Raises the doubts about one stream that depend on its messages.
 fn measure(site: Site, choice: &mut Choice) -> io::Result<()> {
     let path = GoStream::of_key(choice.key).path();
-    make_room(choice, |choice, sink| {
+    let read = |choice: &Choice, sink: Sink| {
         site.progress.begin(format!("measures {path:?}"));
         chosen::read(site, choice, sink)
-    })
-    .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
+    };
+    make_room(choice, read)
+        .and_then(|()| choice.doubt_repeats(read))
+        .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
 }
 
 /// Copies one stream, whose `place` among all is shown in the progress.
@@ -249,7 +252,6 @@ fn check_space(
             missing.div_ceil(1 << 20)
         )));
     }
-
     Ok(())
 }
 

@@ -1,10 +1,11 @@
-//! What becomes of the jobs of a work queue that its [`Copiers`] may have taken.
+//! What becomes of the jobs of a work queue that its mirrors and sources may have taken.
+
+use std::io;
 
 use super::divergence::listed;
 use super::{Candidate, Choice};
 use crate::format::Runs;
-use crate::go_format::copiers::Copiers;
-use crate::go_format::volume::Volume;
+use crate::go_format::content::{Content, Sink};
 
 impl Candidate<'_> {
     /// Returns the jobs that another replica has removed after a mirror or source had got them.
@@ -46,16 +47,29 @@ impl Choice<'_> {
         }));
     }
 
-    /// Doubts a work queue whose jobs a source on the `volumes` could copy a second time.
-    pub(super) fn doubt_repeats(&mut self, volumes: &[&Volume]) {
-        let consumers = || self.consumers.values().map(|it| &it.definition.config);
+    /// Doubts a work queue with jobs that a source could copy a second time. `read` produces the
+    /// jobs.
+    pub(in crate::go_format) fn doubt_repeats(
+        &mut self,
+        read: impl FnOnce(&Choice, Sink) -> io::Result<Content>,
+    ) -> io::Result<()> {
+        let mut consumers = self.consumers.values().map(|it| &it.definition.config);
         // The durable consumer of a source has its position.
-        let Some(copy) = self.copy.filter(|_| !consumers().any(|it| it.feeds_copy())) else {
-            return;
-        };
-        let copiers = Copiers::new(&self.definition, volumes);
-        if consumers().any(|it| copiers.may_repeat(copy, it)) {
-            self.add_doubt("it has jobs that a drained source may have copied already".to_owned());
+        if self.unplaced.is_empty() || consumers.any(|it| it.feeds_copy()) {
+            return Ok(());
         }
+        let mut last = None;
+        read(self, &mut |job| {
+            if self.unplaced.may_repeat(&job) {
+                last = Some(job.sequence);
+            }
+            Ok(())
+        })?;
+        if let Some(last) = last {
+            self.add_doubt(format!(
+                "it has jobs up to the sequence {last} that a drained source may have copied already"
+            ));
+        }
+        Ok(())
     }
 }

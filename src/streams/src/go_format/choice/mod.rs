@@ -18,6 +18,7 @@ use serde::Serialize;
 use super::assignments::{Assignment, Assignments};
 use super::comparison::Comparison;
 use super::content::SavedConsumer;
+use super::copiers::Copiers;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
 use super::go_stream::check_stored;
@@ -56,6 +57,9 @@ pub(super) struct Choice<'a> {
     pub(super) may_be_raised: bool,
     /// The sequences about which the copies disagree without a cause.
     disputed: Runs,
+    /// The sources without a position, if the stream is a work queue.
+    #[serde(skip)]
+    unplaced: Copiers<'a>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -173,12 +177,13 @@ impl<'a> Volumes<'a> {
         let is_lost = |[its_domain, account, name]: [&str; 3]| {
             its_domain == domain && in_memory.contains(&format!("{account}/{name}"))
         };
-        let volumes = Vec::from_iter(self.all.iter().map(|it| it.1));
-        choices.iter_mut().for_each(|it| it.doubt_repeats(&volumes));
+        let existing = choices.iter().filter(|it| !self.was_deleted(it.key));
+        let imported = Vec::from_iter(existing.filter_map(|it| it.copy));
         choices.sort_by_key(|it| it.definition.created);
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {
             let own = &choice.definition;
+            choice.unplaced = Copiers::without_position(own, &imported, domain);
             let later = rest
                 .iter()
                 .filter(|it| it.doubt.is_none() && it.definition.account == own.account);
@@ -205,6 +210,10 @@ impl<'a> Volumes<'a> {
             .streams
             .get(key)
             .filter(|it| it.group.store == "file")
+    }
+
+    fn was_deleted(&self, key: &str) -> bool {
+        self.newest.is_some() && self.assignment(key).is_none()
     }
 
     fn choose(&self, key: &'a str) -> Choice<'a> {
@@ -278,7 +287,7 @@ impl<'a> Volumes<'a> {
     ) -> Option<String> {
         let assignment = self.assignment(key);
         let names = Vec::from_iter(copies.iter().map(|it| &**it.member)).join(", ");
-        if self.newest.is_some() && assignment.is_none() {
+        if self.was_deleted(key) {
             Some(format!(
                 "nats-server had deleted it, but it was still on {names}"
             ))

@@ -243,7 +243,7 @@ impl<'a> Suspicions<'a> {
         if !self.gaps.contains(sequence) {
             return;
         }
-        let is_copied = self.copiers.have_passed(record) && self.consumers.have_passed(record);
+        let is_copied = self.copiers.have_stored(record) && self.consumers.have_passed(record);
         if is_copied {
             self.found.copied.push(sequence..sequence + 1);
         }
