@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use super::reach::Reach;
 use super::volume::{GoCopy, Volume};
 use crate::api::source_keys::{doubt_keys, source_key};
-use crate::api::{Discard, Retention, Source, covers};
+use crate::api::{Discard, Retention, SECOND, Source};
 use crate::files::StreamDefinition;
 use crate::format::Record;
 use crate::interface::Nanos;
@@ -49,7 +50,11 @@ impl Progress {
                 Ok(limit @ 1..) => limit.saturating_sub(key.len() + 64),
                 _ => usize::MAX,
             },
-            configured_at: copy.configured_at,
+            // The file of a stream that is younger than the jobs can still be its first one.
+            configured_at: match copy.configured_at {
+                time if time <= copy.definition.created.saturating_add(SECOND) => 0,
+                time => time,
+            },
         }
     }
 
@@ -70,8 +75,6 @@ impl Progress {
 
 /// A mirror or source.
 struct Copier<'a> {
-    /// The definition of its stream.
-    stream: &'a StreamDefinition,
     source: &'a Source,
     filter: Filter,
     /// Its progress in each copy of that stream.
@@ -79,25 +82,12 @@ struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    fn new(stream: &'a StreamDefinition, source: &'a Source) -> Self {
+    fn new(source: &'a Source) -> Self {
         Self {
-            stream,
             source,
             filter: Filter::new(source.filters()),
             copies: Vec::new(),
         }
-    }
-
-    /// Returns whether its origin can be a `queue` of the cluster with this `domain`. The import of
-    /// an API can lead to any account.
-    fn may_read(&self, queue: &StreamDefinition, domain: &str) -> bool {
-        let is_neighbour = self.stream.account == queue.account;
-        self.source.name == queue.config.name
-            && match &self.source.external {
-                None => is_neighbour,
-                Some(_) if is_neighbour && self.stream.config.name == queue.config.name => false,
-                Some(it) => !covers("$JS.*.API", &it.api) || it.api == format!("$JS.{domain}.API"),
-            }
     }
 
     fn wants(&self, job: &Record) -> bool {
@@ -129,29 +119,30 @@ impl<'a> Copiers<'a> {
             for source in origins.filter(|it| it.name == queue.config.name && it.external.is_none())
             {
                 let entry = all.entry((key, source_key(source)));
-                let copier = entry.or_insert_with(|| Copier::new(&copy.definition, source));
+                let copier = entry.or_insert_with(|| Copier::new(source));
                 copier.copies.push(Progress::new(source, copy));
             }
         }
         Self(all.into_values().collect())
     }
 
-    /// Finds the sources without a position among the copies that the cluster of a `domain` takes.
+    /// Finds the sources without a position among the `imported` copies.
     pub(super) fn without_position(
         queue: &StreamDefinition,
         imported: &[&'a GoCopy],
-        domain: &str,
+        reach: &Reach,
     ) -> Self {
         let mut all = Vec::new();
         let is_queue = queue.config.retention == Retention::WorkQueue;
         for copy in imported.iter().filter(|_| is_queue) {
             let sources = copy.definition.config.sources.iter();
-            for source in sources.filter(|it| it.name == queue.config.name) {
+            for source in sources.filter(|it| reach.includes(&copy.definition, it, queue)) {
                 let progress = Progress::new(source, copy);
-                let mut copier = Copier::new(&copy.definition, source);
-                if progress.uncopied_since > 0 && copier.may_read(queue, domain) {
-                    copier.copies.push(progress);
-                    all.push(copier);
+                if progress.uncopied_since > 0 {
+                    all.push(Copier {
+                        copies: vec![progress],
+                        ..Copier::new(source)
+                    });
                 }
             }
         }
@@ -195,7 +186,8 @@ mod tests {
     fn job_that_the_stream_may_have_refused_is_not_copied() {
         for (limits, configured_at, field, expected) in [
             (r#""max_msgs": 2"#, 0, "Msg-Id", true),
-            (r#""max_msgs": 2"#, 1, "Msg-Id", false),
+            (r#""max_msgs": 2"#, SECOND, "Msg-Id", true),
+            (r#""max_msgs": 2"#, 2 * SECOND, "Msg-Id", false),
             (r#""max_msgs": 2"#, 0, "Expected-Stream", false),
             (r#""max_msgs": 2, "discard": "new""#, 0, "Msg-Id", false),
             (r#""max_msg_size": 1000"#, 0, "Msg-Id", true),
@@ -222,28 +214,23 @@ mod tests {
 
     /// The source has the position 1, and its stream has removed a message with the time 5.
     #[test]
-    fn source_of_any_account_may_repeat_the_older_jobs_behind_its_position() {
-        let mut queue = StreamDefinition::default();
-        queue.config = serde_json::from_str(r#"{"name": "Q", "retention": "workqueue"}"#).unwrap();
-        let through = |api| format!(r#", "external": {{"api": "{api}"}}"#);
-        for (account, name, more, expected) in [
-            ("", "D", String::new(), &[2, 3, 4, 5][..]),
-            ("", "D", r#", "filter_subject": "a""#.into(), &[3, 5]),
-            ("B", "D", String::new(), &[]),
-            ("B", "Q", through("A.API"), &[2, 3, 4, 5]),
-            ("", "Q", through("A.API"), &[]),
-            ("", "D", through("$JS.own.API"), &[2, 3, 4, 5]),
-            ("", "D", through("$JS.other.API"), &[]),
+    fn source_may_repeat_the_older_jobs_behind_its_position() {
+        let queue = StreamDefinition {
+            config: serde_json::from_str(r#"{"name": "Q", "retention": "workqueue"}"#).unwrap(),
+            ..StreamDefinition::default()
+        };
+        for (source, expected) in [
+            (r#"{"name": "Q"}"#, &[2, 3, 4, 5][..]),
+            (r#"{"name": "Q", "filter_subject": "a"}"#, &[3, 5]),
+            (r#"{"name": "other"}"#, &[]),
         ] {
             let mut copy = GoCopy::default();
-            let json = format!(r#"{{"name": "{name}", "sources": [{{"name": "Q"{more}}}]}}"#);
-            copy.definition.config = serde_json::from_str(&json).unwrap();
-            copy.definition.account = account.into();
+            copy.definition.config.sources = vec![serde_json::from_str(source).unwrap()];
             let key = source_key(&copy.definition.config.sources[0]);
             let [_, uncopied, _] = doubt_keys(&key);
             copy.sources = [(key, 1), (uncopied, 6)].into();
-            let copiers = Copiers::without_position(&queue, &[&copy], "own");
-            assert_eq!(jobs(|it| copiers.may_repeat(it)), expected, "{json}");
+            let copiers = Copiers::without_position(&queue, &[&copy], &Reach::default());
+            assert_eq!(jobs(|it| copiers.may_repeat(it)), expected, "{source}");
         }
     }
 
@@ -256,7 +243,6 @@ mod tests {
             (r#"{"filter_subject": "a"}"#, 4, 0, 9, &[1, 3]),
             (r#"{"opt_start_seq": 3}"#, 4, 0, 9, &[3, 4]),
         ] {
-            let stream = StreamDefinition::default();
             let source = serde_json::from_str(json).unwrap();
             let progress = Progress {
                 position,
@@ -267,10 +253,10 @@ mod tests {
             };
             let mut copiers = Copiers(vec![Copier {
                 copies: vec![Progress::default(), progress],
-                ..Copier::new(&stream, &source)
+                ..Copier::new(&source)
             }]);
             assert_eq!(jobs(|it| copiers.have_stored(it)), expected);
-            copiers.0.push(Copier::new(&stream, &source));
+            copiers.0.push(Copier::new(&source));
             assert!(jobs(|it| copiers.have_stored(it)).is_empty());
         }
     }

@@ -20,6 +20,7 @@ use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
 use super::raft::Place;
+use super::reach::Reach;
 use super::room::make_room;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
@@ -61,8 +62,7 @@ pub(crate) struct GoStore {
 
 /// The circumstances of an import.
 pub(crate) struct Terms {
-    /// The JetStream domain of the cluster.
-    pub(crate) domain: String,
+    pub(crate) reach: Reach,
     /// Bytes that the disk must keep free.
     pub(crate) spare_bytes: u64,
     /// The limit of this member for all streams in files, in bytes.
@@ -132,7 +132,7 @@ pub(crate) fn take_over(
         .expect("the own volume")
         .1;
     let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
-    let mut choices = volumes.choose_all(&terms.domain);
+    let mut choices = volumes.choose_all(&terms.reach);
     let site = Site {
         disk,
         volume,

@@ -22,6 +22,7 @@ use super::copiers::Copiers;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
 use super::go_stream::check_stored;
+use super::reach::Reach;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{Retention, SECOND, StreamConfig};
@@ -164,8 +165,8 @@ impl<'a> Volumes<'a> {
             .map(|it| it.0)
     }
 
-    /// Decides about all streams in files. `domain` is that of the cluster.
-    pub(super) fn choose_all(&self, domain: &str) -> Vec<Choice<'a>> {
+    /// Decides about all streams in files.
+    pub(super) fn choose_all(&self, reach: &Reach) -> Vec<Choice<'a>> {
         let keys = BTreeSet::from_iter(
             self.all
                 .iter()
@@ -175,7 +176,7 @@ impl<'a> Volumes<'a> {
         let mut choices = Vec::from_iter(keys.iter().map(|key| self.choose(key)));
         let in_memory = BTreeSet::from_iter(self.assigned("memory"));
         let is_lost = |[its_domain, account, name]: [&str; 3]| {
-            its_domain == domain && in_memory.contains(&format!("{account}/{name}"))
+            its_domain == reach.domain && in_memory.contains(&format!("{account}/{name}"))
         };
         let existing = choices.iter().filter(|it| !self.was_deleted(it.key));
         let imported = Vec::from_iter(existing.filter_map(|it| it.copy));
@@ -183,7 +184,7 @@ impl<'a> Volumes<'a> {
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {
             let own = &choice.definition;
-            choice.unplaced = Copiers::without_position(own, &imported, domain);
+            choice.unplaced = Copiers::without_position(own, &imported, reach);
             let later = rest
                 .iter()
                 .filter(|it| it.doubt.is_none() && it.definition.account == own.account);
