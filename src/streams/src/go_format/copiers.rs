@@ -15,18 +15,19 @@ use crate::interface::Nanos;
 use crate::links::protocol::nats_fields;
 use crate::subjects::Filter;
 
-/// What one copy of a stream tells about its mirror or source.
+/// The progress of a mirror or source, as one volume has it.
 #[derive(Default)]
 struct Progress {
-    /// The last sequence that it has surely passed.
+    /// The last sequence of the queue that the mirror or source has surely passed.
     position: u64,
-    /// The time before which it may have copied further jobs, whose copies are removed.
+    /// The time before which the source may have copied further jobs, whose copies are removed.
     uncopied_since: Nanos,
-    /// Time of the last message of its stream. A younger job is from a queue that was created anew.
+    /// Time of the last message of the copying stream. A younger job is from a recreated queue.
     last_time: Nanos,
-    /// The length in bytes above which its stream may have refused a job. The queue loses those.
+    /// The length in bytes above which the copying stream may have refused a job. The queue removes
+    /// such a job all the same.
     length_max: usize,
-    /// The time before which its stream may have had other limits.
+    /// The time before which the copying stream may have had other limits.
     configured_at: Nanos,
 }
 
@@ -50,7 +51,7 @@ impl Progress {
                 Ok(limit @ 1..) => limit.saturating_sub(key.len() + 64),
                 _ => usize::MAX,
             },
-            // The file of a stream that is younger than the jobs can still be its first one.
+            // A configuration that was written at the creation has never been updated.
             configured_at: match copy.configured_at {
                 time if time <= copy.definition.created.saturating_add(SECOND) => 0,
                 time => time,
@@ -58,7 +59,7 @@ impl Progress {
         }
     }
 
-    /// Returns whether the stream has passed a job, and had no reason to refuse it.
+    /// Returns whether the copying stream has passed a job, and had no reason to refuse it.
     fn has_stored(&self, job: &Record) -> bool {
         // nats-server 2.9 checks the expectations of a publisher again in each stream.
         let has_conditions = nats_fields(job.headers).any(|it| it.0.starts_with(b"Expected-"));
@@ -73,11 +74,11 @@ impl Progress {
     }
 }
 
-/// A mirror or source.
+/// A mirror or source of a work queue.
 struct Copier<'a> {
     source: &'a Source,
     filter: Filter,
-    /// Its progress in each copy of that stream.
+    /// The progress of the mirror or source on each volume that has the copying stream.
     copies: Vec<Progress>,
 }
 
@@ -102,7 +103,7 @@ impl<'a> Copier<'a> {
 pub(super) struct Copiers<'a>(Vec<Copier<'a>>);
 
 impl<'a> Copiers<'a> {
-    /// Finds those that the account of the queue had at the end of the cluster.
+    /// Finds the mirrors and sources that a `queue` had in its account at the end of the cluster.
     pub(super) fn new(queue: &StreamDefinition, volumes: &[&'a Volume]) -> Self {
         let newest = volumes.iter().max_by_key(|it| it.place());
         let Some(newest) = newest.filter(|_| queue.config.retention == Retention::WorkQueue) else {
@@ -153,13 +154,13 @@ impl<'a> Copiers<'a> {
         self.0.is_empty()
     }
 
-    /// Returns whether one of them will copy a job that it may have copied before.
+    /// Returns whether a source will copy a job that it may have copied before.
     pub(super) fn may_repeat(&self, job: &Record) -> bool {
         let mut wanting = self.0.iter().filter(|it| it.wants(job));
         wanting.any(|it| it.copies.iter().any(|it| it.may_repeat(job)))
     }
 
-    /// Returns whether some of them want a job, and each of these has stored it.
+    /// Returns whether some mirrors or sources want a job, and each of these has stored it.
     pub(super) fn have_stored(&self, job: &Record) -> bool {
         let mut wanting = self.0.iter().filter(|it| it.wants(job)).peekable();
         wanting.peek().is_some() && wanting.all(|it| it.copies.iter().any(|it| it.has_stored(job)))

@@ -6,12 +6,13 @@ use crate::api::Source;
 use crate::files::StreamDefinition;
 use crate::interface::Exporters;
 
-/// What decides where the `external` API of a source leads.
+/// The settings that decide to which accounts the `external` API of a source can lead.
 #[derive(Default)]
 pub(crate) struct Reach {
     /// The JetStream domain of the cluster.
     pub(crate) domain: String,
-    /// `None` if a resolver has the accounts. An import can then lead to any other account.
+    /// The service imports of all accounts. With a resolver they are unknown, and any other account
+    /// counts as reachable.
     pub(crate) exporters: Option<Exporters>,
 }
 

@@ -55,12 +55,12 @@ impl Choice<'_> {
     ) -> io::Result<()> {
         let mut consumers = self.consumers.values().map(|it| &it.definition.config);
         // The durable consumer of a source has its position.
-        if self.unplaced.is_empty() || consumers.any(|it| it.feeds_copy()) {
+        if self.repeaters.is_empty() || consumers.any(|it| it.feeds_copy()) {
             return Ok(());
         }
         let mut last = None;
         read(self, &mut |job| {
-            if self.unplaced.may_repeat(&job) {
+            if self.repeaters.may_repeat(&job) {
                 last = Some(job.sequence);
             }
             Ok(())

@@ -58,9 +58,9 @@ pub(super) struct Choice<'a> {
     pub(super) may_be_raised: bool,
     /// The sequences about which the copies disagree without a cause.
     disputed: Runs,
-    /// The sources without a position, if the stream is a work queue.
+    /// The sources that read this work queue and have lost their position. They can repeat jobs.
     #[serde(skip)]
-    unplaced: Copiers<'a>,
+    repeaters: Copiers<'a>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -184,7 +184,7 @@ impl<'a> Volumes<'a> {
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {
             let own = &choice.definition;
-            choice.unplaced = Copiers::without_position(own, &imported, reach);
+            choice.repeaters = Copiers::without_position(own, &imported, reach);
             let later = rest
                 .iter()
                 .filter(|it| it.doubt.is_none() && it.definition.account == own.account);
