@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::sync::LazyLock;
 
 use gnatsd_config::{JetStreamOptions, Prepared};
-use gnatsd_core::accounts::{Accounts, Kind};
 use gnatsd_host::system_memory;
 use gnatsd_host::text::error_text;
 use gnatsd_streams::Check;
-use gnatsd_streams::interface::{ClusterOptions, Disk, Exporters, Options, Site};
+use gnatsd_streams::interface::{ClusterOptions, Disk, Options, Site};
 use log::{info, warn};
 
 use super::disk::RealDisk;
@@ -106,7 +105,6 @@ impl Store {
                 unique_tag: own.unique_tag.clone(),
                 max_ha_assets: own.max_ha_assets,
                 has_resolver: prepared.options.resolver.is_some(),
-                exporters: exporters(accounts),
                 permissions: it.permissions.clone(),
             }),
             site: Site {
@@ -117,16 +115,6 @@ impl Store {
             },
         }
     }
-}
-
-fn exporters(accounts: &Accounts) -> Exporters {
-    let all = accounts.iter().map(|account| {
-        let imports = account.spec().imports.iter();
-        let services = imports.filter(|it| it.kind == Kind::Service);
-        let names = services.map(|it| it.account.to_string());
-        (account.name().to_string(), names.collect())
-    });
-    all.collect()
 }
 
 /// Creates and locks our directory. Only the temporary default of a single server gives way if it

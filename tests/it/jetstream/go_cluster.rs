@@ -584,43 +584,49 @@ fn queues_hand_out_each_job_once_and_keep_their_backlogs() {
 }
 
 #[test]
-fn queue_is_in_doubt_only_if_a_drained_source_would_copy_its_jobs_again() {
+fn drained_source_repeats_no_job_that_its_queue_still_has() {
     let (members, expected) = volumes_of("2.12.4-drained");
     let all = members.start();
-    for name in ["HELD", "ORPHANED"] {
-        expect_doubt(&all[0], name, "up to the sequence 4 that a drained source");
+    for name in ["FINISHED", "HELD", "ORPHANED"] {
+        let copy = format!("FROM_{name}");
+        expect_stream(&all[0], &copy, &expected);
+        expect_messages(&all[0], name, &expected);
+        let client = &mut login(&all[0], "");
+        assert_eq!(request(client, &format!("{name}.0"), "next")["seq"], 6);
+        all[0].wait_stream(&copy, |it| it["state"]["messages"] != 0);
+        let subject = format!("$JS.API.STREAM.MSG.GET.{copy}");
+        let next = request(client, &subject, r#"{"seq":3}"#);
+        assert_eq!(next["message"]["data"], "bmV4dA==");
     }
-    for name in ["FROM_FINISHED", "FROM_HELD", "FROM_ORPHANED"] {
-        expect_stream(&all[0], name, &expected);
-    }
-    expect_messages(&all[0], "FINISHED", &expected);
     let client = &mut login(&all[0], "");
-    assert_eq!(request(client, "FINISHED.0", "next")["seq"], 6);
-    all[0].wait_stream("FROM_FINISHED", |it| it["state"]["messages"] != 0);
-    let next = request(
-        client,
-        "$JS.API.STREAM.MSG.GET.FROM_FINISHED",
-        r#"{"seq":3}"#,
-    );
-    assert_eq!(next["message"]["data"], "bmV4dA==");
+    let worker = request(client, "$JS.API.CONSUMER.INFO.HELD.worker", "");
+    assert_eq!(worker["num_pending"], 3);
+    // The queue has removed its first job.
+    let warning = r#"skips the sequences 2 to 4 of its source "FINISHED"#;
+    assert!(all.iter().any(|it| it.log().contains(warning)));
 }
 
 #[test]
-fn job_of_2_10_is_in_doubt_without_its_sender_or_after_an_update_of_its_copier() {
+fn job_of_2_10_is_in_doubt_if_its_copier_has_missed_it() {
     let (members, _) = volumes_of("2.10.29-queues");
-    // Only this replica has removed the copied jobs.
-    fs::remove_dir_all(go_stream(&members, 1, "SOURCED")).unwrap();
     for at in 0..3 {
-        let path = go_stream(&members, at, "MIRROR/meta.inf");
+        keep_records(&members, at, "MIRROR", |it| ![1, 3].contains(&it[4]));
+        fs::remove_file(go_stream(&members, at, "MIRROR/msgs/index.db")).unwrap();
+    }
+    let all = members.start();
+    expect_doubt(&all[0], "MIRRORED", "has removed the sequences 1, 3,");
+}
+
+#[test]
+fn update_of_a_copier_leaves_no_doubt_about_the_jobs_of_2_10_that_it_has() {
+    let (members, expected) = volumes_of("2.10.29-queues");
+    for (at, name) in (0..3).flat_map(|at| [(at, "MIRROR"), (at, "DRAINED")]) {
+        let path = go_stream(&members, at, name).join("meta.inf");
         fs::write(&path, fs::read(&path).unwrap()).unwrap();
     }
     let all = members.start();
-    expect_doubt(&all[0], "SOURCED", "a drained source may have copied");
-    expect_doubt(
-        &all[0],
-        "MIRRORED",
-        "a replica has removed the sequences 1-5",
-    );
+    expect_messages(&all[0], "MIRRORED", &expected);
+    expect_doubt(&all[0], "SOURCED", "has removed the sequences 1, 4,");
 }
 
 /// The others have stopped cleanly, so only their snapshots tell what `n0` has missed.

@@ -14,7 +14,7 @@ use super::exchange::{Exchange, Process, RETRY_DELAY};
 use crate::api::SECOND;
 use crate::cluster::{Cluster, Founding, Inventory, Message};
 use crate::files::{self, Trust};
-use crate::go_format::{self, Comparison, GoStore, ImportProgress, Reach, Sequels, Terms, Volume};
+use crate::go_format::{self, Comparison, GoStore, ImportProgress, Sequels, Terms, Volume};
 use crate::interface::{Disk, Member, Nanos};
 use crate::runtime::{Job, Panic};
 use crate::tasks::headroom_bytes;
@@ -320,18 +320,11 @@ impl Takeover {
 
     fn start_import(&mut self, processes: Vec<Process>, volumes: Results<Comparison>) {
         let own = self.cluster.own().clone();
-        let options = self.cluster.services().options().clone();
-        let system = options.system_account;
+        let system = self.cluster.services().options().system_account.clone();
         let terms = Terms {
-            reach: Reach {
-                domain: options.domain,
-                exporters: options
-                    .cluster
-                    .filter(|it| !it.has_resolver)
-                    .map(|it| it.exporters),
-            },
+            domain: self.cluster.services().options().domain.clone(),
             spare_bytes: headroom_bytes(self.cluster.services()),
-            max_storage: options.max_storage,
+            max_storage: self.cluster.services().options().max_storage,
             are_others_overdue: self.last_arrival + PATIENCE <= self.cluster.now(),
             time_of_day: self.cluster.runtime().time_of_day(),
         };

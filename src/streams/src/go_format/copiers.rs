@@ -1,16 +1,16 @@
 //! The jobs of a work queue that mirrors and sources have copied.
 //!
-//! An import must not hand such a job out again. The queue still has it if it waits for a consumer,
-//! too. Before 2.11, nats-server also removes it only from the replica that has sent it.
+//! An import must not hand such a job out again. Before 2.11, nats-server removes a copied job only
+//! from the replica that has sent it.
 
 use std::collections::BTreeMap;
 
-use super::reach::Reach;
+use super::arrivals::{Arrival, Arrivals, Stretch};
 use super::volume::{GoCopy, Volume};
 use crate::api::source_keys::{doubt_keys, source_key};
 use crate::api::{Discard, Retention, SECOND, Source};
 use crate::files::StreamDefinition;
-use crate::format::Record;
+use crate::format::{Record, Searcher};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_fields;
 use crate::subjects::Filter;
@@ -29,10 +29,16 @@ struct Progress {
     length_max: usize,
     /// The time before which the copying stream may have had other limits.
     configured_at: Nanos,
+    /// See [`Arrival::jobs`].
+    arrived: Searcher,
+    /// The highest sequence that the copying stream has used.
+    sequence_max: u64,
+    /// The [stretches](Arrival::stretches), each with the number of its taken jobs without a copy.
+    stretches: Vec<(Stretch, u64)>,
 }
 
 impl Progress {
-    fn new(source: &Source, copy: &GoCopy) -> Self {
+    fn new(source: &Source, copy: &GoCopy, arrival: Option<&Arrival>) -> Self {
         let config = &copy.definition.config;
         let key = source_key(source);
         let [_, uncopied, _] = doubt_keys(&key);
@@ -56,11 +62,18 @@ impl Progress {
                 time if time <= copy.definition.created.saturating_add(SECOND) => 0,
                 time => time,
             },
+            arrived: arrival.map(|it| it.jobs.searcher()).unwrap_or_default(),
+            sequence_max: copy.sequence_max(),
+            stretches: arrival
+                .iter()
+                .flat_map(|it| &it.stretches)
+                .map(|it| (*it, 0))
+                .collect(),
         }
     }
 
     /// Returns whether the copying stream has passed a job, and had no reason to refuse it.
-    fn has_stored(&self, job: &Record) -> bool {
+    fn has_accepted(&self, job: &Record) -> bool {
         // nats-server 2.9 checks the expectations of a publisher again in each stream.
         let has_conditions = nats_fields(job.headers).any(|it| it.0.starts_with(b"Expected-"));
         !has_conditions
@@ -69,8 +82,23 @@ impl Progress {
             && (job.sequence <= self.position || job.time < self.uncopied_since)
     }
 
-    fn may_repeat(&self, job: &Record) -> bool {
-        job.sequence > self.position && job.time < self.uncopied_since
+    fn stretch_of(&self, job: &Record) -> usize {
+        self.stretches
+            .partition_point(|it| it.0.end <= job.sequence)
+    }
+
+    fn count(&mut self, job: &Record) {
+        let at = self.stretch_of(job);
+        let lacks_copy = self.has_accepted(job) && !self.arrived.contains(job.sequence);
+        if let Some((_, count)) = self.stretches.get_mut(at) {
+            *count += u64::from(lacks_copy);
+        }
+    }
+
+    /// Returns whether the stretch of a job has more taken jobs than the stream can have stored.
+    fn is_short_of(&self, job: &Record) -> bool {
+        let stretch = self.stretches.get(self.stretch_of(job));
+        stretch.is_some_and(|(it, count)| *count > it.removed_max)
     }
 }
 
@@ -96,6 +124,22 @@ impl<'a> Copier<'a> {
             && self.source.opt_start_time.is_none_or(|it| job.time >= it.0)
             && self.filter.matches(job.subject)
     }
+
+    fn holds(&self, job: &Record) -> bool {
+        self.copies
+            .iter()
+            .any(|it| it.arrived.contains(job.sequence))
+    }
+
+    fn has_passed(&self, job: &Record) -> bool {
+        self.holds(job) || self.copies.iter().any(|it| it.has_accepted(job))
+    }
+
+    /// Returns whether the copying stream has missed a job, or one that it cannot be told from.
+    fn has_missed(&self, job: &Record) -> bool {
+        let longest = self.copies.iter().max_by_key(|it| it.sequence_max);
+        !self.holds(job) && longest.is_some_and(|it| it.is_short_of(job))
+    }
 }
 
 /// The mirrors and sources of one work queue. Other streams have none.
@@ -104,82 +148,69 @@ pub(super) struct Copiers<'a>(Vec<Copier<'a>>);
 
 impl<'a> Copiers<'a> {
     /// Finds the mirrors and sources that a `queue` had in its account at the end of the cluster.
-    pub(super) fn new(queue: &StreamDefinition, volumes: &[&'a Volume]) -> Self {
-        let newest = volumes.iter().max_by_key(|it| it.place());
+    pub(super) fn new(queue: &StreamDefinition, volumes: &[(&'a Volume, &Arrivals)]) -> Self {
+        let newest = volumes.iter().map(|it| it.0).max_by_key(|it| it.place());
         let Some(newest) = newest.filter(|_| queue.config.retention == Retention::WorkQueue) else {
             return Self::default();
         };
-        let copies = volumes.iter().flat_map(|volume| {
-            volume.readable_copies().filter(|(key, it)| {
+        let copies = volumes.iter().flat_map(|(volume, arrivals)| {
+            let current = volume.readable_copies().filter(|(key, it)| {
                 it.definition.account == queue.account && volume.shares_group(newest, key)
-            })
+            });
+            current.map(|(key, it)| (key, it, arrivals.get(key, &queue.config.name)))
         });
         let mut all = BTreeMap::new();
-        for (key, copy) in copies {
+        for (key, copy, arrival) in copies {
             let origins = copy.definition.config.origins();
             for source in origins.filter(|it| it.name == queue.config.name && it.external.is_none())
             {
                 let entry = all.entry((key, source_key(source)));
                 let copier = entry.or_insert_with(|| Copier::new(source));
-                copier.copies.push(Progress::new(source, copy));
+                copier.copies.push(Progress::new(source, copy, arrival));
             }
         }
         Self(all.into_values().collect())
     }
 
-    /// Finds the sources without a position among the `imported` copies.
-    pub(super) fn without_position(
-        queue: &StreamDefinition,
-        imported: &[&'a GoCopy],
-        reach: &Reach,
-    ) -> Self {
-        let mut all = Vec::new();
-        let is_queue = queue.config.retention == Retention::WorkQueue;
-        for copy in imported.iter().filter(|_| is_queue) {
-            let sources = copy.definition.config.sources.iter();
-            for source in sources.filter(|it| reach.includes(&copy.definition, it, queue)) {
-                let progress = Progress::new(source, copy);
-                if progress.uncopied_since > 0 {
-                    all.push(Copier {
-                        copies: vec![progress],
-                        ..Copier::new(source)
-                    });
-                }
-            }
-        }
-        Self(all)
+    /// Returns whether [`have_stored`](Self::have_stored) needs the [`count`](Self::count) of jobs.
+    pub(super) fn need_count(&self) -> bool {
+        let mut copies = self.0.iter().flat_map(|it| &it.copies);
+        copies.any(|it| !it.stretches.is_empty())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Notes a job that a replica has removed, and that only a mirror or source can have taken.
+    pub(super) fn count(&mut self, job: &Record) {
+        let wanting = self.0.iter_mut().filter(|it| it.wants(job));
+        wanting
+            .flat_map(|it| &mut it.copies)
+            .for_each(|it| it.count(job));
     }
 
-    /// Returns whether a source will copy a job that it may have copied before.
-    pub(super) fn may_repeat(&self, job: &Record) -> bool {
-        let mut wanting = self.0.iter().filter(|it| it.wants(job));
-        wanting.any(|it| it.copies.iter().any(|it| it.may_repeat(job)))
-    }
-
-    /// Returns whether some mirrors or sources want a job, and each of these has stored it.
+    /// Returns whether each mirror or source that wants a job has passed it, and one of them has
+    /// not missed it. The others may have come after that one had taken the job.
     pub(super) fn have_stored(&self, job: &Record) -> bool {
-        let mut wanting = self.0.iter().filter(|it| it.wants(job)).peekable();
-        wanting.peek().is_some() && wanting.all(|it| it.copies.iter().any(|it| it.has_stored(job)))
+        let wanting = || self.0.iter().filter(|it| it.wants(job));
+        wanting().all(|it| it.has_passed(job)) && wanting().any(|it| !it.has_missed(job))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::format::Runs;
 
-    /// Returns the jobs 1 to 6 that pass a test. They have their sequences as their times, and the
-    /// odd ones have the subject `a`.
-    fn jobs(is_counted: impl Fn(&Record) -> bool) -> Vec<u64> {
-        let job = |sequence: u64| Record {
+    /// Returns a job with its sequence as its time. The odd ones have the subject `a`.
+    fn job(sequence: u64) -> Record<'static> {
+        Record {
             sequence,
             time: sequence.cast_signed(),
             subject: [b"b", b"a"][sequence as usize % 2],
             ..Record::default()
-        };
+        }
+    }
+
+    /// Returns the jobs 1 to 6 that pass a test.
+    fn jobs(is_counted: impl Fn(&Record) -> bool) -> Vec<u64> {
         Vec::from_iter((1..=6).filter(|it| is_counted(&job(*it))))
     }
 
@@ -201,7 +232,8 @@ mod tests {
             copy.end.sequence = 1;
             let json = format!(r#"{{"mirror": {{"name": "Q"}}, {limits}}}"#);
             copy.definition.config = serde_json::from_str(&json).unwrap();
-            let progress = Progress::new(copy.definition.config.mirror.as_ref().unwrap(), &copy);
+            let mirror = copy.definition.config.mirror.as_ref().unwrap();
+            let progress = Progress::new(mirror, &copy, None);
             let headers = format!("NATS/1.0\r\nNats-{field}: Q\r\n\r\n");
             let job = Record {
                 sequence: 1,
@@ -209,29 +241,44 @@ mod tests {
                 payload: &[0; 100],
                 ..Record::default()
             };
-            assert_eq!(progress.has_stored(&job), expected, "{limits} {field}");
+            assert_eq!(progress.has_accepted(&job), expected, "{limits} {field}");
         }
     }
 
-    /// The source has the position 1, and its stream has removed a message with the time 5.
+    /// Each stream has passed all jobs, has had other limits for the job 1, and has the copy of the
+    /// job 5. It has some further copies, and can have removed a number of those before the job 5.
     #[test]
-    fn source_may_repeat_the_older_jobs_behind_its_position() {
-        let queue = StreamDefinition {
-            config: serde_json::from_str(r#"{"name": "Q", "retention": "workqueue"}"#).unwrap(),
-            ..StreamDefinition::default()
+    fn stored_copies_and_their_gaps_outweigh_the_progress() {
+        let source = Source::default();
+        let copier = |(further, removed_max): &(u64, u64)| {
+            let stretches = [(6, *removed_max), (9, 1)];
+            let arrived = Runs::from_unordered(vec![*further..further + 1, 5..6]);
+            let progress = Progress {
+                position: 6,
+                last_time: 6,
+                length_max: usize::MAX,
+                configured_at: 2,
+                arrived: arrived.searcher(),
+                sequence_max: 1,
+                stretches: stretches
+                    .map(|(end, removed_max)| (Stretch { end, removed_max }, 0))
+                    .into(),
+                ..Progress::default()
+            };
+            Copier {
+                copies: vec![progress, Progress::default()],
+                ..Copier::new(&source)
+            }
         };
-        for (source, expected) in [
-            (r#"{"name": "Q"}"#, &[2, 3, 4, 5][..]),
-            (r#"{"name": "Q", "filter_subject": "a"}"#, &[3, 5]),
-            (r#"{"name": "other"}"#, &[]),
+        for (streams, expected) in [
+            (&[(1, 3)][..], &[1, 2, 3, 4, 5, 6][..]),
+            (&[(1, 2)], &[1, 5, 6]),
+            (&[(2, 2)], &[2, 3, 4, 5, 6]),
+            (&[(2, 0), (3, 0)], &[2, 3, 5, 6]),
         ] {
-            let mut copy = GoCopy::default();
-            copy.definition.config.sources = vec![serde_json::from_str(source).unwrap()];
-            let key = source_key(&copy.definition.config.sources[0]);
-            let [_, uncopied, _] = doubt_keys(&key);
-            copy.sources = [(key, 1), (uncopied, 6)].into();
-            let copiers = Copiers::without_position(&queue, &[&copy], &Reach::default());
-            assert_eq!(jobs(|it| copiers.may_repeat(it)), expected, "{source}");
+            let mut copiers = Copiers(streams.iter().map(copier).collect());
+            (1..=6).for_each(|it| copiers.count(&job(it)));
+            assert_eq!(jobs(|it| copiers.have_stored(it)), expected, "{streams:?}");
         }
     }
 
@@ -250,7 +297,7 @@ mod tests {
                 uncopied_since,
                 last_time,
                 length_max: usize::MAX,
-                configured_at: 0,
+                ..Progress::default()
             };
             let mut copiers = Copiers(vec![Copier {
                 copies: vec![Progress::default(), progress],

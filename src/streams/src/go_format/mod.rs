@@ -15,11 +15,13 @@
 //! | `block.rs`, `index.rs`, `loss.rs`, `content/` | messages, their fate, and consumers |
 //! | `replaced.rs`, `schedules.rs` | what later messages have done to earlier ones |
 //! | `unindexed.rs`, `room.rs` | what a kill leaves unknown, and what that means for the limits |
-//! | `feeds.rs`, `reach.rs`, `copiers.rs` | mirrors and sources: consumers, origins, copied jobs |
+//! | `feeds.rs` | the consumers of mirrors and sources |
+//! | `copiers.rs`, `arrivals.rs` | the jobs that mirrors and sources have taken from work queues |
 //! | `starts.rs`, `last_copies.rs` | the positions that nats-server has not stored |
 //! | `s2.rs`, `input.rs` | compression, numbers and checksums |
 
 mod archive;
+mod arrivals;
 mod assignments;
 mod block;
 mod build;
@@ -42,7 +44,6 @@ mod operations;
 mod progress;
 mod purges;
 mod raft;
-mod reach;
 mod receipt;
 mod replaced;
 mod restore;
@@ -67,7 +68,6 @@ pub(crate) use go_stream::GoStream;
 pub(crate) use import::import_all;
 pub(crate) use lasting::Sequels;
 pub(crate) use progress::ImportProgress;
-pub(crate) use reach::Reach;
 pub(crate) use restore::{Unpacked, Upload};
 pub(crate) use takeover::{GoStore, Takings, Terms, take_over};
 pub(crate) use volume::Volume;

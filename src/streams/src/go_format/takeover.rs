@@ -15,12 +15,10 @@ use super::build::build;
 use super::choice::{Choice, Volumes};
 use super::chosen::{self, Site};
 use super::comparison::Comparison;
-use super::content::Sink;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
 use super::raft::Place;
-use super::reach::Reach;
 use super::room::make_room;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
@@ -62,7 +60,8 @@ pub(crate) struct GoStore {
 
 /// The circumstances of an import.
 pub(crate) struct Terms {
-    pub(crate) reach: Reach,
+    /// The JetStream domain of the cluster.
+    pub(crate) domain: String,
     /// Bytes that the disk must keep free.
     pub(crate) spare_bytes: u64,
     /// The limit of this member for all streams in files, in bytes.
@@ -132,7 +131,7 @@ pub(crate) fn take_over(
         .expect("the own volume")
         .1;
     let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
-    let mut choices = volumes.choose_all(&terms.reach);
+    let mut choices = volumes.choose_all(&terms.domain);
     let site = Site {
         disk,
         volume,
@@ -184,16 +183,14 @@ pub(crate) fn take_over(
     files::rescue::write(disk, FILE, Some(&takings))
 }
 
-/// Raises the doubts about one stream that depend on its messages.
+/// [Makes room](make_room) in one stream.
 fn measure(site: Site, choice: &mut Choice) -> io::Result<()> {
     let path = GoStream::of_key(choice.key).path();
-    let read = |choice: &Choice, sink: Sink| {
+    make_room(choice, |choice, sink| {
         site.progress.begin(format!("measures {path:?}"));
         chosen::read(site, choice, sink)
-    };
-    make_room(choice, read)
-        .and_then(|()| choice.doubt_repeats(read))
-        .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
+    })
+    .map_err(|error| io::Error::other(format!("it cannot read {path:?}: {error}")))
 }
 
 /// Copies one stream, whose `place` among all is shown in the progress.
@@ -252,6 +249,7 @@ fn check_space(
             missing.div_ceil(1 << 20)
         )));
     }
+
     Ok(())
 }
 

@@ -95,16 +95,15 @@ impl GoCopy {
     }
 }
 
-/// Returns whether one of the `volumes` has a message of a stream for which another one has a gap.
-pub(super) fn have_different_gaps<'a>(
-    key: &str,
-    volumes: impl Iterator<Item = &'a Volume>,
-) -> bool {
+/// Returns the messages of a stream that one of the `volumes` has, and for which another one has a
+/// gap.
+pub(super) fn different_gaps<'a>(key: &str, volumes: impl Iterator<Item = &'a Volume>) -> Runs {
     let copies = Vec::from_iter(volumes.filter_map(|it| it.copy(key)));
     let held = copies
         .iter()
         .fold(Runs::default(), |all, it| all.union(&it.held));
-    copies.iter().any(|it| !it.gaps_among(&held).is_empty())
+    let gaps = copies.iter().map(|it| it.gaps_among(&held));
+    gaps.fold(Runs::default(), |all, it| all.union(&it))
 }
 
 /// Logs damage, which no further attempt mends, and makes it the inner error.

@@ -19,7 +19,7 @@ pub use gnatsd_core::stream_limits::{
     AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,
 };
 pub use group::{Assignment, GroupInput, Pledge, ReplicaStatus, Seat};
-pub use options::{ClusterOptions, Exporters, Mutant, Options, Setup, Site};
+pub use options::{ClusterOptions, Mutant, Options, Setup, Site};
 pub use report::{
     AccountReport, ClusterReport, ConsumerPosition, ConsumerReport, GroupReport, OriginReport,
     ReplicaReport, Report, ReportPlace, ReportRequest, StreamFault, StreamFaults, StreamReport,

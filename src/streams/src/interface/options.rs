@@ -1,6 +1,6 @@
 //! Settings of the streams.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use gnatsd_core::stream_limits::{AccountLimits, Durability, ServerLimits};
@@ -156,9 +156,6 @@ pub struct Options {
     pub cluster: Option<ClusterOptions>,
 }
 
-/// For the name of each account, the names of those whose services it imports.
-pub type Exporters = BTreeMap<String, BTreeSet<String>>;
-
 /// Settings of a member of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterOptions {
@@ -172,8 +169,6 @@ pub struct ClusterOptions {
     pub max_ha_assets: Option<u64>,
     /// Whether a resolver loads accounts at their first use.
     pub has_resolver: bool,
-    /// The service imports of the configured accounts.
-    pub exporters: Exporters,
     /// The permissions of the routes.
     pub permissions: Option<gnatsd_core::permissions::Rules>,
 }

@@ -75,9 +75,9 @@ fn consumers(server: &mut Server) -> Value {
 
 #[test]
 fn later_start_fetches_exactly_the_skipped_messages() {
-    for case in 0..16 {
+    for case in 0..24 {
         let is_far = case & 4 != 0;
-        let mut server = with_doubt(["limits", "interest"][case / 8], is_far);
+        let mut server = with_doubt(["limits", "interest", "workqueue"][case / 8], is_far);
         connect(&mut server);
         assert_eq!(server.payloads("S"), ["4"]);
         let count = consumers(&mut server).as_array().unwrap().len();
@@ -103,12 +103,21 @@ fn later_start_fetches_exactly_the_skipped_messages() {
 }
 
 #[test]
-fn jobs_that_a_work_queue_still_has_are_copied() {
+fn skipped_jobs_stay_in_their_queue_until_a_start_fetches_them() {
     for is_far in [false, true] {
-        let mut server = with_doubt("workqueue", is_far);
+        let mut server = with_doubt_after("workqueue", is_far, |server, _| {
+            server.api("CONSUMER.DELETE.O.slow", Value::Null);
+        });
         connect(&mut server);
-        assert_eq!(server.payloads("S"), ["1", "2", "3", "4"]);
+        server.restart();
+        connect(&mut server);
+        assert_eq!(server.payloads("S"), ["4"]);
+        assert_eq!(server.payloads("O"), ["1", "2", "3"]);
         assert_ne!(consumers(&mut server)[0], GO_CONSUMER);
+        server.update(json!({"sources": sources(is_far, 2)}));
+        connect(&mut server);
+        assert_eq!(server.payloads("S"), ["4", "2", "3"]);
+        assert_eq!(server.payloads("O"), ["1"]);
     }
 }
 

@@ -1,11 +1,8 @@
 //! What becomes of the jobs of a work queue that its mirrors and sources may have taken.
 
-use std::io;
-
 use super::divergence::listed;
 use super::{Candidate, Choice};
 use crate::format::Runs;
-use crate::go_format::content::{Content, Sink};
 
 impl Candidate<'_> {
     /// Returns the jobs that another replica has removed after a mirror or source had got them.
@@ -45,31 +42,5 @@ impl Choice<'_> {
                 listed(&copied)
             )
         }));
-    }
-
-    /// Doubts a work queue with jobs that a source could copy a second time. `read` produces the
-    /// jobs.
-    pub(in crate::go_format) fn doubt_repeats(
-        &mut self,
-        read: impl FnOnce(&Choice, Sink) -> io::Result<Content>,
-    ) -> io::Result<()> {
-        let mut consumers = self.consumers.values().map(|it| &it.definition.config);
-        // The durable consumer of a source has its position.
-        if self.repeaters.is_empty() || consumers.any(|it| it.feeds_copy()) {
-            return Ok(());
-        }
-        let mut last = None;
-        read(self, &mut |job| {
-            if self.repeaters.may_repeat(&job) {
-                last = Some(job.sequence);
-            }
-            Ok(())
-        })?;
-        if let Some(last) = last {
-            self.add_doubt(format!(
-                "it has jobs up to the sequence {last} that a drained source may have copied already"
-            ));
-        }
-        Ok(())
     }
 }

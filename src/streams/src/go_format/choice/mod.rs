@@ -18,11 +18,9 @@ use serde::Serialize;
 use super::assignments::{Assignment, Assignments};
 use super::comparison::Comparison;
 use super::content::SavedConsumer;
-use super::copiers::Copiers;
 use super::feeds::go_copy;
 use super::go_stream::GoStream;
 use super::go_stream::check_stored;
-use super::reach::Reach;
 use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{Retention, SECOND, StreamConfig};
@@ -58,9 +56,6 @@ pub(super) struct Choice<'a> {
     pub(super) may_be_raised: bool,
     /// The sequences about which the copies disagree without a cause.
     disputed: Runs,
-    /// The sources that read this work queue and have lost their position. They can repeat jobs.
-    #[serde(skip)]
-    repeaters: Copiers<'a>,
     /// Why the stream stays offline until an operator decides.
     pub(super) doubt: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -165,8 +160,8 @@ impl<'a> Volumes<'a> {
             .map(|it| it.0)
     }
 
-    /// Decides about all streams in files.
-    pub(super) fn choose_all(&self, reach: &Reach) -> Vec<Choice<'a>> {
+    /// Decides about all streams in files. `domain` is that of the cluster.
+    pub(super) fn choose_all(&self, domain: &str) -> Vec<Choice<'a>> {
         let keys = BTreeSet::from_iter(
             self.all
                 .iter()
@@ -176,15 +171,12 @@ impl<'a> Volumes<'a> {
         let mut choices = Vec::from_iter(keys.iter().map(|key| self.choose(key)));
         let in_memory = BTreeSet::from_iter(self.assigned("memory"));
         let is_lost = |[its_domain, account, name]: [&str; 3]| {
-            its_domain == reach.domain && in_memory.contains(&format!("{account}/{name}"))
+            its_domain == domain && in_memory.contains(&format!("{account}/{name}"))
         };
-        let existing = choices.iter().filter(|it| !self.was_deleted(it.key));
-        let imported = Vec::from_iter(existing.filter_map(|it| it.copy));
         choices.sort_by_key(|it| it.definition.created);
         let mut rest = &mut choices[..];
         while let Some(choice) = rest.split_off_first_mut() {
             let own = &choice.definition;
-            choice.repeaters = Copiers::without_position(own, &imported, reach);
             let later = rest
                 .iter()
                 .filter(|it| it.doubt.is_none() && it.definition.account == own.account);
@@ -211,10 +203,6 @@ impl<'a> Volumes<'a> {
             .streams
             .get(key)
             .filter(|it| it.group.store == "file")
-    }
-
-    fn was_deleted(&self, key: &str) -> bool {
-        self.newest.is_some() && self.assignment(key).is_none()
     }
 
     fn choose(&self, key: &'a str) -> Choice<'a> {
@@ -288,7 +276,7 @@ impl<'a> Volumes<'a> {
     ) -> Option<String> {
         let assignment = self.assignment(key);
         let names = Vec::from_iter(copies.iter().map(|it| &**it.member)).join(", ");
-        if self.was_deleted(key) {
+        if self.newest.is_some() && assignment.is_none() {
             Some(format!(
                 "nats-server had deleted it, but it was still on {names}"
             ))

@@ -19,9 +19,7 @@ fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
     let all = ["a", "b"].map(|it| (Member::from(it), &volume, &comparison));
     assert!(Volumes::new(&all, false).is_err());
     assert!(Volumes::new(&all[..1], true).is_err());
-    let choices = Volumes::new(&all, true)
-        .unwrap()
-        .choose_all(&Reach::default());
+    let choices = Volumes::new(&all, true).unwrap().choose_all("");
     assert!(choices[0].doubt.is_some());
     assert_eq!(choices[0].holders.len(), 1);
 }
@@ -67,11 +65,7 @@ type Compared = ([Volume; 3], [Comparison; 3]);
 fn with_comparison<T>((volumes, found): Compared, read: impl Fn(&Choice) -> T) -> T {
     // The shared sequences of different copies have the checksum 0, as have the copies.
     let all = [0, 1, 2].map(|at| (Member::from(&"abc"[at..=at]), &volumes[at], &found[at]));
-    read(
-        &Volumes::new(&all, false)
-            .unwrap()
-            .choose_all(&Reach::default())[0],
-    )
+    read(&Volumes::new(&all, false).unwrap().choose_all("")[0])
 }
 
 #[test]

@@ -23,7 +23,7 @@ use super::copiers::Copiers;
 use super::purges::Purges;
 use super::raft::GoGroup;
 use super::snapshot::Snapshot;
-use super::volume::{GoCopy, Volume, have_different_gaps, tolerate};
+use super::volume::{GoCopy, Volume, different_gaps, tolerate};
 use crate::api::StreamConfig;
 use crate::format::{Record, Runs, Searcher};
 use crate::interface::{Disk, Member, Nanos};
@@ -119,12 +119,19 @@ struct Others<'a> {
 }
 
 impl<'a> Others<'a> {
-    fn new(key: &str, own: &'a Volume, copy: &GoCopy, volumes: &[&'a Volume]) -> Self {
+    fn new(
+        key: &str,
+        own: &'a Volume,
+        copy: &GoCopy,
+        all: &[(&Member, &'a Volume, &Sequels)],
+    ) -> Self {
+        let volumes = &Vec::from_iter(all.iter().map(|it| it.1));
+        let arrivals = Vec::from_iter(all.iter().map(|it| (it.1, &it.2.arrivals)));
         let mut others = Self {
             held: Runs::default(),
             gaps: Runs::default(),
             consumers: Consumers::new(key, copy.definition.config.retention, own, volumes),
-            copiers: Copiers::new(&copy.definition, volumes),
+            copiers: Copiers::new(&copy.definition, &arrivals),
         };
         for other in volumes.iter().filter_map(|it| it.copy(key)) {
             others.gaps = others.gaps.union(&other.gaps_among(&copy.held));
@@ -133,6 +140,20 @@ impl<'a> Others<'a> {
             }
         }
         others
+    }
+
+    /// Tells the copiers which jobs only they can have taken from another replica.
+    fn count_taken_jobs(&mut self, read_copy: ReadCopy) -> io::Result<()> {
+        if self.gaps.is_empty() || !self.copiers.need_count() {
+            return Ok(());
+        }
+        let mut is_gap = self.gaps.tester();
+        read_copy(&mut |job| {
+            if is_gap(job.sequence) && self.consumers.may_have_left_to_copiers(&job) {
+                self.copiers.count(&job);
+            }
+            Ok(())
+        })
     }
 }
 
@@ -166,8 +187,7 @@ impl<'a> Suspicions<'a> {
         read_copy: ReadCopy,
         now: Nanos,
     ) -> io::Result<Option<Self>> {
-        let volumes = Vec::from_iter(all.iter().map(|it| it.1));
-        let is_needed = have_different_gaps(key, volumes.iter().copied());
+        let is_needed = !different_gaps(key, all.iter().map(|it| it.1)).is_empty();
         let copy = own.copy(key).filter(|_| is_needed);
         let Some((copy, sequels)) = copy.zip(chain(key, member, all)) else {
             return Ok(None);
@@ -180,7 +200,8 @@ impl<'a> Suspicions<'a> {
         let Ok(history) = tolerate(&format!("the Raft log of {key:?}"), history)? else {
             return Ok(None);
         };
-        let others = Others::new(key, own, copy, &volumes);
+        let mut others = Others::new(key, own, copy, all);
+        others.count_taken_jobs(read_copy)?;
         let mut suspicions = Self::new(copy, history, others, read_copy, now)?;
         suspicions.found.is_outdated = sequels.iter().any(|it| **it != Sequel::default());
         Ok(Some(suspicions))

@@ -12,11 +12,12 @@ use super::ReadCopy;
 use super::effects::{Effects, Log, can_displace};
 use super::start::{Start, Supplement};
 use crate::api::{Retention, StreamConfig};
+use crate::go_format::arrivals::Arrivals;
 use crate::go_format::go_stream::GoStream;
 use crate::go_format::progress::ImportProgress;
 use crate::go_format::raft::{Extent, GoGroup, Place};
 use crate::go_format::snapshot::Snapshot;
-use crate::go_format::volume::{GoCopy, Volume, have_different_gaps, tolerate};
+use crate::go_format::volume::{GoCopy, Volume, different_gaps, tolerate};
 use crate::interface::{Disk, Member};
 
 /// What follows an older log.
@@ -27,10 +28,15 @@ pub(super) struct Sequel {
     pub(super) effects: Effects,
 }
 
-/// The sequels of one member, by the key of the stream and by the member with the older log.
-/// `None` means that the files do not tell what that member has missed.
+/// What the volume of one member tells about the removals on others.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Sequels(BTreeMap<String, BTreeMap<Member, Option<Sequel>>>);
+pub(crate) struct Sequels {
+    /// The sequels by the key of the stream and by the member with the older log. `None` means that
+    /// the files do not tell what that member has missed.
+    logs: BTreeMap<String, BTreeMap<Member, Option<Sequel>>>,
+    /// The jobs that work queues have passed on to the streams of this volume.
+    pub(super) arrivals: Arrivals,
+}
 
 /// Returns whether only their age removes messages from a stream.
 fn is_append_only(config: &StreamConfig) -> bool {
@@ -123,12 +129,16 @@ impl Sequels {
         volumes: &[(Member, &Volume)],
         progress: &ImportProgress,
     ) -> io::Result<Self> {
-        let mut all = Self::default();
+        let others = Vec::from_iter(volumes.iter().map(|it| it.1));
+        let mut all = Self {
+            logs: BTreeMap::new(),
+            arrivals: Arrivals::read(disk, own, &others, progress)?,
+        };
         for (key, copy) in own.readable_copies() {
             let Some(group) = copy.log().and(own.group(disk, key)) else {
                 continue;
             };
-            if !have_different_gaps(key, volumes.iter().map(|it| it.1)) {
+            if different_gaps(key, volumes.iter().map(|it| it.1)).is_empty() {
                 continue;
             }
             let peers = volumes.iter().filter(|it| it.1.shares_group(own, key));
@@ -147,7 +157,7 @@ impl Sequels {
                     stream.read_messages(disk, progress, sink)
                 });
                 let sequel = tolerate(&format!("the Raft log of {key:?}"), sequel)?;
-                let stream = all.0.entry(key.clone()).or_default();
+                let stream = all.logs.entry(key.clone()).or_default();
                 stream.insert(member.clone(), sequel.ok().flatten());
             }
         }
@@ -168,7 +178,7 @@ pub(super) fn chain<'a>(
     // Each step reaches a newer log, so a chain needs no member twice.
     for _ in all {
         let offers = all.iter().filter_map(|(sender, volume, sequels)| {
-            let offered = sequels.0.get(key)?;
+            let offered = sequels.logs.get(key)?;
             let mut sequel = offered.get(reached)?.as_ref();
             // A snapshot comes with the supplement for its receiver.
             if sequel.is_some_and(|it| it.start.is_some()) {
@@ -282,8 +292,9 @@ mod tests {
             (None, None, None),
         ] {
             let of_c = vec![for_a.map(|it| sequel(2, it)), for_b.map(|it| sequel(3, it))];
-            let sequels = [vec![], vec![Some(sequel(1, false))], of_c].map(|it| {
-                Sequels([("S".to_owned(), members.iter().cloned().zip(it).collect())].into())
+            let sequels = [vec![], vec![Some(sequel(1, false))], of_c].map(|it| Sequels {
+                logs: [("S".to_owned(), members.iter().cloned().zip(it).collect())].into(),
+                ..Sequels::default()
             });
             let all = [0, 1, 2].map(|at| (&members[at], &volumes[at], &sequels[at]));
             let numbers =

@@ -72,8 +72,7 @@ impl Sources {
         let position = contents.positions().get(index);
         reader.note_retention(is_work_queue, &self.account);
         match reader.inquiry() {
-            // A work queue has removed each job that nats-server has copied.
-            Some(Inquiry::Retention) if is_work_queue => position.end_doubt(0),
+            // Even a work queue can keep copied jobs: for a worker, or on replicas before 2.11.
             Some(Inquiry::Retention) => {
                 let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
                 reader.inquire(place, &self.account, committer.gate());
@@ -167,6 +166,7 @@ impl Sources {
             }
             (Some(Inquiry::Place(_)), Some(_)) => {
                 self.handle_place(index, start_of(answer), named, contents, committer);
+                self.readers[index].outwait_inquiries(&self.account);
             }
             (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
                 let place = (start_of(answer), named);

@@ -214,13 +214,13 @@ impl Sources {
             position.enter_successor(place, self.account.runtime().time_of_day());
         }
         position.set_origin(named.unwrap_or_default());
-        if is_in_doubt && position.sequence > before {
+        let first = reader.origin_start().max(before + 1);
+        if is_in_doubt && first <= position.sequence {
             log::warn!(
-                "{} skips the sequences {} to {place} of its source {:?}, as nats-server does \
+                "{} skips the sequences {first} to {place} of its source {:?}, as nats-server does \
                  after a restart. If it has never copied some of them, set opt_start_seq of that \
                  source to the first",
                 contents.name(),
-                before + 1,
                 reader.key()
             );
         }

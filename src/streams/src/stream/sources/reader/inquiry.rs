@@ -149,7 +149,11 @@ impl SourceReader {
             Inquiry::End => config.deliver_policy = DeliverPolicy::New,
             Inquiry::Consumer => body["action"] = json!("update"),
         }
-        if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
+        let is_search = match inquiry {
+            Inquiry::Place(_) => self.reads_work_queue == Some(true),
+            _ => matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }),
+        };
+        if is_search {
             config.inactive_threshold = self.short_lifetime(inquiry).unwrap_or(self.lifetime());
         }
         body["config"] = json!(config);

@@ -157,6 +157,8 @@ pub(super) struct SourceReader {
     reads_work_queue: Option<bool>,
     /// Whether the last state of the origin has shown replicas and consumers.
     has_remote_workers: bool,
+    /// The first sequence in the last state of the origin, or 0.
+    origin_start: u64,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
     has_lifetime_limit: Option<bool>,
     /// Most time by which the clock of the origin is ahead.

@@ -56,7 +56,9 @@ impl SourceReader {
     pub(super) fn short_lifetime(&self, inquiry: Inquiry) -> Option<Nanos> {
         let least = SECOND + 2 * self.round_trip;
         match inquiry {
-            Inquiry::Sample(_) | Inquiry::Span { .. } if self.reads_work_queue == Some(true) => {
+            Inquiry::Sample(_) | Inquiry::Span { .. } | Inquiry::Place(_)
+                if self.reads_work_queue == Some(true) =>
+            {
                 Some(least)
             }
             _ if self.has_refused_lifetime || self.round_trip > SECOND => None,

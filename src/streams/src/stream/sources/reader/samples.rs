@@ -63,8 +63,14 @@ impl SourceReader {
     ) {
         self.has_remote_workers = info["config"]["num_replicas"].as_u64() > Some(1)
             && info["state"]["consumer_count"].as_u64() > Some(0);
-        self.is_compared |= info["state"]["first_seq"].as_u64() > Some(position.sequence);
+        self.origin_start = info["state"]["first_seq"].as_u64().unwrap_or(0);
+        self.is_compared |= self.origin_start > position.sequence;
         self.stop(account);
+    }
+
+    /// Returns a sequence before which the origin has no message.
+    pub(in crate::stream::sources) fn origin_start(&self) -> u64 {
+        self.origin_start
     }
 
     pub(super) fn configure_sample(&self, search: Search, config: &mut ConsumerConfig) {
@@ -178,14 +184,17 @@ impl SourceReader {
     }
 
     /// Goes on to the request for a consumer.
-    ///
-    /// A work queue would keep each job that is confirmed while the consumers of the search exist.
-    /// The next one therefore gets no confirmation until those have ended.
     pub(in crate::stream::sources) fn end_search(&mut self, account: &Account) {
         self.is_compared = true;
+        self.outwait_inquiries(account);
+        self.stop(account);
+    }
+
+    /// Holds the confirmations to a work queue back until the consumers of the last inquiries have
+    /// ended. The queue would keep each job that is confirmed while those exist.
+    pub(in crate::stream::sources) fn outwait_inquiries(&mut self, account: &Account) {
         if self.reads_work_queue == Some(true) {
             self.confirms_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
         }
-        self.stop(account);
     }
 }

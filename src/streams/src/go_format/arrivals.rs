@@ -1,0 +1,250 @@
+//! The jobs of a work queue that have *arrived* in a stream with a mirror or source of that queue.
+//!
+//! Before 2.11, the replica that sends a job removes it at once, even if the job never arrives. The
+//! stored copies show whether the other replicas have the last ones of that job.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::go_stream::GoStream;
+use super::progress::ImportProgress;
+use super::volume::{GoCopy, Volume, different_gaps};
+use crate::api::{PublishHeaders, Retention, StreamConfig};
+use crate::format::{Record, Runs, Searcher};
+use crate::interface::{Disk, Nanos};
+
+/// What one stream has got from one queue.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Arrival {
+    /// The jobs that the stream has copies of, and for which a replica of the queue has a gap.
+    pub(super) jobs: Runs,
+    /// The sequences of the queue from its start, or nothing if the copies are in no order.
+    pub(super) stretches: Vec<Stretch>,
+}
+
+/// The jobs between two copies that a stream has.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Stretch {
+    /// The sequence in the queue behind these jobs.
+    pub(super) end: u64,
+    /// The most copies of these jobs that the stream can have removed.
+    pub(super) removed_max: u64,
+}
+
+/// The arrivals on one volume, by the key of the stream and by the name of the queue.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Arrivals(BTreeMap<String, BTreeMap<String, Arrival>>);
+
+/// Returns whether a stream removes a message by itself: one that `is_first`, or a later one.
+fn removes_by_itself(config: &StreamConfig, is_first: bool) -> bool {
+    config.retention != Retention::Limits
+        || config.max_msgs_per_subject > 0
+        || config.allow_rollup_hdrs
+        || config.allow_msg_ttl
+        || (is_first && config.max_msgs.max(config.max_bytes).max(config.max_age) > 0)
+}
+
+/// Collects an [`Arrival`] from the messages of a stream.
+struct Collector<'a> {
+    config: &'a StreamConfig,
+    queue: &'a str,
+    /// Time of the creation of the queue. Older copies come from an earlier one.
+    created: Nanos,
+    /// The jobs for which a replica of the queue has a gap.
+    gaps: Searcher,
+    /// Sequence of the last message of the stream.
+    sequence: u64,
+    /// Number of sequences without a message since the last stretch.
+    removed: u64,
+    jobs: Vec<Range<u64>>,
+    stretches: Vec<Stretch>,
+}
+
+impl<'a> Collector<'a> {
+    fn new(config: &'a StreamConfig, (queue, created): (&'a str, Nanos), gaps: &Runs) -> Self {
+        Self {
+            config,
+            queue,
+            created,
+            gaps: gaps.searcher(),
+            sequence: config.first_seq.saturating_sub(1),
+            removed: 0,
+            jobs: Vec::new(),
+            stretches: Vec::new(),
+        }
+    }
+
+    /// Returns the sequence in the queue of which a message is the copy.
+    fn job(&self, record: &Record) -> Option<u64> {
+        match self.config.mirror {
+            _ if record.time < self.created => None,
+            Some(_) => Some(record.sequence),
+            None => {
+                let ([name, _], job) = PublishHeaders::parse(record.headers).origin_parts()?;
+                (name == self.queue.as_bytes()).then_some(job)
+            }
+        }
+    }
+
+    /// Notes that the stream has no message before the sequence `next`.
+    fn skip_to(&mut self, next: u64) {
+        // A mirror also has a gap for each job that it has missed.
+        if self.config.mirror.is_none() || removes_by_itself(self.config, self.sequence == 0) {
+            self.removed += next.saturating_sub(self.sequence + 1);
+        }
+        self.sequence = next;
+    }
+
+    fn end_stretch(&mut self, end: u64) {
+        match self.stretches.last_mut() {
+            Some(last) if last.end >= end => {}
+            Some(last) if last.removed_max == 0 && self.removed == 0 => last.end = end,
+            _ => self.stretches.push(Stretch {
+                end,
+                removed_max: std::mem::take(&mut self.removed),
+            }),
+        }
+    }
+
+    fn pass(&mut self, record: &Record) {
+        self.skip_to(record.sequence);
+        let Some(job) = self.job(record) else { return };
+        self.end_stretch(job + 1);
+        match self.jobs.last_mut() {
+            _ if !self.gaps.contains(job) => {}
+            Some(last) if last.end == job => last.end += 1,
+            _ => self.jobs.push(job..job + 1),
+        }
+    }
+
+    /// Returns the arrival in a stream that has used the sequences up to `last`.
+    fn finish(mut self, last: u64) -> Arrival {
+        self.skip_to(last.saturating_add(1));
+        self.end_stretch(u64::MAX);
+        let sources = self.config.sources.iter();
+        let sources = sources.filter(|it| it.name == self.queue && it.external.is_none());
+        if sources.count() > 1 {
+            self.stretches.clear();
+        }
+        Arrival {
+            jobs: Runs::from_unordered(self.jobs),
+            stretches: self.stretches,
+        }
+    }
+}
+
+/// Returns a collector for each origin of a `copy` that is a work queue from before 2.11, and whose
+/// replicas have different gaps.
+fn collectors<'a>(copy: &'a GoCopy, volumes: &[&Volume]) -> BTreeMap<&'a str, Collector<'a>> {
+    let config = &copy.definition.config;
+    let origins = config.origins().filter(|it| it.external.is_none());
+    let collectors = origins.filter_map(|source| {
+        let key = format!("{}/{}", copy.definition.account, source.name);
+        let holders = volumes.iter().filter(|it| it.copy(&key).is_some());
+        let newest = holders.max_by_key(|it| it.place())?;
+        let assignment = newest.assignment(&key)?;
+        let is_queue = newest.copy(&key)?.definition.config.retention == Retention::WorkQueue;
+        let gaps = (is_queue && !assignment.logs_acknowledgements())
+            .then(|| different_gaps(&key, volumes.iter().copied()))
+            .filter(|it| !it.is_empty())?;
+        let queue = (&*source.name, assignment.created);
+        Some((queue.0, Collector::new(config, queue, &gaps)))
+    });
+    collectors.collect()
+}
+
+impl Arrivals {
+    /// Reads the streams on the `own` volume whose origins on any of the `volumes` need that.
+    pub(super) fn read(
+        disk: &dyn Disk,
+        own: &Volume,
+        volumes: &[&Volume],
+        progress: &ImportProgress,
+    ) -> io::Result<Self> {
+        let mut all = Self::default();
+        for (key, copy) in own.readable_copies() {
+            let mut collectors = collectors(copy, volumes);
+            if collectors.is_empty() {
+                continue;
+            }
+            let stream = GoStream::of_key(key);
+            progress.begin(format!("looks for copied jobs in {:?}", stream.path()));
+            stream.read_messages(disk, progress, &mut |record| {
+                collectors.values_mut().for_each(|it| it.pass(&record));
+                Ok(())
+            })?;
+            let found = collectors.into_iter();
+            let found = found.map(|(queue, it)| (queue.to_owned(), it.finish(copy.sequence_max())));
+            all.0.insert(key.clone(), found.collect());
+        }
+        Ok(all)
+    }
+
+    /// Returns what the stream with a `key` has got from the `queue` of that name.
+    pub(super) fn get(&self, key: &str, queue: &str) -> Option<&Arrival> {
+        self.0.get(key)?.get(queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns the arrived jobs of `Q`, which is created at the time 2, and each stretch up to the
+    /// job 8. A record has a sequence, which is also its time, and the header of a copy. The stream
+    /// ends with the sequence 6.
+    fn arrival(config: &Value, records: &[(u64, &str)]) -> String {
+        let config = serde_json::from_value(config.clone()).unwrap();
+        let mut collector = Collector::new(&config, ("Q", 2), &Runs::from(1..9));
+        for (sequence, header) in records {
+            let headers = format!("NATS/1.0\r\nNats-Stream-Source: {header}\r\n\r\n");
+            collector.pass(&Record {
+                sequence: *sequence,
+                time: sequence.cast_signed(),
+                headers: headers.as_bytes(),
+                ..Record::default()
+            });
+        }
+        let Arrival { jobs, stretches } = collector.finish(6);
+        let stretches = stretches.iter();
+        let stretches = stretches.map(|it| format!(" {}<{}", it.removed_max, it.end.min(9)));
+        let jobs = jobs.iter().flatten().map(|it| it.to_string());
+        jobs.chain(stretches).collect()
+    }
+
+    #[test]
+    fn source_can_have_removed_as_many_copies_as_its_stream_has_gaps() {
+        let one = json!({"sources": [{"name": "Q"}, {"name": "other"}]});
+        for (records, expected) in [
+            (&[][..], " 6<9"),
+            (&[(1, "other 1"), (2, "Q 2"), (3, "Q 5")], "25 0<6 3<9"),
+            (
+                &[(2, "Q 2"), (4, "other 3"), (6, "Q 4 > >")],
+                "24 1<3 2<5 0<9",
+            ),
+            (&[(2, "Q 3"), (4, "Q 1"), (6, "Q 5")], "135 1<4 2<6 0<9"),
+            (&[(1, "Q 1"), (2, "Q:Jkm8KtMT 2"), (3, "Q 3")], "3 0<4 3<9"),
+        ] {
+            assert_eq!(arrival(&one, records), expected, "{records:?}");
+        }
+        let two = json!({"sources": [{"name": "Q"}, {"name": "Q", "filter_subject": "a"}]});
+        assert_eq!(arrival(&two, &[(2, "Q 2"), (3, "Q 5")]), "25");
+    }
+
+    #[test]
+    fn mirror_has_missed_its_gaps_unless_its_limits_remove_such_messages() {
+        for (limit, expected) in [
+            ("max_consumers", "36 0<9"),
+            ("max_age", "36 2<4 0<9"),
+            ("max_msgs_per_subject", "36 2<4 2<7 0<9"),
+        ] {
+            let config = json!({"mirror": {"name": "Q"}, limit: 1});
+            assert_eq!(arrival(&config, &[(3, ""), (6, "")]), expected);
+        }
+    }
+}
