@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::volume::{GoCopy, Volume, different_gaps};
-use crate::api::{PublishHeaders, Retention, StreamConfig};
+use crate::api::{PublishHeaders, Retention, SECOND, StreamConfig};
 use crate::format::{Record, Runs, Searcher};
 use crate::interface::{Disk, Nanos};
 
@@ -51,7 +51,7 @@ fn removes_by_itself(config: &StreamConfig, is_first: bool) -> bool {
 struct Collector<'a> {
     config: &'a StreamConfig,
     queue: &'a str,
-    /// Time of the creation of the queue. Older copies come from an earlier one.
+    /// The [`birth`] of the queue. Older copies come from an earlier queue with its name.
     created: Nanos,
     /// The jobs for which a replica of the queue has a gap.
     gaps: Searcher,
@@ -136,6 +136,16 @@ impl<'a> Collector<'a> {
     }
 }
 
+/// Returns a time before all jobs of a queue, also by the clock of another server. The creation is
+/// too late for that if nats-server has restored the queue, or has got its declaration again.
+fn birth(queue: &GoCopy) -> Nanos {
+    let created = queue.definition.created;
+    match queue.ends {
+        Some([(_, first), _]) if first < created => first.saturating_sub(SECOND),
+        _ => created,
+    }
+}
+
 /// Returns a collector for each origin of a `copy` that is a work queue from before 2.11, and whose
 /// replicas have different gaps.
 fn collectors<'a>(copy: &'a GoCopy, volumes: &[&Volume]) -> BTreeMap<&'a str, Collector<'a>> {
@@ -150,7 +160,9 @@ fn collectors<'a>(copy: &'a GoCopy, volumes: &[&Volume]) -> BTreeMap<&'a str, Co
         let gaps = (is_queue && !assignment.logs_acknowledgements())
             .then(|| different_gaps(&key, volumes.iter().copied()))
             .filter(|it| !it.is_empty())?;
-        let queue = (&*source.name, assignment.created);
+        let current = volumes.iter().filter(|it| it.shares_group(newest, &key));
+        let created = current.filter_map(|it| it.copy(&key)).map(birth).min()?;
+        let queue = (&*source.name, created);
         Some((queue.0, Collector::new(config, queue, &gaps)))
     });
     collectors.collect()
@@ -234,6 +246,16 @@ mod tests {
         }
         let two = json!({"sources": [{"name": "Q"}, {"name": "Q", "filter_subject": "a"}]});
         assert_eq!(arrival(&two, &[(2, "Q 2"), (3, "Q 5")]), "25");
+    }
+
+    #[test]
+    fn queue_is_older_than_its_first_job() {
+        let mut queue = GoCopy::default();
+        queue.definition.created = 5 * SECOND;
+        for (first, expected) in [(6, 5), (3, 2)] {
+            queue.ends = Some([(1, first * SECOND); 2]);
+            assert_eq!(birth(&queue), expected * SECOND);
+        }
     }
 
     #[test]

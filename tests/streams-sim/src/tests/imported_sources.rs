@@ -24,6 +24,16 @@ fn with_doubt_after(
     is_far: bool,
     prepare: impl FnOnce(&mut Server, &mut Value),
 ) -> Server {
+    with_doubt_and_start(retention, is_far, 0, prepare)
+}
+
+/// Works like [`with_doubt_after`] for a source with an `opt_start_seq`.
+fn with_doubt_and_start(
+    retention: &str,
+    is_far: bool,
+    start: u64,
+    prepare: impl FnOnce(&mut Server, &mut Value),
+) -> Server {
     let mut server = with_stream(json!({}));
     server.add_stream("O", json!({"retention": retention}));
     server.add_consumer("O", "slow", json!({}));
@@ -41,7 +51,7 @@ fn with_doubt_after(
     server.put("o.a", "4");
     prepare(&mut server, &mut positions);
     let archive = with_state(&archive, |it| it["source_positions"] = positions.clone());
-    request["config"]["sources"] = sources(is_far, 0);
+    request["config"]["sources"] = sources(is_far, start);
     assert_eq!(restore(&mut server, &request, &archive), 0);
     server.advance(5 * SECOND);
     server
@@ -119,6 +129,24 @@ fn skipped_jobs_stay_in_their_queue_until_a_start_fetches_them() {
         assert_eq!(server.payloads("S"), ["4", "2", "3"]);
         assert_eq!(server.payloads("O"), ["1"]);
     }
+}
+
+#[test]
+fn source_returns_to_its_start_only_in_a_work_queue() {
+    for (retention, expected) in [("workqueue", &["2", "3", "4"][..]), ("limits", &["4"])] {
+        let mut server = with_doubt_and_start(retention, false, 2, |_, _| {});
+        assert_eq!(server.payloads("S"), expected);
+    }
+}
+
+#[test]
+fn start_that_is_removed_and_set_again_fetches_the_skipped_messages() {
+    let mut server = with_doubt_and_start("limits", false, 2, |_, _| {});
+    for sources in [json!([{"name": "O"}]), sources(false, 2)] {
+        server.update(json!({"sources": sources}));
+        server.advance(5 * SECOND);
+    }
+    assert_eq!(server.payloads("S"), ["4", "2", "3"]);
 }
 
 /// Adds the consumer of a source in nats-server that has copied the messages 1 and 2.

@@ -72,6 +72,10 @@ impl Sources {
         let position = contents.positions().get(index);
         reader.note_retention(is_work_queue, &self.account);
         match reader.inquiry() {
+            // nats-server returns to such a start, and a work queue has few of the copied jobs.
+            Some(Inquiry::Retention) if is_work_queue && reader.source().opt_start_seq > 0 => {
+                position.end_doubt(0);
+            }
             // Even a work queue can keep copied jobs: for a worker, or on replicas before 2.11.
             Some(Inquiry::Retention) => {
                 let place = Inquiry::Place(position.doubt_end().unwrap_or(0));

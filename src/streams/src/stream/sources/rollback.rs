@@ -217,8 +217,8 @@ impl Sources {
         let first = reader.origin_start().max(before + 1);
         if is_in_doubt && first <= position.sequence {
             log::warn!(
-                "{} skips the sequences {first} to {place} of its source {:?}, as nats-server does \
-                 after a restart. If it has never copied some of them, set opt_start_seq of that \
+                "{} skips the sequences {first} to {place} of its source {:?}, which nats-server \
+                 may have copied. If it has never copied some of them, set opt_start_seq of that \
                  source to the first",
                 contents.name(),
                 reader.key()
