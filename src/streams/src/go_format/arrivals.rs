@@ -1,7 +1,7 @@
 //! The jobs of a work queue that have *arrived* in a stream with a mirror or source of that queue.
 //!
 //! Before 2.11, the replica that sends a job removes it at once, even if the job never arrives. The
-//! stored copies show whether the other replicas have the last ones of that job.
+//! copying stream shows whether the other replicas may be the only holders of that job.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,7 @@ use crate::interface::{Disk, Nanos};
 pub(super) struct Arrival {
     /// The jobs that the stream has copies of, and for which a replica of the queue has a gap.
     pub(super) jobs: Runs,
-    /// The sequences of the queue from its start, or nothing if the copies are in no order.
+    /// All sequences of the queue, in rising order.
     pub(super) stretches: Vec<Stretch>,
 }
 
@@ -30,21 +30,22 @@ pub(super) struct Arrival {
 pub(super) struct Stretch {
     /// The sequence in the queue behind these jobs.
     pub(super) end: u64,
-    /// The most copies of these jobs that the stream can have removed.
-    pub(super) removed_max: u64,
+    /// The number of messages that the stream has removed between those copies. `None` means that
+    /// a limit has removed the oldest messages, and would have removed a missed job of that age.
+    pub(super) removed: Option<u64>,
 }
 
 /// The arrivals on one volume, by the key of the stream and by the name of the queue.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Arrivals(BTreeMap<String, BTreeMap<String, Arrival>>);
 
-/// Returns whether a stream removes a message by itself: one that `is_first`, or a later one.
-fn removes_by_itself(config: &StreamConfig, is_first: bool) -> bool {
-    config.retention != Retention::Limits
-        || config.max_msgs_per_subject > 0
-        || config.allow_rollup_hdrs
-        || config.allow_msg_ttl
-        || (is_first && config.max_msgs.max(config.max_bytes).max(config.max_age) > 0)
+/// Returns whether a stream removes messages by itself, and always the oldest ones.
+fn drops_oldest(config: &StreamConfig) -> bool {
+    config.retention == Retention::Limits
+        && config.max_msgs_per_subject <= 0
+        && !config.allow_rollup_hdrs
+        && !config.allow_msg_ttl
+        && config.max_msgs.max(config.max_bytes).max(config.max_age) > 0
 }
 
 /// Collects an [`Arrival`] from the messages of a stream.
@@ -55,10 +56,10 @@ struct Collector<'a> {
     created: Nanos,
     /// The jobs for which a replica of the queue has a gap.
     gaps: Searcher,
-    /// Sequence of the last message of the stream.
+    /// Sequence of the last message of the stream, or 0.
     sequence: u64,
-    /// Number of sequences without a message since the last stretch.
-    removed: u64,
+    /// [`Stretch::removed`] of the next stretch.
+    removed: Option<u64>,
     jobs: Vec<Range<u64>>,
     stretches: Vec<Stretch>,
 }
@@ -70,8 +71,8 @@ impl<'a> Collector<'a> {
             queue,
             created,
             gaps: gaps.searcher(),
-            sequence: config.first_seq.saturating_sub(1),
-            removed: 0,
+            sequence: 0,
+            removed: Some(0),
             jobs: Vec::new(),
             stretches: Vec::new(),
         }
@@ -91,9 +92,12 @@ impl<'a> Collector<'a> {
 
     /// Notes that the stream has no message before the sequence `next`.
     fn skip_to(&mut self, next: u64) {
-        // A mirror also has a gap for each job that it has missed.
-        if self.config.mirror.is_none() || removes_by_itself(self.config, self.sequence == 0) {
-            self.removed += next.saturating_sub(self.sequence + 1);
+        let count = next.saturating_sub(self.config.first_seq.max(self.sequence + 1));
+        if count > 0 && self.sequence == 0 && drops_oldest(self.config) {
+            self.removed = None;
+        } else if self.config.mirror.is_none() {
+            // The gaps of a mirror prove nothing, because it has one for each missed job, too.
+            self.removed = self.removed.map(|it| it + count);
         }
         self.sequence = next;
     }
@@ -101,10 +105,10 @@ impl<'a> Collector<'a> {
     fn end_stretch(&mut self, end: u64) {
         match self.stretches.last_mut() {
             Some(last) if last.end >= end => {}
-            Some(last) if last.removed_max == 0 && self.removed == 0 => last.end = end,
+            Some(last) if last.removed == Some(0) && self.removed == Some(0) => last.end = end,
             _ => self.stretches.push(Stretch {
                 end,
-                removed_max: std::mem::take(&mut self.removed),
+                removed: self.removed.replace(0),
             }),
         }
     }
@@ -124,11 +128,6 @@ impl<'a> Collector<'a> {
     fn finish(mut self, last: u64) -> Arrival {
         self.skip_to(last.saturating_add(1));
         self.end_stretch(u64::MAX);
-        let sources = self.config.sources.iter();
-        let sources = sources.filter(|it| it.name == self.queue && it.external.is_none());
-        if sources.count() > 1 {
-            self.stretches.clear();
-        }
         Arrival {
             jobs: Runs::from_unordered(self.jobs),
             stretches: self.stretches,
@@ -223,15 +222,17 @@ mod tests {
             });
         }
         let Arrival { jobs, stretches } = collector.finish(6);
-        let stretches = stretches.iter();
-        let stretches = stretches.map(|it| format!(" {}<{}", it.removed_max, it.end.min(9)));
+        let stretches = stretches.iter().map(|stretch| {
+            let removed = stretch.removed.map_or("any".into(), |it| it.to_string());
+            format!(" {removed}<{}", stretch.end.min(9))
+        });
         let jobs = jobs.iter().flatten().map(|it| it.to_string());
         jobs.chain(stretches).collect()
     }
 
     #[test]
-    fn source_can_have_removed_as_many_copies_as_its_stream_has_gaps() {
-        let one = json!({"sources": [{"name": "Q"}, {"name": "other"}]});
+    fn gaps_of_a_stream_count_for_the_jobs_before_its_next_copy() {
+        let queue = json!({"sources": [{"name": "Q"}], "retention": "workqueue"});
         for (records, expected) in [
             (&[][..], " 6<9"),
             (&[(1, "other 1"), (2, "Q 2"), (3, "Q 5")], "25 0<6 3<9"),
@@ -242,10 +243,13 @@ mod tests {
             (&[(2, "Q 3"), (4, "Q 1"), (6, "Q 5")], "135 1<4 2<6 0<9"),
             (&[(1, "Q 1"), (2, "Q:Jkm8KtMT 2"), (3, "Q 3")], "3 0<4 3<9"),
         ] {
-            assert_eq!(arrival(&one, records), expected, "{records:?}");
+            assert_eq!(arrival(&queue, records), expected, "{records:?}");
         }
-        let two = json!({"sources": [{"name": "Q"}, {"name": "Q", "filter_subject": "a"}]});
-        assert_eq!(arrival(&two, &[(2, "Q 2"), (3, "Q 5")]), "25");
+        let ring = json!({"sources": [{"name": "Q"}], "max_msgs": 3});
+        assert_eq!(
+            arrival(&ring, &[(3, "Q 2"), (6, "Q 5")]),
+            "25 any<3 2<6 0<9"
+        );
     }
 
     #[test]
@@ -259,11 +263,11 @@ mod tests {
     }
 
     #[test]
-    fn mirror_has_missed_its_gaps_unless_its_limits_remove_such_messages() {
+    fn mirror_may_have_missed_each_gap_but_the_one_that_a_limit_leaves_at_its_start() {
         for (limit, expected) in [
             ("max_consumers", "36 0<9"),
-            ("max_age", "36 2<4 0<9"),
-            ("max_msgs_per_subject", "36 2<4 2<7 0<9"),
+            ("max_age", "36 any<4 0<9"),
+            ("max_msgs_per_subject", "36 0<9"),
         ] {
             let config = json!({"mirror": {"name": "Q"}, limit: 1});
             assert_eq!(arrival(&config, &[(3, ""), (6, "")]), expected);

@@ -31,6 +31,8 @@ struct Progress {
     configured_at: Nanos,
     /// See [`Arrival::jobs`].
     arrived: Searcher,
+    /// Time of the first message of the copying stream. A limit has removed no younger copy.
+    first_time: Nanos,
     /// The highest sequence that the copying stream has used.
     sequence_max: u64,
     /// The [stretches](Arrival::stretches), each with the number of its taken jobs without a copy.
@@ -63,6 +65,7 @@ impl Progress {
                 time => time,
             },
             arrived: arrival.map(|it| it.jobs.searcher()).unwrap_or_default(),
+            first_time: copy.ends.map_or(Nanos::MAX, |[first, _]| first.1),
             sequence_max: copy.sequence_max(),
             stretches: arrival
                 .iter()
@@ -95,10 +98,14 @@ impl Progress {
         }
     }
 
-    /// Returns whether the stretch of a job has more taken jobs than the stream can have stored.
-    fn is_short_of(&self, job: &Record) -> bool {
+    /// Returns whether the stretch of a job has another number of taken jobs than the stream has
+    /// removed. Repeats and other messages can stand in the place of a missed job.
+    fn is_unbalanced(&self, job: &Record) -> bool {
         let stretch = self.stretches.get(self.stretch_of(job));
-        stretch.is_some_and(|(it, count)| *count > it.removed_max)
+        stretch.is_some_and(|(stretch, count)| match stretch.removed {
+            Some(removed) => removed != *count,
+            None => job.time > self.first_time,
+        })
     }
 }
 
@@ -135,10 +142,9 @@ impl<'a> Copier<'a> {
         self.holds(job) || self.copies.iter().any(|it| it.has_accepted(job))
     }
 
-    /// Returns whether the copying stream has missed a job, or one that it cannot be told from.
-    fn has_missed(&self, job: &Record) -> bool {
+    fn may_have_missed(&self, job: &Record) -> bool {
         let longest = self.copies.iter().max_by_key(|it| it.sequence_max);
-        !self.holds(job) && longest.is_some_and(|it| it.is_short_of(job))
+        !self.holds(job) && longest.is_some_and(|it| it.is_unbalanced(job))
     }
 }
 
@@ -187,10 +193,10 @@ impl<'a> Copiers<'a> {
     }
 
     /// Returns whether each mirror or source that wants a job has passed it, and one of them has
-    /// not missed it. The others may have come after that one had taken the job.
+    /// surely got it. The others may have come after that one had taken the job.
     pub(super) fn have_stored(&self, job: &Record) -> bool {
         let wanting = || self.0.iter().filter(|it| it.wants(job));
-        wanting().all(|it| it.has_passed(job)) && wanting().any(|it| !it.has_missed(job))
+        wanting().all(|it| it.has_passed(job)) && wanting().any(|it| !it.may_have_missed(job))
     }
 }
 
@@ -246,22 +252,23 @@ mod tests {
     }
 
     /// Each stream has passed all jobs, has had other limits for the job 1, and has the copy of the
-    /// job 5. It has some further copies, and can have removed a number of those before the job 5.
+    /// job 5. It has some further copies, and has removed a number of those before the job 5.
     #[test]
     fn stored_copies_and_their_gaps_outweigh_the_progress() {
         let source = Source::default();
-        let copier = |(further, removed_max): &(u64, u64)| {
-            let stretches = [(6, *removed_max), (9, 1)];
+        let copier = |(further, removed): &(u64, u64)| {
+            let stretches = [(6, Some(*removed)), (9, None)];
             let arrived = Runs::from_unordered(vec![*further..further + 1, 5..6]);
             let progress = Progress {
-                position: 6,
-                last_time: 6,
+                position: 7,
+                first_time: 6,
+                last_time: 7,
                 length_max: usize::MAX,
                 configured_at: 2,
                 arrived: arrived.searcher(),
                 sequence_max: 1,
                 stretches: stretches
-                    .map(|(end, removed_max)| (Stretch { end, removed_max }, 0))
+                    .map(|(end, removed)| (Stretch { end, removed }, 0))
                     .into(),
                 ..Progress::default()
             };
@@ -273,12 +280,17 @@ mod tests {
         for (streams, expected) in [
             (&[(1, 3)][..], &[1, 2, 3, 4, 5, 6][..]),
             (&[(1, 2)], &[1, 5, 6]),
+            (&[(1, 4)], &[1, 5, 6]),
             (&[(2, 2)], &[2, 3, 4, 5, 6]),
             (&[(2, 0), (3, 0)], &[2, 3, 5, 6]),
         ] {
             let mut copiers = Copiers(streams.iter().map(copier).collect());
             (1..=6).for_each(|it| copiers.count(&job(it)));
             assert_eq!(jobs(|it| copiers.have_stored(it)), expected, "{streams:?}");
+            assert!(
+                !copiers.have_stored(&job(7)),
+                "no limit has removed its copy"
+            );
         }
     }
 
