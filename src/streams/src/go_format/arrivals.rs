@@ -23,6 +23,8 @@ pub(super) struct Arrival {
     pub(super) jobs: Runs,
     /// All sequences of the queue, in rising order.
     pub(super) stretches: Vec<Stretch>,
+    /// The time of the first message if the stream is full, or 0. An older one would be displaced.
+    pub(super) full_since: Nanos,
 }
 
 /// The jobs between two copies that a stream has.
@@ -30,23 +32,13 @@ pub(super) struct Arrival {
 pub(super) struct Stretch {
     /// The sequence in the queue behind these jobs.
     pub(super) end: u64,
-    /// The number of messages that the stream has removed between those copies. `None` means that
-    /// a limit has removed the oldest messages, and would have removed a missed job of that age.
-    pub(super) removed: Option<u64>,
+    /// The number of messages that the stream has removed between those copies.
+    pub(super) removed: u64,
 }
 
 /// The arrivals on one volume, by the key of the stream and by the name of the queue.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Arrivals(BTreeMap<String, BTreeMap<String, Arrival>>);
-
-/// Returns whether a stream removes messages by itself, and always the oldest ones.
-fn drops_oldest(config: &StreamConfig) -> bool {
-    config.retention == Retention::Limits
-        && config.max_msgs_per_subject <= 0
-        && !config.allow_rollup_hdrs
-        && !config.allow_msg_ttl
-        && config.max_msgs.max(config.max_bytes).max(config.max_age) > 0
-}
 
 /// Collects an [`Arrival`] from the messages of a stream.
 struct Collector<'a> {
@@ -58,8 +50,10 @@ struct Collector<'a> {
     gaps: Searcher,
     /// Sequence of the last message of the stream, or 0.
     sequence: u64,
+    /// Length of the largest message in bytes.
+    length_max: u64,
     /// [`Stretch::removed`] of the next stretch.
-    removed: Option<u64>,
+    removed: u64,
     jobs: Vec<Range<u64>>,
     stretches: Vec<Stretch>,
 }
@@ -72,7 +66,8 @@ impl<'a> Collector<'a> {
             created,
             gaps: gaps.searcher(),
             sequence: 0,
-            removed: Some(0),
+            removed: 0,
+            length_max: 0,
             jobs: Vec::new(),
             stretches: Vec::new(),
         }
@@ -92,12 +87,9 @@ impl<'a> Collector<'a> {
 
     /// Notes that the stream has no message before the sequence `next`.
     fn skip_to(&mut self, next: u64) {
-        let count = next.saturating_sub(self.config.first_seq.max(self.sequence + 1));
-        if count > 0 && self.sequence == 0 && drops_oldest(self.config) {
-            self.removed = None;
-        } else if self.config.mirror.is_none() {
-            // The gaps of a mirror prove nothing, because it has one for each missed job, too.
-            self.removed = self.removed.map(|it| it + count);
+        // The gaps of a mirror prove nothing, because it has one for each missed job, too.
+        if self.config.mirror.is_none() {
+            self.removed += next.saturating_sub(self.config.first_seq.max(self.sequence + 1));
         }
         self.sequence = next;
     }
@@ -105,16 +97,17 @@ impl<'a> Collector<'a> {
     fn end_stretch(&mut self, end: u64) {
         match self.stretches.last_mut() {
             Some(last) if last.end >= end => {}
-            Some(last) if last.removed == Some(0) && self.removed == Some(0) => last.end = end,
+            Some(last) if last.removed == 0 && self.removed == 0 => last.end = end,
             _ => self.stretches.push(Stretch {
                 end,
-                removed: self.removed.replace(0),
+                removed: std::mem::take(&mut self.removed),
             }),
         }
     }
 
     fn pass(&mut self, record: &Record) {
         self.skip_to(record.sequence);
+        self.length_max = self.length_max.max(record.length() as u64);
         let Some(job) = self.job(record) else { return };
         self.end_stretch(job + 1);
         match self.jobs.last_mut() {
@@ -124,13 +117,21 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Returns the arrival in a stream that has used the sequences up to `last`.
-    fn finish(mut self, last: u64) -> Arrival {
-        self.skip_to(last.saturating_add(1));
+    /// Returns the arrival in the `copy` of the stream whose messages have passed.
+    fn finish(mut self, copy: &GoCopy) -> Arrival {
+        self.skip_to(copy.sequence_max().saturating_add(1));
         self.end_stretch(u64::MAX);
+        let reaches =
+            |amount: u64, limit: i64| (1..=amount).contains(&limit.max(0).cast_unsigned());
+        let is_full = reaches(copy.held.count(), self.config.max_msgs)
+            || reaches(copy.plain_bytes + self.length_max, self.config.max_bytes);
         Arrival {
             jobs: Runs::from_unordered(self.jobs),
             stretches: self.stretches,
+            full_since: copy
+                .ends
+                .filter(|_| is_full)
+                .map_or(0, |[first, _]| first.1),
         }
     }
 }
@@ -188,7 +189,7 @@ impl Arrivals {
                 Ok(())
             })?;
             let found = collectors.into_iter();
-            let found = found.map(|(queue, it)| (queue.to_owned(), it.finish(copy.sequence_max())));
+            let found = found.map(|(queue, it)| (queue.to_owned(), it.finish(copy)));
             all.0.insert(key.clone(), found.collect());
         }
         Ok(all)
@@ -221,12 +222,12 @@ mod tests {
                 ..Record::default()
             });
         }
-        let Arrival { jobs, stretches } = collector.finish(6);
-        let stretches = stretches.iter().map(|stretch| {
-            let removed = stretch.removed.map_or("any".into(), |it| it.to_string());
-            format!(" {removed}<{}", stretch.end.min(9))
-        });
-        let jobs = jobs.iter().flatten().map(|it| it.to_string());
+        let mut copy = GoCopy::default();
+        copy.end.sequence = 6;
+        let arrival = collector.finish(&copy);
+        let stretches = arrival.stretches.iter();
+        let stretches = stretches.map(|it| format!(" {}<{}", it.removed, it.end.min(9)));
+        let jobs = arrival.jobs.iter().flatten().map(|it| it.to_string());
         jobs.chain(stretches).collect()
     }
 
@@ -245,11 +246,8 @@ mod tests {
         ] {
             assert_eq!(arrival(&queue, records), expected, "{records:?}");
         }
-        let ring = json!({"sources": [{"name": "Q"}], "max_msgs": 3});
-        assert_eq!(
-            arrival(&ring, &[(3, "Q 2"), (6, "Q 5")]),
-            "25 any<3 2<6 0<9"
-        );
+        let mirror = json!({"mirror": {"name": "Q"}});
+        assert_eq!(arrival(&mirror, &[(3, ""), (6, "")]), "36 0<9");
     }
 
     #[test]
@@ -263,14 +261,23 @@ mod tests {
     }
 
     #[test]
-    fn mirror_may_have_missed_each_gap_but_the_one_that_a_limit_leaves_at_its_start() {
-        for (limit, expected) in [
-            ("max_consumers", "36 0<9"),
-            ("max_age", "36 any<4 0<9"),
-            ("max_msgs_per_subject", "36 0<9"),
+    fn stream_is_full_only_if_it_has_reached_a_limit() {
+        let copy = GoCopy {
+            held: Runs::from(4..7),
+            plain_bytes: 300,
+            ends: Some([(4, 40), (6, 60)]),
+            ..GoCopy::default()
+        };
+        for (config, expected) in [
+            (json!({"max_msgs": 3}), 40),
+            (json!({"max_msgs": 4, "max_bytes": -1}), 0),
+            (json!({"max_bytes": 310}), 40),
+            (json!({"max_bytes": 400}), 0),
         ] {
-            let config = json!({"mirror": {"name": "Q"}, limit: 1});
-            assert_eq!(arrival(&config, &[(3, ""), (6, "")]), expected);
+            let config = serde_json::from_value(config).unwrap();
+            let mut collector = Collector::new(&config, ("Q", 0), &Runs::default());
+            collector.pass(&Record::default());
+            assert_eq!(collector.finish(&copy).full_since, expected);
         }
     }
 }

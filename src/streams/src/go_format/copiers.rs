@@ -9,7 +9,6 @@ use super::arrivals::{Arrival, Arrivals, Stretch};
 use super::volume::{GoCopy, Volume};
 use crate::api::source_keys::{doubt_keys, source_key};
 use crate::api::{Discard, Retention, SECOND, Source};
-use crate::files::StreamDefinition;
 use crate::format::{Record, Searcher};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_fields;
@@ -31,8 +30,8 @@ struct Progress {
     configured_at: Nanos,
     /// See [`Arrival::jobs`].
     arrived: Searcher,
-    /// Time of the first message of the copying stream. A limit has removed no younger copy.
-    first_time: Nanos,
+    /// The time before which the limits of the copying stream would have removed each message.
+    outdated_before: Nanos,
     /// The highest sequence that the copying stream has used.
     sequence_max: u64,
     /// The [stretches](Arrival::stretches), each with the number of its taken jobs without a copy.
@@ -40,7 +39,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn new(source: &Source, copy: &GoCopy, arrival: Option<&Arrival>) -> Self {
+    fn new(source: &Source, copy: &GoCopy, arrival: Option<&Arrival>, now: Nanos) -> Self {
         let config = &copy.definition.config;
         let key = source_key(source);
         let [_, uncopied, _] = doubt_keys(&key);
@@ -65,7 +64,12 @@ impl Progress {
                 time => time,
             },
             arrived: arrival.map(|it| it.jobs.searcher()).unwrap_or_default(),
-            first_time: copy.ends.map_or(Nanos::MAX, |[first, _]| first.1),
+            outdated_before: arrival
+                .map_or(0, |it| it.full_since)
+                .max(match config.max_age {
+                    age @ 1.. => now.saturating_sub(age),
+                    _ => 0,
+                }),
             sequence_max: copy.sequence_max(),
             stretches: arrival
                 .iter()
@@ -98,13 +102,22 @@ impl Progress {
         }
     }
 
-    /// Returns whether the stretch of a job has another number of taken jobs than the stream has
-    /// removed. Repeats and other messages can stand in the place of a missed job.
-    fn is_unbalanced(&self, job: &Record) -> bool {
-        let stretch = self.stretches.get(self.stretch_of(job));
-        stretch.is_some_and(|(stretch, count)| match stretch.removed {
-            Some(removed) => removed != *count,
-            None => job.time > self.first_time,
+    /// Returns whether the stream has removed neither one message for each taken job in the stretch
+    /// of a job, nor one for each sequence there. The queue ends with the sequence `last`.
+    ///
+    /// A surplus counts, too, because repeats and other messages can stand in for a missed job.
+    fn is_unbalanced(&self, job: &Record, last: u64) -> bool {
+        let at = self.stretch_of(job);
+        let previous = at
+            .checked_sub(1)
+            .map_or(0, |it| self.stretches[it].0.end - 1);
+        self.stretches.get(at).is_some_and(|(stretch, count)| {
+            let sequences = stretch
+                .end
+                .saturating_sub(2)
+                .min(last)
+                .saturating_sub(previous);
+            stretch.removed != *count && stretch.removed != sequences
         })
     }
 }
@@ -142,19 +155,30 @@ impl<'a> Copier<'a> {
         self.holds(job) || self.copies.iter().any(|it| it.has_accepted(job))
     }
 
-    fn may_have_missed(&self, job: &Record) -> bool {
+    /// Returns whether the copying stream may lack a job of a queue with this `last` sequence only
+    /// because the job has never arrived.
+    fn may_have_missed(&self, job: &Record, last: u64) -> bool {
         let longest = self.copies.iter().max_by_key(|it| it.sequence_max);
-        !self.holds(job) && longest.is_some_and(|it| it.is_unbalanced(job))
+        !self.holds(job)
+            && longest
+                .is_some_and(|it| job.time >= it.outdated_before && it.is_unbalanced(job, last))
     }
 }
 
 /// The mirrors and sources of one work queue. Other streams have none.
 #[derive(Default)]
-pub(super) struct Copiers<'a>(Vec<Copier<'a>>);
+pub(super) struct Copiers<'a> {
+    all: Vec<Copier<'a>>,
+    /// The last sequence of the queue.
+    last: u64,
+}
 
 impl<'a> Copiers<'a> {
     /// Finds the mirrors and sources that a `queue` had in its account at the end of the cluster.
-    pub(super) fn new(queue: &StreamDefinition, volumes: &[(&'a Volume, &Arrivals)]) -> Self {
+    /// `now` is the time of day.
+    pub(super) fn new(queue: &GoCopy, volumes: &[(&'a Volume, &Arrivals)], now: Nanos) -> Self {
+        let last = queue.end.sequence;
+        let queue = &queue.definition;
         let newest = volumes.iter().map(|it| it.0).max_by_key(|it| it.place());
         let Some(newest) = newest.filter(|_| queue.config.retention == Retention::WorkQueue) else {
             return Self::default();
@@ -172,21 +196,24 @@ impl<'a> Copiers<'a> {
             {
                 let entry = all.entry((key, source_key(source)));
                 let copier = entry.or_insert_with(|| Copier::new(source));
-                copier.copies.push(Progress::new(source, copy, arrival));
+                copier
+                    .copies
+                    .push(Progress::new(source, copy, arrival, now));
             }
         }
-        Self(all.into_values().collect())
+        let all = all.into_values().collect();
+        Self { all, last }
     }
 
     /// Returns whether [`have_stored`](Self::have_stored) needs the [`count`](Self::count) of jobs.
     pub(super) fn need_count(&self) -> bool {
-        let mut copies = self.0.iter().flat_map(|it| &it.copies);
+        let mut copies = self.all.iter().flat_map(|it| &it.copies);
         copies.any(|it| !it.stretches.is_empty())
     }
 
     /// Notes a job that a replica has removed, and that only a mirror or source can have taken.
     pub(super) fn count(&mut self, job: &Record) {
-        let wanting = self.0.iter_mut().filter(|it| it.wants(job));
+        let wanting = self.all.iter_mut().filter(|it| it.wants(job));
         wanting
             .flat_map(|it| &mut it.copies)
             .for_each(|it| it.count(job));
@@ -195,8 +222,9 @@ impl<'a> Copiers<'a> {
     /// Returns whether each mirror or source that wants a job has passed it, and one of them has
     /// surely got it. The others may have come after that one had taken the job.
     pub(super) fn have_stored(&self, job: &Record) -> bool {
-        let wanting = || self.0.iter().filter(|it| it.wants(job));
-        wanting().all(|it| it.has_passed(job)) && wanting().any(|it| !it.may_have_missed(job))
+        let wanting = || self.all.iter().filter(|it| it.wants(job));
+        wanting().all(|it| it.has_passed(job))
+            && wanting().any(|it| !it.may_have_missed(job, self.last))
     }
 }
 
@@ -239,7 +267,7 @@ mod tests {
             let json = format!(r#"{{"mirror": {{"name": "Q"}}, {limits}}}"#);
             copy.definition.config = serde_json::from_str(&json).unwrap();
             let mirror = copy.definition.config.mirror.as_ref().unwrap();
-            let progress = Progress::new(mirror, &copy, None);
+            let progress = Progress::new(mirror, &copy, None, 0);
             let headers = format!("NATS/1.0\r\nNats-{field}: Q\r\n\r\n");
             let job = Record {
                 sequence: 1,
@@ -252,20 +280,20 @@ mod tests {
     }
 
     /// Each stream has passed all jobs, has had other limits for the job 1, and has the copy of the
-    /// job 5. It has some further copies, and has removed a number of those before the job 5.
+    /// job 5. It has a further copy, and has removed a number of messages before that of the job 5.
     #[test]
     fn stored_copies_and_their_gaps_outweigh_the_progress() {
         let source = Source::default();
-        let copier = |(further, removed): &(u64, u64)| {
-            let stretches = [(6, Some(*removed)), (9, None)];
-            let arrived = Runs::from_unordered(vec![*further..further + 1, 5..6]);
+        let copier = |&(further, removed, outdated_before): &(u64, u64, Nanos)| {
+            let stretches = [(6, removed), (u64::MAX, 1)];
+            let arrived = Runs::from_unordered(vec![further..further + 1, 5..6]);
             let progress = Progress {
-                position: 7,
-                first_time: 6,
-                last_time: 7,
+                position: 6,
+                last_time: 6,
                 length_max: usize::MAX,
                 configured_at: 2,
                 arrived: arrived.searcher(),
+                outdated_before,
                 sequence_max: 1,
                 stretches: stretches
                     .map(|(end, removed)| (Stretch { end, removed }, 0))
@@ -278,19 +306,18 @@ mod tests {
             }
         };
         for (streams, expected) in [
-            (&[(1, 3)][..], &[1, 2, 3, 4, 5, 6][..]),
-            (&[(1, 2)], &[1, 5, 6]),
-            (&[(1, 4)], &[1, 5, 6]),
-            (&[(2, 2)], &[2, 3, 4, 5, 6]),
-            (&[(2, 0), (3, 0)], &[2, 3, 5, 6]),
+            (&[(1, 3, 0)][..], &[1, 2, 3, 4, 5, 6][..]),
+            (&[(1, 2, 0)], &[1, 5, 6]),
+            (&[(1, 2, 4)], &[1, 2, 3, 5, 6]),
+            (&[(1, 5, 0)], &[1, 5, 6]),
+            (&[(2, 2, 0)], &[2, 3, 4, 5, 6]),
+            (&[(2, 4, 0)], &[2, 3, 4, 5, 6]),
+            (&[(2, 0, 0), (3, 0, 0)], &[2, 3, 5, 6]),
         ] {
-            let mut copiers = Copiers(streams.iter().map(copier).collect());
+            let all = streams.iter().map(copier).collect();
+            let mut copiers = Copiers { all, last: 6 };
             (1..=6).for_each(|it| copiers.count(&job(it)));
             assert_eq!(jobs(|it| copiers.have_stored(it)), expected, "{streams:?}");
-            assert!(
-                !copiers.have_stored(&job(7)),
-                "no limit has removed its copy"
-            );
         }
     }
 
@@ -311,12 +338,13 @@ mod tests {
                 length_max: usize::MAX,
                 ..Progress::default()
             };
-            let mut copiers = Copiers(vec![Copier {
+            let mut copiers = Copiers::default();
+            copiers.all.push(Copier {
                 copies: vec![Progress::default(), progress],
                 ..Copier::new(&source)
-            }]);
+            });
             assert_eq!(jobs(|it| copiers.have_stored(it)), expected);
-            copiers.0.push(Copier::new(&source));
+            copiers.all.push(Copier::new(&source));
             assert!(jobs(|it| copiers.have_stored(it)).is_empty());
         }
     }

@@ -124,6 +124,7 @@ impl<'a> Others<'a> {
         own: &'a Volume,
         copy: &GoCopy,
         all: &[(&Member, &'a Volume, &Sequels)],
+        now: Nanos,
     ) -> Self {
         let volumes = &Vec::from_iter(all.iter().map(|it| it.1));
         let arrivals = Vec::from_iter(all.iter().map(|it| (it.1, &it.2.arrivals)));
@@ -131,7 +132,7 @@ impl<'a> Others<'a> {
             held: Runs::default(),
             gaps: Runs::default(),
             consumers: Consumers::new(key, copy.definition.config.retention, own, volumes),
-            copiers: Copiers::new(&copy.definition, &arrivals),
+            copiers: Copiers::new(copy, &arrivals, now),
         };
         for other in volumes.iter().filter_map(|it| it.copy(key)) {
             others.gaps = others.gaps.union(&other.gaps_among(&copy.held));
@@ -200,7 +201,7 @@ impl<'a> Suspicions<'a> {
         let Ok(history) = tolerate(&format!("the Raft log of {key:?}"), history)? else {
             return Ok(None);
         };
-        let mut others = Others::new(key, own, copy, all);
+        let mut others = Others::new(key, own, copy, all, now);
         others.count_taken_jobs(read_copy)?;
         let mut suspicions = Self::new(copy, history, others, read_copy, now)?;
         suspicions.found.is_outdated = sequels.iter().any(|it| **it != Sequel::default());
