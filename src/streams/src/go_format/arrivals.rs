@@ -21,9 +21,9 @@ use crate::interface::{Disk, Nanos};
 pub(super) struct Arrival {
     /// The jobs that the stream has copies of, and for which a replica of the queue has a gap.
     pub(super) jobs: Runs,
-    /// All sequences of the queue, in rising order.
+    /// The stretches, which cover all sequences of the queue in rising order.
     pub(super) stretches: Vec<Stretch>,
-    /// The time of the first message if the stream is full, or 0. An older one would be displaced.
+    /// The time of the first message of the stream if that has reached a limit for its size, or 0.
     pub(super) full_since: Nanos,
 }
 
@@ -117,7 +117,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Returns the arrival in the `copy` of the stream whose messages have passed.
+    /// Returns the arrival, once all messages in the `copy` of the stream have passed.
     fn finish(mut self, copy: &GoCopy) -> Arrival {
         self.skip_to(copy.sequence_max().saturating_add(1));
         self.end_stretch(u64::MAX);
