@@ -1,4 +1,4 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues|drained]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues|drained|started]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
@@ -9,6 +9,7 @@ With "lagging", n0 is killed before the last changes of buckets and rings, and t
 "mixed" is like that for streams with several limits or kinds of consumers. It waits minutes for a snapshot.
 With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.
 With "drained", work queues still have jobs when the streams that copy them are empty. n0 misses the end.
+With "started", empty streams have copied work queues from an opt_start_seq on.
 """
 
 import json
@@ -285,9 +286,23 @@ def drained_history(servers: list[Server]) -> dict[str, Any]:
     return {}
 
 
+def started_history(servers: list[Server]) -> dict[str, Any]:
+    """Copies five jobs of each queue to another one, which may refuse jobs. Its worker finishes them."""
+    server = servers[2]
+    for name in ["ACCEPTED", "PARTIAL"]:
+        define(server, "CREATE", name, retention="workqueue")
+        sources = [{"name": name, "opt_start_seq": 1}]
+        define(server, "CREATE", f"FROM_{name}", retention="workqueue", sources=sources, discard="new", max_msgs=99)
+        add_consumer(server, f"FROM_{name}", "worker")
+        time.sleep(2)
+        publish(server, name, 5)
+        work(server, f"FROM_{name}.worker", *[True] * 5)
+    return {}
+
+
 HISTORIES = {
     "": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history,
-    "queues": queues_history, "drained": drained_history,
+    "queues": queues_history, "drained": drained_history, "started": started_history,
 }
 
 
@@ -299,7 +314,7 @@ def main(program: str, archive: str, mode: str = "") -> None:
         expected |= {name: describe(servers[2], name) for name in names if name not in expected}
         pathlib.Path(folder, "expected.json").write_text(json.dumps(expected))
         for server in servers:
-            server.process.send_signal(signal.SIGTERM if mode in ("", "queues", "drained") else signal.SIGKILL)
+            server.process.send_signal(signal.SIGKILL if mode in ("killed", "lagging", "mixed") else signal.SIGTERM)
             server.process.wait()
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 

@@ -601,9 +601,36 @@ fn drained_source_repeats_no_job_that_its_queue_still_has() {
     let client = &mut login(&all[0], "");
     let worker = request(client, "$JS.API.CONSUMER.INFO.HELD.worker", "");
     assert_eq!(worker["num_pending"], 3);
-    // The queue has removed its first job.
-    let warning = r#"skips the sequences 2 to 4 of its source "FINISHED"#;
-    assert!(all.iter().any(|it| it.log().contains(warning)));
+    // `FINISHED` has only jobs that its source does not want.
+    for (warning, is_logged) in [
+        (r#"skips the sequences 1 to 4 of its source "HELD"#, true),
+        (r#"of its source "FINISHED"#, false),
+    ] {
+        assert_eq!(all.iter().any(|it| it.log().contains(warning)), is_logged);
+    }
+}
+
+/// Only the leader of each queue has removed the five copied jobs.
+#[test]
+fn drained_source_with_a_start_repeats_no_job_that_the_import_brings_back() {
+    let (members, expected) = volumes_of("2.10.29-started");
+    let leader = expected["PARTIAL"]["info"]["cluster"]["leader"].as_str();
+    let leader = leader.unwrap()[1..].parse().unwrap();
+    fs::remove_dir_all(go_stream(&members, leader, "PARTIAL")).unwrap();
+    drop(members.start());
+    let all = members.start();
+    expect_doubt(&all[0], "ACCEPTED", "has removed the sequences 1-5,");
+    let client = &mut login(&all[0], "");
+    request(client, "$JS.API.STREAM.ACCEPT.ACCEPTED", "");
+    for name in ["ACCEPTED", "PARTIAL"] {
+        assert_eq!(all[0].wait_stream(name, |_| true)["state"]["messages"], 5);
+        let answer = request(client, &format!("{name}.0"), "next");
+        assert_eq!(answer["seq"], 6, "{answer}");
+        all[0].wait_stream(&format!("FROM_{name}"), |it| it["state"]["messages"] != 0);
+        let subject = format!("$JS.API.STREAM.MSG.GET.FROM_{name}");
+        let next = request(client, &subject, r#"{"seq":6}"#);
+        assert_eq!(next["message"]["data"], "bmV4dA==", "{name}");
+    }
 }
 
 #[test]

@@ -35,6 +35,9 @@ const HISTORY_KEY: &str = "_nats.origin.epochs";
 /// Key in the metadata of an answer for the last epoch that has not begun with a rescue.
 const BASE_KEY: &str = "_nats.origin.base";
 
+/// Key in the metadata of an answer for the last job of an imported queue that may be finished.
+const DOUBTED_KEY: &str = "_nats.origin.doubted";
+
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
 
@@ -339,6 +342,18 @@ impl ConsumerConfig {
             .get(HISTORY_KEY)
             .and_then(|it| Epochs::parse(it));
         told.or_else(|| Some(Epochs(vec![(self.origin_created()?, 0)])))
+    }
+
+    /// Adds [`last_doubted_job`](Self::last_doubted_job) to the answer of a work queue.
+    pub(crate) fn set_last_doubted_job(&mut self, sequence: u64) {
+        self.metadata
+            .insert(DOUBTED_KEY.into(), sequence.to_string());
+    }
+
+    /// Returns the sequence up to which an import may have brought finished jobs back, or 0.
+    pub(crate) fn last_doubted_job(&self) -> u64 {
+        let told = self.metadata.get(DOUBTED_KEY);
+        told.and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
     /// Sends the deliveries for a mirror or source nowhere, so that it asks for its consumer again.

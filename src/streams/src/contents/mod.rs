@@ -96,6 +96,7 @@ pub(crate) struct Contents {
     rollbacks: Rollbacks,
     /// See [`StreamDefinition::revision`].
     revision: Option<u64>,
+    last_doubted_job: Option<u64>,
     config: Rc<StreamConfig>,
     limits: Limits,
     store: Store,
@@ -135,6 +136,7 @@ impl Contents {
             created: definition.created,
             is_restored: definition.is_restored,
             rollbacks: definition.rollbacks,
+            last_doubted_job: definition.last_doubted_job,
             revision: definition.revision,
             config: Rc::default(),
             limits: Limits::default(),
@@ -212,6 +214,11 @@ impl Contents {
 
     pub(crate) fn is_restored(&self) -> bool {
         self.is_restored
+    }
+
+    /// See [`StreamDefinition::last_doubted_job`].
+    pub(crate) fn last_doubted_job(&self) -> Option<u64> {
+        self.last_doubted_job
     }
 
     /// Returns all epochs of the stream.

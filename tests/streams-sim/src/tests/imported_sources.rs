@@ -59,24 +59,25 @@ fn with_doubt_and_start(
 
 /// Connects the API `far` for some time. It has only the calls for consumers.
 fn connect(server: &mut Server) {
-    connect_to(server, false);
+    connect_through(server, |it| it);
 }
 
-/// Works like [`connect`]. An older gnatsd refuses each update with `sourcing`.
-fn connect_to(server: &mut Server, is_older: bool) {
+/// Works like [`connect`], and lets `change` replace each request, also by its answer.
+fn connect_through(server: &mut Server, mut change: impl FnMut(Message) -> Message) {
     let requests = server.subscribe("far.CONSUMER.>");
-    for _ in 0..45 {
+    for _ in 0..450 {
         for mut request in server.received(requests) {
             request.subject = request.subject.replacen("far", "$JS.API", 1);
-            let is_update = is_older && request.json()["action"] == "update";
-            if is_update && request.json()["config"]["sourcing"] == true {
-                request = Message::new(&request.reply, r#"{"error": {"err_code": 10149}}"#);
-            }
-            server.send(&request);
+            server.send(&change(request));
         }
-        server.advance(SECOND);
+        server.advance(SECOND / 10);
     }
     server.unsubscribe(requests);
+}
+
+fn refusal(request: &Message, err_code: u32) -> Message {
+    let answer = json!({"error": {"code": 400, "err_code": err_code, "description": "refused"}});
+    Message::new(&request.reply, answer.to_string())
 }
 
 fn consumers(server: &mut Server) -> Value {
@@ -136,6 +137,71 @@ fn source_returns_to_its_start_only_in_a_work_queue() {
     for (retention, expected) in [("workqueue", &["2", "3", "4"][..]), ("limits", &["4"])] {
         let mut server = with_doubt_and_start(retention, false, 2, |_, _| {});
         assert_eq!(server.payloads("S"), expected);
+    }
+}
+
+#[test]
+fn source_with_a_start_skips_the_old_jobs_that_its_queue_doubts() {
+    for (last, expected) in [("2", &["3", "4"][..]), ("4", &["4"])] {
+        let mut server = with_doubt_and_start("workqueue", true, 1, |_, _| {});
+        // The answer repeats the metadata of the request.
+        connect_through(&mut server, |mut request| {
+            let mut body = request.json();
+            body["config"]["metadata"]["_nats.origin.doubted"] = json!(last);
+            request.payload = body.to_string().into();
+            request
+        });
+        assert_eq!(server.payloads("S"), expected);
+    }
+}
+
+/// A start by time crashes nats-server 2.9 if a stream in memory has gaps.
+#[test]
+fn source_finds_its_place_among_gaps_without_a_start_by_time() {
+    for retention in ["limits", "interest", "workqueue"] {
+        let mut server = with_doubt_after(retention, true, |server, positions| {
+            positions["O:Jkm8KtMT > > consumer"] = json!(0);
+            for payload in ["5", "6", "7"] {
+                server.put("o.a", payload);
+            }
+            for sequence in [2, 5, 7] {
+                server.api("STREAM.MSG.DELETE.O", json!({"seq": sequence}));
+            }
+        });
+        connect_through(&mut server, |request| {
+            assert_eq!(request.json()["config"]["opt_start_time"], Value::Null);
+            request
+        });
+        assert_eq!(server.payloads("S"), ["4", "6"]);
+    }
+}
+
+#[test]
+fn refused_sample_is_an_error_and_decides_nothing() {
+    let mut server = with_doubt("limits", true);
+    connect_through(&mut server, |request| match &request.json()["config"] {
+        it if it["headers_only"] == true && it["opt_start_seq"] == 1 => refusal(&request, 10026),
+        _ => request,
+    });
+    let info = server.api("STREAM.INFO.S", Value::Null);
+    assert_eq!(info["sources"][0]["error"]["err_code"], 10026);
+    assert_eq!(server.payloads("S"), NOTHING);
+    connect(&mut server);
+    assert_eq!(server.payloads("S"), ["4"]);
+}
+
+#[test]
+fn source_finds_its_place_in_an_origin_that_limits_the_lifetime_of_consumers() {
+    for retention in ["limits", "workqueue"] {
+        let mut server = with_doubt(retention, true);
+        connect_through(
+            &mut server,
+            |request| match request.json()["config"]["inactive_threshold"].as_i64() {
+                Some(SECOND..) => refusal(&request, 10153),
+                _ => request,
+            },
+        );
+        assert_eq!(server.payloads("S"), ["4"]);
     }
 }
 
@@ -202,7 +268,13 @@ fn deleted_copy_takes_along_a_consumer_that_it_could_not_inherit() {
 #[test]
 fn source_finds_the_consumer_of_nats_server_on_an_older_gnatsd() {
     let mut server = with_doubt_after("interest", true, |it, _| add_go_consumer(it));
-    connect_to(&mut server, true);
+    // That server refuses each update with `sourcing`.
+    connect_through(&mut server, |request| match request.json() {
+        it if it["action"] == "update" && it["config"]["sourcing"] == true => {
+            refusal(&request, 10149)
+        }
+        _ => request,
+    });
     assert_eq!(server.payloads("S"), ["3", "4"]);
     assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
 }

@@ -237,6 +237,11 @@ impl<'a> Volumes<'a> {
         }
         let tail = tail.map(|it| it.1);
         let retention = definition.config.retention;
+        let doubt = self.doubt_about_copies(key, &copies, all.len(), replicas);
+        // Before 2.11, a missing replica can be the only one that has removed the copied jobs.
+        let lacks_removals = doubt.is_some()
+            || (copies.len() < replicas
+                && !assignment.is_some_and(|it| it.logs_acknowledgements()));
         let mut choice = Choice {
             key,
             definition,
@@ -248,9 +253,7 @@ impl<'a> Volumes<'a> {
                 .flat_map(|it| it.copy.finished.clone())
                 .collect(),
             warnings,
-            doubt: self
-                .doubt_about_copies(key, &copies, all.len(), replicas)
-                .or_else(|| doubt_about_messages(&copies, tail)),
+            doubt: doubt.or_else(|| doubt_about_messages(&copies, tail)),
             ..Choice::default()
         };
         choice.add_consumers(&copies, assignment);
@@ -259,6 +262,10 @@ impl<'a> Volumes<'a> {
         let logs = tail.into_iter().chain(majority_log(&copies, replicas));
         choice.removed = logs.flat_map(|it| it.removed.clone()).collect();
         choice.judge_copied(&copies);
+        match lacks_removals {
+            true => choice.doubt_all_jobs(),
+            false => choice.doubt_removed_jobs(&copies),
+        }
         choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1);
         choice.holders = Vec::from_iter(copies.iter().take(replicas).map(|it| it.member.clone()));
         choice.may_be_raised = choice.suspects_lower_limit(&copies);

@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::reader::Inquiry;
+use super::search::Search;
 use super::{Sources, position, start_of};
 use crate::api::{ApiError, ConsumerConfig, Time};
 use crate::commit::Committer;
@@ -72,50 +73,13 @@ impl Sources {
         let position = contents.positions().get(index);
         reader.note_retention(is_work_queue, &self.account);
         match reader.inquiry() {
-            // nats-server returns to such a start, and a work queue has few of the copied jobs.
-            Some(Inquiry::Retention) if is_work_queue && reader.source().opt_start_seq > 0 => {
-                position.end_doubt(0);
-            }
-            // Even a work queue can keep copied jobs: for a worker, or on replicas before 2.11.
             Some(Inquiry::Retention) => {
-                let place = Inquiry::Place(position.doubt_end().unwrap_or(0));
-                reader.inquire(place, &self.account, committer.gate());
+                let sample = Inquiry::Sample(Search::after(position.sequence));
+                reader.inquire(sample, &self.account, committer.gate());
             }
             Some(Inquiry::Successor) => self.ask_for_span(index, 0, None, contents, committer),
             _ => {}
         }
-    }
-
-    /// Moves the start of an imported source back to the end of its origin, which `info` tells.
-    fn handle_end(
-        &mut self,
-        index: usize,
-        info: &Value,
-        named: Option<Origin>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        let start = reader.source().opt_start_seq;
-        let last = start_of(info);
-        let position = contents.positions().get(index);
-        if start.saturating_sub(1) <= last || !position.has_undecided_start() {
-            position.keep_start();
-            committer.demand_journal();
-            return reader.forget_consumer(&self.account);
-        }
-        let now = Time::deserialize(info.get("ts").unwrap_or(&info["created"]));
-        let now = now.unwrap_or_default().0;
-        position.drop_start(now);
-        log::warn!(
-            "{} moves the opt_start_seq {start} of its source {:?} back to the end {last}, as \
-             nats-server does before 2.14",
-            contents.name(),
-            reader.key()
-        );
-        // The origin can be younger than the last message of the stream.
-        let origin = named.or(Some(Origin::SeenAt(now)));
-        self.handle_place(index, last, origin, contents, committer);
     }
 
     /// Passes an answer to the handler of the reader's last request. `identity` is its header
@@ -144,7 +108,8 @@ impl Sources {
             }
             (Some(Inquiry::State), _) => reader.note_state(answer, position, account),
             (Some(Inquiry::Sample(_)), _) if answer.is_object() => {
-                let place = reader.note_sample_created(answer, position, account, committer.gate());
+                let place =
+                    reader.note_sample_created(answer, named, position, account, committer.gate());
                 self.handle_search(index, place, contents, committer);
             }
             (Some(Inquiry::Rewind(_)), _) => reader.stop(account),
@@ -167,10 +132,6 @@ impl Sources {
             }
             (Some(Inquiry::End), Some(_)) => {
                 self.handle_end(index, answer, named, contents, committer)
-            }
-            (Some(Inquiry::Place(_)), Some(_)) => {
-                self.handle_place(index, start_of(answer), named, contents, committer);
-                self.readers[index].outwait_inquiries(&self.account);
             }
             (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
                 let place = (start_of(answer), named);

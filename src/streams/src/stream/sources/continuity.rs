@@ -60,6 +60,8 @@ pub(crate) async fn check(
     }
     if config.sourcing {
         config.set_origin_history(&history, contents.created());
+    } else if let Some(job) = contents.last_doubted_job() {
+        config.set_last_doubted_job(job);
     }
     let accepted = match config.feeds_external_copy() || !identity.is_empty() {
         true => check_identity(account, contents, config, identity).await?,

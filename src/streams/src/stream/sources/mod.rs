@@ -6,6 +6,7 @@
 
 mod answers;
 pub(super) mod continuity;
+mod doubt;
 mod lost_end;
 mod prints;
 mod reader;

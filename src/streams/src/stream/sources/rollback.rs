@@ -1,9 +1,9 @@
-//! How a copy follows an origin that is rescued, restored or created anew or has lost its end, and
-//! how it finds its position after an import.
+//! How a copy follows an origin that is rescued, restored or created anew or has lost its end.
 //!
 //! A source moves to the position that the origin names. A mirror makes a [trial](super::trial).
 
 use super::reader::Inquiry;
+use super::search::Search;
 use super::{Sources, position};
 use crate::api::ApiError;
 use crate::commit::Committer;
@@ -179,6 +179,12 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let Some(place) = place else { return };
+        if contents.positions().get(index).doubt_end().is_some() {
+            let reader = &self.readers[index];
+            let last = reader.search().map_or(place, Search::last_met);
+            let named = reader.sampled_origin();
+            return self.skip_doubt(index, (place, last), named, contents, committer);
+        }
         let end = position(&mut self.trial, contents, index).sequence;
         if place < end {
             self.handle_loss(index, place, contents, committer);
@@ -201,34 +207,22 @@ impl Sources {
         let reader = &mut self.readers[index];
         let position = contents.positions().get(index);
         let before = position.sequence;
-        let is_in_doubt = position.doubt_end().is_some();
-        if is_in_doubt {
-            position.skip_doubt(place);
+        if position.doubt_end().is_some() {
+            return self.skip_doubt(index, (place, place), named, contents, committer);
         } else if place < before && reader.is_mirror() {
             let error = match place {
                 0 => ApiError::ORIGIN_CREATED_ANEW,
                 _ => ApiError::origin_rolled_back(place),
             };
             return reader.note_refused(Some(error), &self.account);
-        } else {
-            position.enter_successor(place, self.account.runtime().time_of_day());
         }
+        position.enter_successor(place, self.account.runtime().time_of_day());
         position.set_origin(named.unwrap_or_default());
-        let first = reader.origin_start().max(before + 1);
-        if is_in_doubt && first <= position.sequence {
-            log::warn!(
-                "{} skips the sequences {first} to {place} of its source {:?}, which nats-server \
-                 may have copied. If it has never copied some of them, set opt_start_seq of that \
-                 source to the first",
-                contents.name(),
-                reader.key()
-            );
-        }
         self.go_on(index, before, contents, committer);
     }
 
     /// Lets a reader go on from its changed position, which was the sequence `before`.
-    fn go_on(
+    pub(super) fn go_on(
         &mut self,
         index: usize,
         before: u64,

@@ -4,6 +4,10 @@
 //! restored or created anew. The copy therefore takes *samples*: it asks for the first message from
 //! a sequence on, and judges it by its time. Usually the last copied message is the only one.
 //! Otherwise the search goes back in growing steps until it meets a copied message, and bisects.
+//!
+//! An imported source finds the end of its messages [in doubt](super::doubt) in the same way.
+
+use crate::format::SEQUENCE_MAX;
 
 /// Factor by which the steps grow.
 const GROWTH: u64 = 8;
@@ -13,8 +17,10 @@ const GROWTH: u64 = 8;
 pub(super) struct Search {
     low: u64,
     high: u64,
-    /// Length of the next step back, or 0 while the search bisects.
+    /// Length of the next step back.
     step: u64,
+    /// See [`last_met`](Self::last_met). The search bisects once it is set.
+    last_met: u64,
     place: u64,
     /// Whether the origin is known to reach `place`.
     is_reached: bool,
@@ -28,9 +34,22 @@ impl Search {
             low,
             high: last + 1,
             step: 1,
+            last_met: 0,
             place: last,
             is_reached: false,
         })
+    }
+
+    /// Returns a search among all sequences after `low`. Its first sample finds their end.
+    pub(super) fn after(low: u64) -> Self {
+        Self {
+            low,
+            high: SEQUENCE_MAX,
+            step: 1,
+            last_met: 0,
+            place: SEQUENCE_MAX,
+            is_reached: false,
+        }
     }
 
     /// Returns the sequence up to which the origin has only copied messages, as far as is known.
@@ -38,9 +57,9 @@ impl Search {
         self.place
     }
 
-    /// Returns whether a sample has had a copied message.
-    pub(super) fn has_met_copy(self) -> bool {
-        self.step == 0
+    /// Returns the highest sequence of a copied message that a sample has had, or 0.
+    pub(super) fn last_met(self) -> u64 {
+        self.last_met
     }
 
     pub(super) fn is_over(self) -> bool {
@@ -49,11 +68,13 @@ impl Search {
 
     /// Returns the sequence at which the next sample starts, or `None` for the end of the origin.
     pub(super) fn start(self) -> Option<u64> {
-        match self.step {
-            // Only the end tells a removed last message from one that never existed.
-            _ if !self.is_reached && self.high <= self.place => None,
-            0 => Some(self.low.midpoint(self.high)),
-            step => Some(self.high.saturating_sub(step).max(self.low + 1)),
+        // Only the end tells a removed last message from one that never existed.
+        if !self.is_reached && self.high <= self.place {
+            None
+        } else if self.last_met > 0 {
+            Some(self.low.midpoint(self.high))
+        } else {
+            Some(self.high.saturating_sub(self.step).max(self.low + 1))
         }
     }
 
@@ -76,7 +97,7 @@ impl Search {
         match first.filter(|it| it.0 <= self.place) {
             Some((sequence, false)) => {
                 self.low = self.low.max(sequence).max(start);
-                self.step = 0;
+                self.last_met = sequence;
             }
             other => {
                 self.place = other.map_or(self.place, |it| it.0.saturating_sub(1));
@@ -93,8 +114,18 @@ mod tests {
 
     /// Searches an origin with the sequences from `first` to `last`, of which those after `kept`
     /// are new. Returns the place and the number of samples.
-    fn run(copied: u64, [first, kept, last]: [u64; 3], has: impl Fn(u64) -> bool) -> (u64, u32) {
+    fn run(copied: u64, origin: [u64; 3], has: impl Fn(u64) -> bool) -> (u64, u32) {
         let mut search = Search::new(0, copied).unwrap();
+        let samples = finish(&mut search, origin, has);
+        (search.place(), samples)
+    }
+
+    /// Takes all samples of a search, and returns their number.
+    fn finish(
+        search: &mut Search,
+        [first, kept, last]: [u64; 3],
+        has: impl Fn(u64) -> bool,
+    ) -> u32 {
         let mut samples = 0;
         while !search.is_over() {
             let start = search.start().unwrap_or(u64::MAX).clamp(first, last + 1);
@@ -102,7 +133,7 @@ mod tests {
             search.note(start - 1, found.map(|it| (it, it > kept)));
             samples += 1;
         }
-        (search.place(), samples)
+        samples
     }
 
     #[test]
@@ -114,6 +145,25 @@ mod tests {
                     let other = (kept + 1..=last).find(|it| has(*it));
                     let place = other.map_or(last, |it| it - 1).min(copied);
                     assert_eq!(run(copied, [first, kept, last], has).0, place);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn search_without_an_end_meets_the_last_old_message_of_each_small_origin() {
+        for last in 0..=9 {
+            for (first, kept) in (1..=last + 1).flat_map(|a| (0..=last).map(move |b| (a, b))) {
+                for (bits, low) in (0..1 << last).flat_map(|a| [0, 3].map(|b| (a, b))) {
+                    let has = |it: u64| it >= first && it > low && bits >> (it - 1) & 1 == 1;
+                    let mut search = Search::after(low);
+                    finish(&mut search, [first, kept, last], has);
+                    let new = (kept + 1..=last).find(|it| has(*it));
+                    assert_eq!(search.place(), new.map_or(last, |it| it - 1));
+                    assert_eq!(
+                        search.last_met(),
+                        (1..=kept).rfind(|it| has(*it)).unwrap_or(0)
+                    );
                 }
             }
         }

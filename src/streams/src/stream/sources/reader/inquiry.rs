@@ -25,12 +25,11 @@ pub(in crate::stream::sources) enum Inquiry {
     Contact,
     /// The [`Retention`](Self::Retention) of an origin with a new identity.
     Successor,
-    /// The last sequence before a time. A consumer that nobody reads tells it with its start.
-    Place(Nanos),
-    /// The last sequence, which is asked in the same way.
+    /// The last sequence. A consumer that nobody reads tells it with its start.
     End,
-    /// The [`Place`](Self::Place) of the end of the copied span with this `number`, or of its start
-    /// once that `end` is known.
+    /// The last sequence before a `time`, which is asked in the same way. That time is the end of
+    /// the copied span with this `number`, or its start once that `end` is known. Only an origin
+    /// with an identity may be asked, because an older one [can crash](super::samples).
     Span {
         number: usize,
         end: Option<u64>,
@@ -142,18 +141,14 @@ impl SourceReader {
                 config.flow_control = false;
                 config.idle_heartbeat = 0;
             }
-            Inquiry::Place(time) | Inquiry::Span { time, .. } => {
+            Inquiry::Span { time, .. } => {
                 config.deliver_policy = DeliverPolicy::ByStartTime;
                 config.opt_start_time = Some(Time(time));
             }
             Inquiry::End => config.deliver_policy = DeliverPolicy::New,
             Inquiry::Consumer => body["action"] = json!("update"),
         }
-        let is_search = match inquiry {
-            Inquiry::Place(_) => self.reads_work_queue == Some(true),
-            _ => matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }),
-        };
-        if is_search {
+        if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
             config.inactive_threshold = self.short_lifetime(inquiry).unwrap_or(self.lifetime());
         }
         body["config"] = json!(config);

@@ -93,8 +93,8 @@ struct Attempt {
     active_at: Nanos,
     probe: Probe,
     awaits_witness: bool,
-    /// The sequence after which a [sample](samples) starts, once the origin has told it.
-    sample_start: Option<u64>,
+    /// The [sample](samples) of the attempt, once the origin has created it.
+    sample: Option<samples::Sample>,
     /// Number of all deliveries, while the attempt is [stalled](stall).
     stalled: Option<u64>,
     /// Subjects of the acknowledgements that wait until the consumers of a search have ended.
@@ -153,6 +153,8 @@ pub(super) struct SourceReader {
     stalls_from: Option<Nanos>,
     /// Whether the origin has refused the lifetime of a consumer as too long.
     has_refused_lifetime: bool,
+    /// Whether a work queue has refused even the lifetime of a sample, so its default is shorter.
+    has_refused_least_lifetime: bool,
     /// Whether the last inquiry about the retention has found a work queue.
     reads_work_queue: Option<bool>,
     /// Whether the last state of the origin has shown replicas and consumers.

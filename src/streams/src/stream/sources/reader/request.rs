@@ -56,10 +56,8 @@ impl SourceReader {
     pub(super) fn short_lifetime(&self, inquiry: Inquiry) -> Option<Nanos> {
         let least = SECOND + 2 * self.round_trip;
         match inquiry {
-            Inquiry::Sample(_) | Inquiry::Span { .. } | Inquiry::Place(_)
-                if self.reads_work_queue == Some(true) =>
-            {
-                Some(least)
+            Inquiry::Sample(_) | Inquiry::Span { .. } if self.reads_work_queue == Some(true) => {
+                (!self.has_refused_least_lifetime).then_some(least)
             }
             _ if self.has_refused_lifetime || self.round_trip > SECOND => None,
             Inquiry::Sample(_) if self.identity.is_some() => Some(least),

@@ -1,15 +1,17 @@
 //! Taking the samples of a [`Search`].
 //!
 //! Each is a consumer for the headers of one message, which is never acknowledged. A start at a
-//! time would need fewer, but crashes nats-server 2.9 if a stream in memory has gaps.
+//! time would need fewer, but crashes nats-server 2.9 if a stream in memory has gaps. In files,
+//! 2.9 and 2.10 can answer it with their first message.
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::request::refuses_lifetime;
 use super::{ACK_WAIT, Inquiry, SourceReader};
-use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
+use crate::api::{AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::commit::Gate;
-use crate::contents::SourcePosition;
+use crate::contents::{Origin, SourcePosition};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 use crate::links::Purpose;
@@ -27,6 +29,17 @@ const EXPIRY_WAIT: Nanos = 3 * SECOND;
 /// Returns the margin for drift. With a horizon, the position has followed the clocks at each copy.
 fn drift(position: &SourcePosition) -> Nanos {
     if position.has_horizon() { 0 } else { DRIFT_MAX }
+}
+
+/// What an origin has answered to the request for a sample.
+#[derive(Clone, Copy)]
+pub(super) struct Sample {
+    /// The sequence after which the sample starts.
+    start: u64,
+    /// The identity of the origin, if a nats-server has told it.
+    named: Option<Origin>,
+    /// See [`ConsumerConfig::last_doubted_job`].
+    last_doubted_job: u64,
 }
 
 impl SourceReader {
@@ -100,7 +113,7 @@ impl SourceReader {
         growth.saturating_add(drift(position))
     }
 
-    /// Returns the search that the attempt belongs to.
+    /// Returns the search that the attempt belongs to, or has just ended.
     #[inline]
     pub(in crate::stream::sources) fn search(&self) -> Option<Search> {
         match self.inquiry {
@@ -109,10 +122,17 @@ impl SourceReader {
         }
     }
 
-    /// Handles the `info` of a sample. Returns the place if the search is over.
+    /// Returns the identity that the origin has told with the last sample.
+    pub(in crate::stream::sources) fn sampled_origin(&self) -> Option<Origin> {
+        self.attempt.as_ref()?.sample?.named
+    }
+
+    /// Handles the `info` of a sample, with which a nats-server may have `named` the origin.
+    /// Returns the place if the search is over.
     pub(in crate::stream::sources) fn note_sample_created(
         &mut self,
         info: &Value,
+        named: Option<Origin>,
         position: &SourcePosition,
         account: &Account,
         gate: &mut Gate,
@@ -120,16 +140,25 @@ impl SourceReader {
         let search = self.search()?;
         let attempt = self.attempt.as_mut()?;
         // In a cluster, several replicas can answer.
-        if attempt.sample_start.is_some() {
+        if attempt.sample.is_some() {
             return None;
         } else if refuses_lifetime(info) && self.reads_work_queue == Some(false) {
             self.retry(None, account);
+            return None;
+        } else if !info["delivered"].is_object() && position.doubt_end().is_some() {
+            self.has_refused_least_lifetime |= refuses_lifetime(info);
+            self.note_refused(ApiError::deserialize(&info["error"]).ok(), account);
             return None;
         } else if !info["delivered"].is_object() {
             // An origin that refuses samples may still accept the consumer.
             return Some(search.place());
         }
-        attempt.sample_start = Some(start_of(info));
+        let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
+        attempt.sample = Some(Sample {
+            start: start_of(info),
+            named,
+            last_doubted_job: config.last_doubted_job(),
+        });
         if info["num_pending"] == 0 {
             return self.end_sample(None, position, account, gate);
         }
@@ -164,22 +193,65 @@ impl SourceReader {
         gate: &mut Gate,
     ) -> Option<u64> {
         let mut search = self.search()?;
+        let sample = self.attempt.as_ref()?.sample?;
+        let place = match position.doubt_end() {
+            Some(end) => self.date_sample(&mut search, sample, first, end),
+            None => self.compare_sample(&mut search, sample, first, position),
+        };
+        match place {
+            Some(_) => self.inquiry = Some(Inquiry::Sample(search)),
+            None => self.inquire(Inquiry::Sample(search), account, gate),
+        }
+        place
+    }
+
+    /// Compares the `first` message of a sample with the time at which the doubt of an imported
+    /// source ends. Returns the place if the search is over.
+    fn date_sample(
+        &self,
+        search: &mut Search,
+        sample: Sample,
+        first: Option<(u64, Nanos)>,
+        doubt_end: Nanos,
+    ) -> Option<u64> {
+        // As in nats-server, a source with a start gets the jobs that a queue still has. It skips
+        // only those that the import of the queue may have brought back.
+        let wants_jobs = self.source.opt_start_seq > 0 && self.reads_work_queue == Some(true);
+        let passed = match search.start() {
+            None if wants_jobs => sample.start.min(sample.last_doubted_job),
+            _ => sample.start,
+        };
+        search.note(
+            passed,
+            first.map(|(sequence, time)| (sequence, time >= doubt_end)),
+        );
+        search.is_over().then(|| search.place())
+    }
+
+    /// Compares the `first` message of a sample with the copies. Returns the place if the search is
+    /// over.
+    fn compare_sample(
+        &self,
+        search: &mut Search,
+        sample: Sample,
+        first: Option<(u64, Nanos)>,
+        position: &SourcePosition,
+    ) -> Option<u64> {
         // In an origin that is known to differ, the margin for drift could hide new messages.
         let differs = search.place() < position.sequence;
         let margin = self.clock_margin(position) - if differs { drift(position) } else { 0 };
         let first =
             first.map(|(sequence, time)| (sequence, position.lacks(sequence, time, margin)));
-        search.note(self.attempt.as_ref()?.sample_start?, first);
+        search.note(sample.start, first);
         if search.is_over() || (self.has_failed_trial && search.place() < position.sequence) {
             // A stream in memory refills from its start, which limits and filters can hide.
             let is_emptied = search.place() < position.sequence
-                && !search.has_met_copy()
+                && search.last_met() == 0
                 && self.identity.is_some()
                 && self.reads_work_queue == Some(false)
                 && position.may_get_repeats();
             return Some(if is_emptied { 0 } else { search.place() });
         }
-        self.inquire(Inquiry::Sample(search), account, gate);
         None
     }
 
