@@ -2,6 +2,7 @@
 
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use gnatsd_support::process::take_rss_peak_bytes;
 use gnatsd_support::{Authority, Frozen, Members, TIMEOUT, heavy, on_shards, wait_until};
@@ -69,6 +70,28 @@ fn messages_and_direct_gets_outlast_a_killed_leader() {
         all[1].move_leader("S", 0);
         assert_eq!(stored(&mut client), 3);
     });
+}
+
+#[test]
+fn external_source_soon_repeats_the_requests_that_a_starting_origin_drops() {
+    let members = trio();
+    let all = members.start();
+    let mut origin = login(&all[0], "");
+    origin.subscribe("far.CONSUMER.CREATE.O", 2);
+    let config = json!({"name": "S", "placement": {"tags": ["n0"]},
+        "sources": [{"name": "O", "external": {"api": "far"}}]});
+    request(
+        &mut login(&all[0], ""),
+        "$JS.API.STREAM.CREATE.S",
+        &config.to_string(),
+    );
+    // The usual wait for an external origin is twice as long.
+    wait_until(
+        Duration::from_secs(15),
+        "the timeout of the request",
+        || all[0].wait_stream("S", |_| true)["sources"][0]["error"].is_object(),
+    );
+    assert_ne!(origin.message().reply, origin.message().reply);
 }
 
 #[test]

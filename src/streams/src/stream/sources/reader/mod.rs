@@ -251,6 +251,10 @@ impl SourceReader {
         self.source = source.clone();
         self.is_mirror = is_mirror;
         self.is_clustered = is_clustered;
+        // The origin can be in another account of this cluster, and may not have a leader yet.
+        if is_clustered && self.heard_at.is_none() {
+            self.expect_election();
+        }
         if !self.is_external() && self.attempt.is_none() {
             self.confirmation = Confirmation::FlowControl;
         }
@@ -569,7 +573,10 @@ impl SourceReader {
         // The status that nobody answers can come from this server.
         if answer.is_object() {
             self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
-            self.short_waits = 0;
+            // The streams of a cluster start together, so the origin may still change its leader.
+            if !self.is_clustered {
+                self.short_waits = 0;
+            }
         }
         // nats-server 2.9 tells its time only as that of a new consumer.
         if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
