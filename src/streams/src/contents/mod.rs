@@ -96,6 +96,7 @@ pub(crate) struct Contents {
     rollbacks: Rollbacks,
     /// See [`StreamDefinition::revision`].
     revision: Option<u64>,
+    /// See [`StreamDefinition::last_doubted_job`].
     last_doubted_job: Option<u64>,
     config: Rc<StreamConfig>,
     limits: Limits,

@@ -63,8 +63,13 @@ fn connect(server: &mut Server) {
 }
 
 /// Works like [`connect`], and lets `change` replace each request, also by its answer.
-fn connect_through(server: &mut Server, mut change: impl FnMut(Message) -> Message) {
-    let requests = server.subscribe("far.CONSUMER.>");
+fn connect_through(server: &mut Server, change: impl FnMut(Message) -> Message) {
+    connect_calls(server, "far.CONSUMER.>", change);
+}
+
+/// Works like [`connect_through`] for the calls that match a `pattern`.
+fn connect_calls(server: &mut Server, pattern: &str, mut change: impl FnMut(Message) -> Message) {
+    let requests = server.subscribe(pattern);
     for _ in 0..450 {
         for mut request in server.received(requests) {
             request.subject = request.subject.replacen("far", "$JS.API", 1);
@@ -73,6 +78,11 @@ fn connect_through(server: &mut Server, mut change: impl FnMut(Message) -> Messa
         server.advance(SECOND / 10);
     }
     server.unsubscribe(requests);
+}
+
+/// Returns the JSON of a request, or `null` if it has none.
+fn body(request: &Message) -> Value {
+    serde_json::from_slice(&request.payload).unwrap_or_default()
 }
 
 fn refusal(request: &Message, err_code: u32) -> Message {
@@ -146,7 +156,10 @@ fn source_with_a_start_skips_the_old_jobs_that_its_queue_doubts() {
         let mut server = with_doubt_and_start("workqueue", true, 1, |_, _| {});
         // The answer repeats the metadata of the request.
         connect_through(&mut server, |mut request| {
-            let mut body = request.json();
+            if request.payload.is_empty() {
+                return request;
+            }
+            let mut body = body(&request);
             body["config"]["metadata"]["_nats.origin.doubted"] = json!(last);
             request.payload = body.to_string().into();
             request
@@ -169,17 +182,89 @@ fn source_finds_its_place_among_gaps_without_a_start_by_time() {
             }
         });
         connect_through(&mut server, |request| {
-            assert_eq!(request.json()["config"]["opt_start_time"], Value::Null);
+            assert_eq!(body(&request)["config"]["opt_start_time"], Value::Null);
             request
         });
         assert_eq!(server.payloads("S"), ["4", "6"]);
     }
 }
 
+/// A nats-server keeps the finished jobs that a sample holds, and drops a backlog that none holds.
+#[test]
+fn first_sample_suits_the_origin_and_those_of_a_queue_are_deleted() {
+    for (storage, retention, policy) in [
+        ("file", "workqueue", "by_start_time"),
+        ("memory", "workqueue", "new"),
+        ("memory", "interest", "by_start_sequence"),
+    ] {
+        let mut server = with_doubt(retention, true);
+        let mut samples = Vec::new();
+        let mut deletions = 0;
+        connect_calls(&mut server, "far.>", |request| {
+            if request.subject.contains("STREAM.INFO") {
+                let info = json!({"config": {"storage": storage}});
+                return Message::new(&request.reply, info.to_string());
+            } else if request.subject.contains("DELETE") {
+                deletions += 1;
+            } else if body(&request)["config"]["headers_only"] == true {
+                samples.push(body(&request)["config"].take());
+            }
+            request
+        });
+        assert_eq!(server.payloads("S"), ["4"]);
+        assert_eq!(samples[0]["deliver_policy"], policy);
+        assert_eq!(
+            deletions,
+            if retention == "workqueue" {
+                samples.len()
+            } else {
+                0
+            }
+        );
+    }
+}
+
+#[test]
+fn consumer_that_2_9_creates_for_an_update_is_deleted_before_the_search() {
+    let mut server = with_doubt("workqueue", true);
+    let mut is_deleted = false;
+    connect_through(&mut server, |request| {
+        is_deleted |= request
+            .subject
+            .ends_with(&format!("DELETE.O.{GO_CONSUMER}"));
+        assert!(is_deleted || body(&request)["config"]["headers_only"] != true);
+        match body(&request)["action"] == "update" {
+            true => Message::new(&request.reply, r#"{"config": {}}"#),
+            false => request,
+        }
+    });
+    assert_eq!(server.payloads("S"), ["4"]);
+}
+
+#[test]
+fn source_follows_an_origin_that_is_created_anew_before_the_first_contact() {
+    for start in [0, 2] {
+        let mut server = with_doubt_and_start("workqueue", true, start, |server, positions| {
+            let time = server.time_of_day();
+            *positions = json!({"O:Jkm8KtMT > >": 4, "O:Jkm8KtMT > > created": time});
+        });
+        server.api("STREAM.DELETE.O", Value::Null);
+        server.add_stream("O", json!({"retention": "workqueue"}));
+        connect(&mut server);
+        server.put("o.a", "first");
+        server.put("o.a", "second");
+        connect(&mut server);
+        assert_eq!(
+            server.payloads("S"),
+            ["first", "second"][start as usize / 2..]
+        );
+    }
+}
+
 #[test]
 fn refused_sample_is_an_error_and_decides_nothing() {
     let mut server = with_doubt("limits", true);
-    connect_through(&mut server, |request| match &request.json()["config"] {
+    connect_through(&mut server, |request| match &body(&request)["config"] {
         it if it["headers_only"] == true && it["opt_start_seq"] == 1 => refusal(&request, 10026),
         _ => request,
     });
@@ -196,7 +281,7 @@ fn source_finds_its_place_in_an_origin_that_limits_the_lifetime_of_consumers() {
         let mut server = with_doubt(retention, true);
         connect_through(
             &mut server,
-            |request| match request.json()["config"]["inactive_threshold"].as_i64() {
+            |request| match body(&request)["config"]["inactive_threshold"].as_i64() {
                 Some(SECOND..) => refusal(&request, 10153),
                 _ => request,
             },
@@ -269,7 +354,7 @@ fn deleted_copy_takes_along_a_consumer_that_it_could_not_inherit() {
 fn source_finds_the_consumer_of_nats_server_on_an_older_gnatsd() {
     let mut server = with_doubt_after("interest", true, |it, _| add_go_consumer(it));
     // That server refuses each update with `sourcing`.
-    connect_through(&mut server, |request| match request.json() {
+    connect_through(&mut server, |request| match body(&request) {
         it if it["action"] == "update" && it["config"]["sourcing"] == true => {
             refusal(&request, 10149)
         }

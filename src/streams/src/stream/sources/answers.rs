@@ -4,7 +4,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::reader::Inquiry;
-use super::search::Search;
 use super::{Sources, position, start_of};
 use crate::api::{ApiError, ConsumerConfig, Time};
 use crate::commit::Committer;
@@ -74,8 +73,7 @@ impl Sources {
         reader.note_retention(is_work_queue, &self.account);
         match reader.inquiry() {
             Some(Inquiry::Retention) => {
-                let sample = Inquiry::Sample(Search::after(position.sequence));
-                reader.inquire(sample, &self.account, committer.gate());
+                reader.begin_dating(position, &self.account, committer.gate());
             }
             Some(Inquiry::Successor) => self.ask_for_span(index, 0, None, contents, committer),
             _ => {}

@@ -62,10 +62,14 @@ impl Sources {
         position.set_origin(named.unwrap_or_default());
         let first = reader.origin_start().max(before + 1).max(start);
         if first <= last {
+            let detour = match first == start {
+                true => ". If it has that start already, first update the stream without it",
+                false => "",
+            };
             log::warn!(
                 "{} skips the sequences {first} to {last} of its source {:?}, which nats-server \
                  may have copied. If it has never copied some of them, set opt_start_seq of that \
-                 source to the first",
+                 source to the first{detour}",
                 contents.name(),
                 reader.key()
             );

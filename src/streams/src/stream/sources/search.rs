@@ -8,9 +8,20 @@
 //! An imported source finds the end of its messages [in doubt](super::doubt) in the same way.
 
 use crate::format::SEQUENCE_MAX;
+use crate::interface::Nanos;
 
 /// Factor by which the steps grow.
 const GROWTH: u64 = 8;
+
+/// Where a sample starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Sequence(u64),
+    /// The first message that is not older than this time, or by mistake an earlier one.
+    Time(Nanos),
+    /// The end of the origin.
+    End,
+}
 
 /// The state of a search. Only the sequences between `low` and `high` are still open.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,6 +35,8 @@ pub(super) struct Search {
     place: u64,
     /// Whether the origin is known to reach `place`.
     is_reached: bool,
+    /// See [`opening`](Self::opening).
+    opening: Option<Start>,
 }
 
 impl Search {
@@ -37,11 +50,12 @@ impl Search {
             last_met: 0,
             place: last,
             is_reached: false,
+            opening: None,
         })
     }
 
-    /// Returns a search among all sequences after `low`. Its first sample finds their end.
-    pub(super) fn after(low: u64) -> Self {
+    /// Returns a search among all sequences after `low`.
+    pub(super) fn after(low: u64, opening: Option<Start>) -> Self {
         Self {
             low,
             high: SEQUENCE_MAX,
@@ -49,7 +63,14 @@ impl Search {
             last_met: 0,
             place: SEQUENCE_MAX,
             is_reached: false,
+            opening,
         }
+    }
+
+    /// Returns the start of a first sample that no new message precedes, until that is taken. It
+    /// ends the search unless its message is a copied one.
+    pub(super) fn opening(self) -> Option<Start> {
+        self.opening
     }
 
     /// Returns the sequence up to which the origin has only copied messages, as far as is known.
@@ -57,7 +78,8 @@ impl Search {
         self.place
     }
 
-    /// Returns the highest sequence of a copied message that a sample has had, or 0.
+    /// Returns the highest sequence of a copied message that a sample has had, or 0. A start by
+    /// time counts as having had all messages before it.
     pub(super) fn last_met(self) -> u64 {
         self.last_met
     }
@@ -66,26 +88,25 @@ impl Search {
         self.is_reached && self.low + 1 >= self.high
     }
 
-    /// Returns the sequence at which the next sample starts, or `None` for the end of the origin.
-    pub(super) fn start(self) -> Option<u64> {
-        // Only the end tells a removed last message from one that never existed.
-        if !self.is_reached && self.high <= self.place {
-            None
-        } else if self.last_met > 0 {
-            Some(self.low.midpoint(self.high))
-        } else {
-            Some(self.high.saturating_sub(self.step).max(self.low + 1))
+    /// Returns where the next sample starts.
+    pub(super) fn start(self) -> Start {
+        match self.opening {
+            Some(start) => start,
+            // Only the end tells a removed last message from one that never existed.
+            None if !self.is_reached && self.high <= self.place => Start::End,
+            None if self.last_met > 0 => Start::Sequence(self.low.midpoint(self.high)),
+            None => Start::Sequence(self.high.saturating_sub(self.step).max(self.low + 1)),
         }
     }
 
     /// Notes a sample, which the origin has started after the sequence `passed`. `first` has the
     /// sequence of its message, and whether the copy lacks that.
     pub(super) fn note(&mut self, passed: u64, first: Option<(u64, bool)>) {
-        let Some(start) = self.start() else {
-            self.place = self.place.min(passed);
-            self.high = self.high.min(self.place + 1);
-            self.is_reached = true;
-            return;
+        if let Some(opening) = self.opening.take() {
+            return self.note_opening(opening, passed, first);
+        }
+        let Start::Sequence(start) = self.start() else {
+            return self.note_end(passed);
         };
         self.is_reached |= first.is_some() || passed + 1 != start;
         // The origin moves a start that lies before its first message or beyond its end.
@@ -105,6 +126,25 @@ impl Search {
                 self.step = self.step.saturating_mul(GROWTH);
             }
         }
+    }
+
+    fn note_opening(&mut self, start: Start, passed: u64, first: Option<(u64, bool)>) {
+        if let Some((sequence, false)) = first {
+            self.low = self.low.max(sequence);
+            self.last_met = sequence;
+            return;
+        }
+        self.note_end(first.map_or(passed, |it| it.0.saturating_sub(1)));
+        self.low = self.place;
+        if let Start::Time(_) = start {
+            self.last_met = passed;
+        }
+    }
+
+    fn note_end(&mut self, last: u64) {
+        self.place = self.place.min(last);
+        self.high = self.high.min(self.place + 1);
+        self.is_reached = true;
     }
 }
 
@@ -128,7 +168,12 @@ mod tests {
     ) -> u32 {
         let mut samples = 0;
         while !search.is_over() {
-            let start = search.start().unwrap_or(u64::MAX).clamp(first, last + 1);
+            let start = match search.start() {
+                Start::Sequence(sequence) => sequence.clamp(first, last + 1),
+                // The tests give the answer of the origin in place of a time.
+                Start::Time(answer) => answer.cast_unsigned().max(first),
+                Start::End => last + 1,
+            };
             let found = (start..=last).find(|it| has(*it));
             search.note(start - 1, found.map(|it| (it, it > kept)));
             samples += 1;
@@ -156,7 +201,7 @@ mod tests {
             for (first, kept) in (1..=last + 1).flat_map(|a| (0..=last).map(move |b| (a, b))) {
                 for (bits, low) in (0..1 << last).flat_map(|a| [0, 3].map(|b| (a, b))) {
                     let has = |it: u64| it >= first && it > low && bits >> (it - 1) & 1 == 1;
-                    let mut search = Search::after(low);
+                    let mut search = Search::after(low, None);
                     finish(&mut search, [first, kept, last], has);
                     let new = (kept + 1..=last).find(|it| has(*it));
                     assert_eq!(search.place(), new.map_or(last, |it| it - 1));
@@ -165,6 +210,21 @@ mod tests {
                         (1..=kept).rfind(|it| has(*it)).unwrap_or(0)
                     );
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn opening_ends_the_search_unless_it_meets_an_old_message() {
+        for (kept, bits) in (0..=8).flat_map(|a| (0..256).map(move |b| (a, b))) {
+            let has = |it: u64| bits >> (it - 1) & 1 == 1;
+            let right = Start::Time(u64::cast_signed(kept) + 1);
+            for opening in [Start::Sequence(1), Start::Time(0), right] {
+                let mut search = Search::after(0, Some(opening));
+                let samples = finish(&mut search, [1, kept, 8], has);
+                let mut all = (1..=8).filter(|it| has(*it));
+                assert!(all.all(|it| (it <= search.place()) == (it <= kept)));
+                assert_eq!(samples == 1, opening == right || !(1..=kept).any(has));
             }
         }
     }

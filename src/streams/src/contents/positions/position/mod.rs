@@ -481,9 +481,9 @@ impl SourcePosition {
         self.doubt = None;
     }
 
-    /// Skips the messages in doubt, which end with the sequence `last`.
-    pub(crate) fn skip_doubt(&mut self, last: u64) {
-        self.advance(self.sequence.max(last), self.doubt_end().unwrap_or(0));
+    /// Skips the messages in doubt, and goes on after the sequence `place`.
+    pub(crate) fn skip_doubt(&mut self, place: u64) {
+        self.advance(self.sequence.max(place), self.doubt_end().unwrap_or(0));
         self.doubt = Some(Doubt::Skipped {
             last: self.sequence,
         });

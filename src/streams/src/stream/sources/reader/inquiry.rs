@@ -27,9 +27,8 @@ pub(in crate::stream::sources) enum Inquiry {
     Successor,
     /// The last sequence. A consumer that nobody reads tells it with its start.
     End,
-    /// The last sequence before a `time`, which is asked in the same way. That time is the end of
-    /// the copied span with this `number`, or its start once that `end` is known. Only an origin
-    /// with an identity may be asked, because an older one [can crash](super::samples).
+    /// The last sequence before a `time`, which an unread consumer tells with its start. That time
+    /// is the end of the copied span with this `number`, or its start once that `end` is known.
     Span {
         number: usize,
         end: Option<u64>,

@@ -6,6 +6,7 @@
 //! no further import.
 
 mod acks;
+mod dating;
 mod deliveries;
 mod inquiry;
 mod named;
@@ -159,6 +160,8 @@ pub(super) struct SourceReader {
     reads_work_queue: Option<bool>,
     /// Whether the last state of the origin has shown replicas and consumers.
     has_remote_workers: bool,
+    /// Whether the last state of the origin has shown a stream in files.
+    reads_files: bool,
     /// The first sequence in the last state of the origin, or 0.
     origin_start: u64,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.

@@ -12,6 +12,10 @@ use crate::contents::{Origin, SourcePosition};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::Runtime;
 use crate::services::Account;
+use crate::stream::sources::search::Start;
+
+/// Round trips in which a search bisects a billion messages, with two for each sample.
+const SEARCH_ROUND_TRIPS: Nanos = 64;
 
 /// Returns whether a consumer has the lifetime that nats-server gives it without any limit.
 fn has_usual_lifetime(info: &Value) -> Option<bool> {
@@ -59,7 +63,12 @@ impl SourceReader {
             Inquiry::Sample(_) | Inquiry::Span { .. } if self.reads_work_queue == Some(true) => {
                 (!self.has_refused_least_lifetime).then_some(least)
             }
-            _ if self.has_refused_lifetime || self.round_trip > SECOND => None,
+            _ if self.has_refused_lifetime => None,
+            // This sample holds the backlog of an interest stream until the search is over.
+            Inquiry::Sample(search) if matches!(search.opening(), Some(Start::Sequence(_))) => {
+                Some(5 * SECOND + SEARCH_ROUND_TRIPS * self.round_trip)
+            }
+            _ if self.round_trip > SECOND => None,
             Inquiry::Sample(_) if self.identity.is_some() => Some(least),
             // Without a durable consumer, an interest stream needs this one until the next exists.
             Inquiry::Sample(_) | Inquiry::Span { .. } => Some(5 * SECOND),
@@ -174,8 +183,13 @@ impl SourceReader {
             config.deliver_policy = DeliverPolicy::ByStartTime;
             config.opt_start_time = source.opt_start_time;
         }
-        if let Origin::SeenAt(time) | Origin::CreatedAt(time) = position.origin() {
-            config.set_origin_seen(time, self.is_mirror);
+        match position.origin() {
+            // A source that has gone back to its beginning accepts an origin of any age.
+            Origin::SeenAt(_) if position.sequence == 0 && !self.is_mirror => {}
+            Origin::SeenAt(time) | Origin::CreatedAt(time) => {
+                config.set_origin_seen(time, self.is_mirror)
+            }
+            Origin::Unknown | Origin::Named(_) => {}
         }
         if position.relies_on_go_consumer() {
             config.set_start_stale();

@@ -1,15 +1,15 @@
 //! Taking the samples of a [`Search`].
 //!
-//! Each is a consumer for the headers of one message, which is never acknowledged. A start at a
-//! time would need fewer, but crashes nats-server 2.9 if a stream in memory has gaps. In files,
-//! 2.9 and 2.10 can answer it with their first message.
+//! Each is a consumer for the headers of one message, which is never acknowledged.
 
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::request::refuses_lifetime;
 use super::{ACK_WAIT, Inquiry, SourceReader};
-use crate::api::{AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, subjects};
+use crate::api::{
+    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects,
+};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::format::SEQUENCE_MAX;
@@ -17,7 +17,7 @@ use crate::interface::Nanos;
 use crate::links::Purpose;
 use crate::links::protocol::{Message, nats_field};
 use crate::services::Account;
-use crate::stream::sources::search::Search;
+use crate::stream::sources::search::{Search, Start};
 use crate::stream::sources::start_of;
 
 /// How far the clocks of two servers may have drifted apart since the last copy.
@@ -32,14 +32,15 @@ fn drift(position: &SourcePosition) -> Nanos {
 }
 
 /// What an origin has answered to the request for a sample.
-#[derive(Clone, Copy)]
 pub(super) struct Sample {
+    /// Name of the consumer.
+    name: String,
     /// The sequence after which the sample starts.
-    start: u64,
+    pub(super) start: u64,
     /// The identity of the origin, if a nats-server has told it.
     named: Option<Origin>,
     /// See [`ConsumerConfig::last_doubted_job`].
-    last_doubted_job: u64,
+    pub(super) last_doubted_job: u64,
 }
 
 impl SourceReader {
@@ -76,6 +77,7 @@ impl SourceReader {
     ) {
         self.has_remote_workers = info["config"]["num_replicas"].as_u64() > Some(1)
             && info["state"]["consumer_count"].as_u64() > Some(0);
+        self.reads_files = info["config"]["storage"] == "file";
         self.origin_start = info["state"]["first_seq"].as_u64().unwrap_or(0);
         self.is_compared |= self.origin_start > position.sequence;
         self.stop(account);
@@ -88,8 +90,12 @@ impl SourceReader {
 
     pub(super) fn configure_sample(&self, search: Search, config: &mut ConsumerConfig) {
         match search.start() {
-            Some(sequence) => config.start_at(sequence),
-            None => config.deliver_policy = DeliverPolicy::New,
+            Start::Sequence(sequence) => config.start_at(sequence),
+            Start::Time(time) => {
+                config.deliver_policy = DeliverPolicy::ByStartTime;
+                config.opt_start_time = Some(Time(time));
+            }
+            Start::End => config.deliver_policy = DeliverPolicy::New,
         }
         config.ack_policy = AckPolicy::Explicit;
         config.ack_wait = ACK_WAIT;
@@ -124,7 +130,7 @@ impl SourceReader {
 
     /// Returns the identity that the origin has told with the last sample.
     pub(in crate::stream::sources) fn sampled_origin(&self) -> Option<Origin> {
-        self.attempt.as_ref()?.sample?.named
+        self.attempt.as_ref()?.sample.as_ref()?.named
     }
 
     /// Handles the `info` of a sample, with which a nats-server may have `named` the origin.
@@ -154,7 +160,9 @@ impl SourceReader {
             return Some(search.place());
         }
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
+        let name = info["name"].as_str().filter(|it| api::is_valid_name(it));
         attempt.sample = Some(Sample {
+            name: name.unwrap_or_default().to_owned(),
             start: start_of(info),
             named,
             last_doubted_job: config.last_doubted_job(),
@@ -193,9 +201,12 @@ impl SourceReader {
         gate: &mut Gate,
     ) -> Option<u64> {
         let mut search = self.search()?;
-        let sample = self.attempt.as_ref()?.sample?;
+        let sample = self.attempt.as_ref()?.sample.as_ref()?;
         let place = match position.doubt_end() {
-            Some(end) => self.date_sample(&mut search, sample, first, end),
+            Some(end) => {
+                self.release_jobs(&sample.name, account, gate);
+                self.date_sample(&mut search, sample, first, end)
+            }
             None => self.compare_sample(&mut search, sample, first, position),
         };
         match place {
@@ -205,35 +216,12 @@ impl SourceReader {
         place
     }
 
-    /// Compares the `first` message of a sample with the time at which the doubt of an imported
-    /// source ends. Returns the place if the search is over.
-    fn date_sample(
-        &self,
-        search: &mut Search,
-        sample: Sample,
-        first: Option<(u64, Nanos)>,
-        doubt_end: Nanos,
-    ) -> Option<u64> {
-        // As in nats-server, a source with a start gets the jobs that a queue still has. It skips
-        // only those that the import of the queue may have brought back.
-        let wants_jobs = self.source.opt_start_seq > 0 && self.reads_work_queue == Some(true);
-        let passed = match search.start() {
-            None if wants_jobs => sample.start.min(sample.last_doubted_job),
-            _ => sample.start,
-        };
-        search.note(
-            passed,
-            first.map(|(sequence, time)| (sequence, time >= doubt_end)),
-        );
-        search.is_over().then(|| search.place())
-    }
-
     /// Compares the `first` message of a sample with the copies. Returns the place if the search is
     /// over.
     fn compare_sample(
         &self,
         search: &mut Search,
-        sample: Sample,
+        sample: &Sample,
         first: Option<(u64, Nanos)>,
         position: &SourcePosition,
     ) -> Option<u64> {
