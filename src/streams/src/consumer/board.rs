@@ -130,13 +130,21 @@ impl Row {
     }
 }
 
+/// The last series of refused requests from mirrors and sources.
+#[derive(Default)]
+struct Refusals {
+    /// The time span in which the stream keeps its messages for them.
+    span: Range<Nanos>,
+    /// Time of the last refusal. A copy that follows a changed origin is refused only briefly.
+    last: Nanos,
+}
+
 /// The last figures of the consumers of a stream.
 #[derive(Clone, Default)]
 pub(crate) struct Board {
     /// The visible consumers, by their names.
     rows: Rc<RefCell<BTreeMap<String, Row>>>,
-    /// The last time span in which messages were kept for a copy whose requests were refused.
-    refused: Rc<RefCell<Range<Nanos>>>,
+    refused: Rc<RefCell<Refusals>>,
 }
 
 impl Board {
@@ -156,14 +164,15 @@ impl Board {
 
     /// Notes that messages are kept until `end` for a copy whose request has just been refused.
     pub(super) fn note_refusal(&self, now: Nanos, end: Nanos) {
-        let mut span = self.refused.borrow_mut();
+        let Refusals { span, last } = &mut *self.refused.borrow_mut();
         *span = if span.contains(&now) { span.start } else { now }..end;
+        *last = now;
     }
 
     /// Describes a mirror or source that does not read, and for which the stream keeps messages.
     pub(crate) fn absent_copy(&self, now: Nanos) -> Option<String> {
-        let refused = self.refused.borrow();
-        let is_refused = (refused.start + ABSENT_AFTER..refused.end).contains(&now);
+        let Refusals { span, last } = &*self.refused.borrow();
+        let is_refused = span.start + ABSENT_AFTER <= *last && now < span.end;
         let is_absent = |it: &Figures| {
             it.definition.config.feeds_external_copy()
                 && !it.is_in_use
@@ -192,5 +201,20 @@ impl Board {
         let rows = rows.range(first.to_owned()..).take(most);
         rows.map(|(_, row)| row.0.borrow().info(stream, now))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_is_absent_only_if_its_refusals_go_on() {
+        let board = Board::default();
+        board.note_refusal(0, 10 * SECOND);
+        assert!(board.absent_copy(5 * SECOND).is_none());
+        board.note_refusal(5 * SECOND, 15 * SECOND);
+        assert!(board.absent_copy(5 * SECOND).is_some());
+        assert!(board.absent_copy(15 * SECOND).is_none());
     }
 }
