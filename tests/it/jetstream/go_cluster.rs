@@ -601,9 +601,13 @@ fn drained_source_repeats_no_job_that_its_queue_still_has() {
     let client = &mut login(&all[0], "");
     let worker = request(client, "$JS.API.CONSUMER.INFO.HELD.worker", "");
     assert_eq!(worker["num_pending"], 3);
-    // The queue has removed its first job.
-    let warning = r#"skips the sequences 2 to 4 of its source "FINISHED"#;
-    assert!(all.iter().any(|it| it.log().contains(warning)));
+    // `FINISHED` has only jobs that its source does not want.
+    for (warning, is_logged) in [
+        (r#"skips the sequences 1 to 4 of its source "HELD"#, true),
+        (r#"of its source "FINISHED"#, false),
+    ] {
+        assert_eq!(all.iter().any(|it| it.log().contains(warning)), is_logged);
+    }
 }
 
 /// Only the leader of each queue has removed the five copied jobs.

@@ -638,6 +638,56 @@ fn work_queue_is_acknowledged_after_the_samples_have_ended() {
 }
 
 #[test]
+fn work_queue_in_a_cluster_is_read_after_the_unread_consumer_has_ended() {
+    let mut site = Site::new();
+    site.play_old_origin(&[10], 0);
+    site.server.restart();
+    assert!(site.asks_within(0));
+    let questions = site.server.subscribe("far.STREAM.INFO.S");
+    site.answer(&json!({"error": {"err_code": 10084}}));
+    site.request = site.server.received(questions).remove(0);
+    site.answer(&json!({"cluster": {"name": "C"}, "state": {"first_seq": 2}}));
+    assert!(site.asks_within(0));
+    site.answer(&json!({"config": {}}));
+    site.server.note_connection();
+    assert!(!site.asks_within(3));
+    assert!(site.asks_within(2));
+    site.play_old_origin(&[0, 20], 0);
+    assert_eq!(site.server.payloads("M"), ["10"]);
+    assert!(!site.asks_within(3));
+    site.deliver("$JS.ACK.S.C.1.2.1.20.0@s.a", "20");
+    assert_eq!(site.server.payloads("M"), ["10", "20"]);
+}
+
+#[test]
+fn sample_that_withholds_its_message_is_repeated_a_few_times() {
+    let mut site = Site::new();
+    site.play_old_origin(&[10], 0);
+    site.crash();
+    assert!(site.asks_within(2));
+    for _ in 0..4 {
+        assert_eq!(site.config()["opt_start_seq"], 1);
+        site.answer(&json!({"config": {}, "delivered": {"stream_seq": 0}, "num_pending": 1}));
+        let mut heartbeat = Message::new(site.config()["deliver_subject"].as_str().unwrap(), "");
+        heartbeat.headers = "NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: 0\r\n\r\n".into();
+        site.server.send(&heartbeat);
+        assert!(site.asks_within(0));
+    }
+    assert_eq!(site.config()["deliver_policy"], "new");
+}
+
+#[test]
+fn new_connection_shortens_the_wait_again_after_a_quick_answer() {
+    let mut site = Site::new();
+    site.server.note_connection();
+    assert!(!site.asks_within(0));
+    site.ignore_sourcing(&json!({"config": {}}));
+    assert!(!site.asks_within(5));
+    site.server.note_connection();
+    assert!(site.asks_within(0));
+}
+
+#[test]
 fn consumer_on_an_old_origin_lasts_ten_seconds_unless_its_stream_says_otherwise() {
     for seconds in [5, 8, 3600] {
         let mut site = Site::new();

@@ -17,7 +17,7 @@ const GROWTH: u64 = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Sequence(u64),
-    /// The first message that is not older than this time, or by mistake an earlier one.
+    /// The first message that is not older than this time, as the origin believes.
     Time(Nanos),
     /// The end of the origin.
     End,
@@ -67,8 +67,8 @@ impl Search {
         }
     }
 
-    /// Returns the start of a first sample that no new message precedes, until that is taken. It
-    /// ends the search unless its message is a copied one.
+    /// Returns the start of the *opening*, if that is the next sample. The opening is a first guess
+    /// at the place, which the further samples check.
     pub(super) fn opening(self) -> Option<Start> {
         self.opening
     }
@@ -78,8 +78,7 @@ impl Search {
         self.place
     }
 
-    /// Returns the highest sequence of a copied message that a sample has had, or 0. A start by
-    /// time counts as having had all messages before it.
+    /// Returns the highest sequence of a copied message that a sample has had, or 0.
     pub(super) fn last_met(self) -> u64 {
         self.last_met
     }
@@ -102,8 +101,8 @@ impl Search {
     /// Notes a sample, which the origin has started after the sequence `passed`. `first` has the
     /// sequence of its message, and whether the copy lacks that.
     pub(super) fn note(&mut self, passed: u64, first: Option<(u64, bool)>) {
-        if let Some(opening) = self.opening.take() {
-            return self.note_opening(opening, passed, first);
+        if self.opening.take().is_some() {
+            return self.note_opening(passed, first);
         }
         let Start::Sequence(start) = self.start() else {
             return self.note_end(passed);
@@ -128,17 +127,14 @@ impl Search {
         }
     }
 
-    fn note_opening(&mut self, start: Start, passed: u64, first: Option<(u64, bool)>) {
+    fn note_opening(&mut self, passed: u64, first: Option<(u64, bool)>) {
         if let Some((sequence, false)) = first {
             self.low = self.low.max(sequence);
             self.last_met = sequence;
             return;
         }
         self.note_end(first.map_or(passed, |it| it.0.saturating_sub(1)));
-        self.low = self.place;
-        if let Start::Time(_) = start {
-            self.last_met = passed;
-        }
+        self.high = self.high.min(passed + 1);
     }
 
     fn note_end(&mut self, last: u64) {
@@ -215,16 +211,18 @@ mod tests {
     }
 
     #[test]
-    fn opening_ends_the_search_unless_it_meets_an_old_message() {
+    fn search_finds_the_place_after_any_opening() {
         for (kept, bits) in (0..=8).flat_map(|a| (0..256).map(move |b| (a, b))) {
             let has = |it: u64| bits >> (it - 1) & 1 == 1;
-            let right = Start::Time(u64::cast_signed(kept) + 1);
-            for opening in [Start::Sequence(1), Start::Time(0), right] {
+            for opening in (0..=9).map(Start::Time).chain([Start::Sequence(1)]) {
                 let mut search = Search::after(0, Some(opening));
-                let samples = finish(&mut search, [1, kept, 8], has);
+                finish(&mut search, [1, kept, 8], has);
                 let mut all = (1..=8).filter(|it| has(*it));
                 assert!(all.all(|it| (it <= search.place()) == (it <= kept)));
-                assert_eq!(samples == 1, opening == right || !(1..=kept).any(has));
+                assert_eq!(
+                    search.last_met(),
+                    (1..=kept).rfind(|it| has(*it)).unwrap_or(0)
+                );
             }
         }
     }
@@ -235,5 +233,7 @@ mod tests {
         assert_eq!(run(end, [1, end, end], |_| true), (end, 1));
         assert_eq!(run(end, [end + 1, end, end], |_| true), (end, 1));
         assert!(matches!(run(end, [1, 77, end], |_| true), (77, ..=42)));
+        let mut search = Search::after(0, Some(Start::Time(78)));
+        assert_eq!(finish(&mut search, [1, 77, end], |_| true), 2);
     }
 }

@@ -27,11 +27,10 @@ impl SourceReader {
 
     /// Returns the [opening](Search::opening) of the search.
     ///
-    /// A start by time is best, because that consumer holds exactly the wanted messages. With gaps
-    /// in memory, however, it crashes nats-server 2.9, and can be too late in 2.10 and 2.11. With
-    /// several filters, it can be too late in each version.
+    /// A start by time is usually right, so the samples hold few older jobs. It crashes nats-server
+    /// 2.9 if a stream in memory has gaps. Gaps can also make it too early or too late up to 2.15.
     fn opening(&self, position: &SourcePosition) -> Option<Start> {
-        if self.reads_files && self.source.filters().len() <= 1 && !self.wants_old_jobs() {
+        if self.reads_files && !self.wants_old_jobs() {
             position.doubt_end().map(Start::Time)
         } else if self.reads_work_queue == Some(true) {
             None
@@ -68,7 +67,7 @@ impl SourceReader {
     }
 
     /// Deletes a `consumer` of a work queue. While it exists, a nats-server keeps the jobs that
-    /// others finish, and its end does not remove them.
+    /// others finish, and its end does not remove them. A cluster of them refuses the deletion.
     pub(super) fn release_jobs(&self, consumer: &str, account: &Account, gate: &mut Gate) {
         if self.reads_work_queue == Some(true) {
             self.delete(consumer, account, gate);

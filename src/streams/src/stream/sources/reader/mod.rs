@@ -128,7 +128,7 @@ pub(super) struct SourceReader {
     /// When a new consumer is created.
     due: Nanos,
     retry_delay: Nanos,
-    /// Whether a wait has been cut short since the last delivery, heartbeat or error.
+    /// Whether a wait has been cut short since the last delivery, heartbeat, error or quick answer.
     is_hurried: bool,
     /// Number of timeouts after which the reader waits the whole time for an answer again.
     short_waits: u8,
@@ -138,6 +138,10 @@ pub(super) struct SourceReader {
     has_found_consumer: bool,
     /// The question of the last attempt, if that was an inquiry.
     inquiry: Option<Inquiry>,
+    /// How often the current sample has been repeated.
+    sample_repeats: u8,
+    /// Time before which no attempt starts.
+    starts_from: Nanos,
     /// Time before which no delivery is confirmed.
     confirms_from: Nanos,
     /// Whether [`Inquiry::Rewind`] has been sent since the last outage.
@@ -162,6 +166,8 @@ pub(super) struct SourceReader {
     has_remote_workers: bool,
     /// Whether the last state of the origin has shown a stream in files.
     reads_files: bool,
+    /// Whether the last state of the origin has shown a cluster.
+    reads_cluster: bool,
     /// The first sequence in the last state of the origin, or 0.
     origin_start: u64,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
@@ -429,7 +435,9 @@ impl SourceReader {
         if self.is_stalled() {
             self.stop(account);
         }
-        if self.is_named() {
+        if account.runtime().now() < self.starts_from {
+            self.due = self.starts_from;
+        } else if self.is_named() {
             self.reset(position, account, gate);
         } else if self
             .attempt
@@ -576,6 +584,8 @@ impl SourceReader {
         // The status that nobody answers can come from this server.
         if answer.is_object() {
             self.round_trip = self.attempt.as_ref().map_or(0, |it| now - it.active_at);
+            // A shortened wait is enough for an origin that answers so soon.
+            self.is_hurried &= self.round_trip > SECOND;
             // The streams of a cluster start together, so the origin may still change its leader.
             if !self.is_clustered {
                 self.short_waits = 0;
@@ -612,7 +622,8 @@ impl SourceReader {
                 return self.renew(account);
             }
         } else if self.is_external() && info["config"]["sourcing"] != true {
-            return self.fall_back(account);
+            self.fall_back(account);
+            return self.outwait_unread(info, account);
         } else {
             self.confirmation = Confirmation::FlowControl;
         }

@@ -12,7 +12,6 @@ use crate::contents::{Origin, SourcePosition};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::Runtime;
 use crate::services::Account;
-use crate::stream::sources::search::Start;
 
 /// Round trips in which a search bisects a billion messages, with two for each sample.
 const SEARCH_ROUND_TRIPS: Nanos = 64;
@@ -65,7 +64,7 @@ impl SourceReader {
             }
             _ if self.has_refused_lifetime => None,
             // This sample holds the backlog of an interest stream until the search is over.
-            Inquiry::Sample(search) if matches!(search.opening(), Some(Start::Sequence(_))) => {
+            Inquiry::Sample(search) if search.opening().is_some() => {
                 Some(5 * SECOND + SEARCH_ROUND_TRIPS * self.round_trip)
             }
             _ if self.round_trip > SECOND => None,

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::request::refuses_lifetime;
+use super::sweep::EXPIRY_TIME;
 use super::{ACK_WAIT, Inquiry, SourceReader};
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects,
@@ -25,6 +26,10 @@ const DRIFT_MAX: Nanos = 2 * SECOND;
 
 /// Time within which a work queue deletes the consumers of a search, but no other unread one.
 const EXPIRY_WAIT: Nanos = 3 * SECOND;
+
+/// Most repeats of a sample that announces a message, but delivers none. An election can move its
+/// consumer to the end. The count of a nats-server can also stay wrong.
+const SAMPLE_REPEATS_MAX: u8 = 3;
 
 /// Returns the margin for drift. With a horizon, the position has followed the clocks at each copy.
 fn drift(position: &SourcePosition) -> Nanos {
@@ -77,6 +82,7 @@ impl SourceReader {
     ) {
         self.has_remote_workers = info["config"]["num_replicas"].as_u64() > Some(1)
             && info["state"]["consumer_count"].as_u64() > Some(0);
+        self.reads_cluster = info["cluster"]["name"].is_string();
         self.reads_files = info["config"]["storage"] == "file";
         self.origin_start = info["state"]["first_seq"].as_u64().unwrap_or(0);
         self.is_compared |= self.origin_start > position.sequence;
@@ -188,6 +194,10 @@ impl SourceReader {
         if first.is_none() && nats_field(message.headers, "Last-Consumer") != Some(b"0") {
             self.note_gap(account);
             return None;
+        } else if first.is_none() && self.sample_repeats < SAMPLE_REPEATS_MAX {
+            self.sample_repeats += 1;
+            self.inquire(self.inquiry?, account, gate);
+            return None;
         }
         self.end_sample(first, position, account, gate)
     }
@@ -200,6 +210,7 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) -> Option<u64> {
+        self.sample_repeats = 0;
         let mut search = self.search()?;
         let sample = self.attempt.as_ref()?.sample.as_ref()?;
         let place = match position.doubt_end() {
@@ -254,7 +265,20 @@ impl SourceReader {
     /// ended. The queue would keep each job that is confirmed while those exist.
     pub(in crate::stream::sources) fn outwait_inquiries(&mut self, account: &Account) {
         if self.reads_work_queue == Some(true) {
-            self.confirms_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
+            let end = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
+            self.confirms_from = self.confirms_from.max(end);
+        }
+    }
+
+    /// Works like [`outwait_inquiries`](Self::outwait_inquiries) for the unread consumer with this
+    /// `info`, whose origin has ignored `sourcing`. A cluster refuses to delete that consumer.
+    pub(super) fn outwait_unread(&mut self, info: &Value, account: &Account) {
+        if self.reads_work_queue == Some(true) && self.reads_cluster {
+            self.confirms_from = account.runtime().now() + EXPIRY_TIME;
+            if !self.can_hold_acks(info) {
+                // The next consumer would expire if it waited all that time for its subscription.
+                self.starts_from = self.confirms_from - EXPIRY_WAIT;
+            }
         }
     }
 }
