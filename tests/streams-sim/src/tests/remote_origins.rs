@@ -638,25 +638,26 @@ fn work_queue_is_acknowledged_after_the_samples_have_ended() {
 }
 
 #[test]
-fn work_queue_in_a_cluster_is_read_after_the_unread_consumer_has_ended() {
-    let mut site = Site::new();
-    site.play_old_origin(&[10], 0);
-    site.server.restart();
-    assert!(site.asks_within(0));
-    let questions = site.server.subscribe("far.STREAM.INFO.S");
-    site.answer(&json!({"error": {"err_code": 10084}}));
-    site.request = site.server.received(questions).remove(0);
-    site.answer(&json!({"cluster": {"name": "C"}, "state": {"first_seq": 2}}));
-    assert!(site.asks_within(0));
-    site.answer(&json!({"config": {}}));
-    site.server.note_connection();
-    assert!(!site.asks_within(3));
-    assert!(site.asks_within(2));
-    site.play_old_origin(&[0, 20], 0);
-    assert_eq!(site.server.payloads("M"), ["10"]);
-    assert!(!site.asks_within(3));
-    site.deliver("$JS.ACK.S.C.1.2.1.20.0@s.a", "20");
-    assert_eq!(site.server.payloads("M"), ["10", "20"]);
+fn work_queue_that_would_ignore_sourcing_is_not_asked_for_it() {
+    for (version, is_asked) in [
+        (None, false),
+        (Some("2.11.9"), false),
+        (Some("2.12.0"), true),
+    ] {
+        let mut site = Site::new();
+        site.play_old_origin(&[10], 0);
+        site.server.restart();
+        assert!(site.asks_within(0));
+        let questions = site.server.subscribe("far.STREAM.INFO.S");
+        site.answer(&json!({"error": {"err_code": 10084}}));
+        site.request = site.server.received(questions).remove(0);
+        let config = json!({"retention": "workqueue", "metadata": {"_nats.ver": version}});
+        site.answer(&json!({"config": config, "state": {"first_seq": 2}}));
+        assert!(site.asks_within(0));
+        assert_eq!(site.config()["sourcing"] == true, is_asked);
+        site.play_old_origin(&[0, 20], 0);
+        assert_eq!(site.server.payloads("M"), ["10", "20"]);
+    }
 }
 
 #[test]

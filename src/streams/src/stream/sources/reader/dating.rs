@@ -18,7 +18,7 @@ impl SourceReader {
         gate: &mut Gate,
     ) {
         if self.has_old_origin() {
-            // nats-server 2.9 has taken the update of an inherited consumer for its creation.
+            // nats-server 2.9 takes the update of an inherited consumer for its creation.
             self.release_jobs(&self.consumer, account, gate);
         }
         let search = Search::after(position.sequence, self.opening(position));
@@ -28,7 +28,7 @@ impl SourceReader {
     /// Returns the [opening](Search::opening) of the search.
     ///
     /// A start by time is usually right, so the samples hold few older jobs. It crashes nats-server
-    /// 2.9 if a stream in memory has gaps. Gaps can also make it too early or too late up to 2.15.
+    /// 2.9 if a stream in memory has gaps. Even in 2.15, gaps can move it to a wrong place.
     fn opening(&self, position: &SourcePosition) -> Option<Start> {
         if self.reads_files && !self.wants_old_jobs() {
             position.doubt_end().map(Start::Time)

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::SourceReader;
+use super::{Confirmation, SourceReader};
 use crate::api::{DeliverPolicy, SECOND, Time, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
@@ -69,6 +69,8 @@ impl SourceReader {
         }
         let search = self.due_search(position);
         self.identity = position.origin().identity();
+        let may_be_old =
+            self.source.external.is_some() && self.confirmation == Confirmation::Unknown;
         match (position.origin(), last) {
             (_, None) if search.is_some() => Some(Inquiry::Contact),
             (Origin::SeenAt(_) | Origin::Named(_), None) if self.has_old_origin() => {
@@ -76,6 +78,15 @@ impl SourceReader {
             }
             (Origin::SeenAt(_), None) if self.source.external.is_some() => Some(Inquiry::Contact),
             (_, None) if self.has_old_origin() && self.reads_work_queue.is_none() => {
+                Some(Inquiry::Contact)
+            }
+            // The state of a work queue tells whether a request with `sourcing` would do harm.
+            (Origin::Unknown, None | Some(Inquiry::Contact))
+                if may_be_old && self.reads_work_queue == Some(true) =>
+            {
+                Some(Inquiry::State)
+            }
+            (Origin::Unknown, None) if may_be_old && position.go_consumer().is_some() => {
                 Some(Inquiry::Contact)
             }
             (Origin::Unknown, _) => None,

@@ -140,8 +140,6 @@ pub(super) struct SourceReader {
     inquiry: Option<Inquiry>,
     /// How often the current sample has been repeated.
     sample_repeats: u8,
-    /// Time before which no attempt starts.
-    starts_from: Nanos,
     /// Time before which no delivery is confirmed.
     confirms_from: Nanos,
     /// Whether [`Inquiry::Rewind`] has been sent since the last outage.
@@ -166,8 +164,6 @@ pub(super) struct SourceReader {
     has_remote_workers: bool,
     /// Whether the last state of the origin has shown a stream in files.
     reads_files: bool,
-    /// Whether the last state of the origin has shown a cluster.
-    reads_cluster: bool,
     /// The first sequence in the last state of the origin, or 0.
     origin_start: u64,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
@@ -435,9 +431,7 @@ impl SourceReader {
         if self.is_stalled() {
             self.stop(account);
         }
-        if account.runtime().now() < self.starts_from {
-            self.due = self.starts_from;
-        } else if self.is_named() {
+        if self.is_named() {
             self.reset(position, account, gate);
         } else if self
             .attempt
@@ -622,8 +616,7 @@ impl SourceReader {
                 return self.renew(account);
             }
         } else if self.is_external() && info["config"]["sourcing"] != true {
-            self.fall_back(account);
-            return self.outwait_unread(info, account);
+            return self.fall_back(account);
         } else {
             self.confirmation = Confirmation::FlowControl;
         }

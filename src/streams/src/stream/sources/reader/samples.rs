@@ -6,8 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::request::refuses_lifetime;
-use super::sweep::EXPIRY_TIME;
-use super::{ACK_WAIT, Inquiry, SourceReader};
+use super::{ACK_WAIT, Confirmation, Inquiry, SourceReader};
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects,
 };
@@ -34,6 +33,15 @@ const SAMPLE_REPEATS_MAX: u8 = 3;
 /// Returns the margin for drift. With a horizon, the position has followed the clocks at each copy.
 fn drift(position: &SourcePosition) -> Nanos {
     if position.has_horizon() { 0 } else { DRIFT_MAX }
+}
+
+/// Returns whether the `info` of an origin shows a work queue on a server before 2.12.
+///
+/// Such a server ignores `sourcing`, so a request with it would leave an unread consumer. A cluster
+/// cannot delete that one, and keeps each job that is acknowledged until it expires.
+fn is_queue_before_2_12(info: &Value) -> bool {
+    let version = info["config"]["metadata"]["_nats.ver"].as_str();
+    info["config"]["retention"] == "workqueue" && version.is_none_or(|it| it.starts_with("2.11."))
 }
 
 /// What an origin has answered to the request for a sample.
@@ -82,7 +90,9 @@ impl SourceReader {
     ) {
         self.has_remote_workers = info["config"]["num_replicas"].as_u64() > Some(1)
             && info["state"]["consumer_count"].as_u64() > Some(0);
-        self.reads_cluster = info["cluster"]["name"].is_string();
+        if is_queue_before_2_12(info) {
+            self.confirmation = Confirmation::Acknowledgements;
+        }
         self.reads_files = info["config"]["storage"] == "file";
         self.origin_start = info["state"]["first_seq"].as_u64().unwrap_or(0);
         self.is_compared |= self.origin_start > position.sequence;
@@ -265,20 +275,7 @@ impl SourceReader {
     /// ended. The queue would keep each job that is confirmed while those exist.
     pub(in crate::stream::sources) fn outwait_inquiries(&mut self, account: &Account) {
         if self.reads_work_queue == Some(true) {
-            let end = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
-            self.confirms_from = self.confirms_from.max(end);
-        }
-    }
-
-    /// Works like [`outwait_inquiries`](Self::outwait_inquiries) for the unread consumer with this
-    /// `info`, whose origin has ignored `sourcing`. A cluster refuses to delete that consumer.
-    pub(super) fn outwait_unread(&mut self, info: &Value, account: &Account) {
-        if self.reads_work_queue == Some(true) && self.reads_cluster {
-            self.confirms_from = account.runtime().now() + EXPIRY_TIME;
-            if !self.can_hold_acks(info) {
-                // The next consumer would expire if it waited all that time for its subscription.
-                self.starts_from = self.confirms_from - EXPIRY_WAIT;
-            }
+            self.confirms_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
         }
     }
 }

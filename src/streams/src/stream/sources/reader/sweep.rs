@@ -21,7 +21,7 @@ use crate::services::Account;
 
 /// Time within which a nats-server deletes a consumer that nobody reads. The previous consumer of
 /// the reader needs the copied jobs until then, because permissions may deny its deletion.
-pub(super) const EXPIRY_TIME: Nanos = 7 * SECOND;
+const EXPIRY_TIME: Nanos = 7 * SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
