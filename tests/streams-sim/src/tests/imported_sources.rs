@@ -262,6 +262,27 @@ fn source_follows_an_origin_that_is_created_anew_before_the_first_contact() {
 }
 
 #[test]
+fn sample_from_an_emptied_replica_causes_no_repeat() {
+    for (retention, wrong) in ["interest", "workqueue"]
+        .into_iter()
+        .flat_map(|a| [1..2, 1..3, 2..3].map(|b| (a, b)))
+    {
+        let mut server = with_doubt(retention, true);
+        let mut samples = 0;
+        connect_calls(&mut server, "far.>", |request| {
+            let is_sample = body(&request)["config"]["headers_only"] == true;
+            samples += u32::from(is_sample);
+            let empty = json!({"config": {}, "delivered": {"stream_seq": 0}, "num_pending": 0});
+            match is_sample && wrong.contains(&samples) {
+                true => Message::new(&request.reply, empty.to_string()),
+                false => request,
+            }
+        });
+        assert_eq!(server.payloads("S"), ["4"], "{retention} {wrong:?}");
+    }
+}
+
+#[test]
 fn refused_sample_is_an_error_and_decides_nothing() {
     let mut server = with_doubt("limits", true);
     connect_through(&mut server, |request| match &body(&request)["config"] {

@@ -128,13 +128,18 @@ impl Search {
     }
 
     fn note_opening(&mut self, passed: u64, first: Option<(u64, bool)>) {
-        if let Some((sequence, false)) = first {
-            self.low = self.low.max(sequence);
-            self.last_met = sequence;
-            return;
+        match first {
+            Some((sequence, false)) => {
+                self.low = self.low.max(sequence);
+                self.last_met = sequence;
+            }
+            Some((sequence, true)) => {
+                self.note_end(sequence.saturating_sub(1));
+                self.high = self.high.min(passed + 1);
+            }
+            // Only a message is evidence, because a replica can be empty during an election.
+            None => {}
         }
-        self.note_end(first.map_or(passed, |it| it.0.saturating_sub(1)));
-        self.high = self.high.min(passed + 1);
     }
 
     fn note_end(&mut self, last: u64) {

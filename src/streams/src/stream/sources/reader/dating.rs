@@ -46,6 +46,16 @@ impl SourceReader {
         self.source.opt_start_seq > 0 && self.reads_work_queue == Some(true)
     }
 
+    /// Returns whether a sample shows a shorter origin than its state did. A replica of nats-server
+    /// can answer while it fetches its messages again.
+    pub(super) fn contradicts_state(&self, search: Search, sample: &Sample) -> bool {
+        match search.start() {
+            Start::Sequence(start) => sample.start < self.origin_end.min(start - 1),
+            Start::End => sample.start < self.origin_end,
+            Start::Time(_) => false,
+        }
+    }
+
     /// Compares the `first` message of a sample with the time at which the doubt of an imported
     /// source ends. Returns the place if the search is over.
     pub(super) fn date_sample(

@@ -166,6 +166,8 @@ pub(super) struct SourceReader {
     reads_files: bool,
     /// The first sequence in the last state of the origin, or 0.
     origin_start: u64,
+    /// The last sequence in the last state of the origin, or 0.
+    origin_end: u64,
     /// Whether the origin sets the [lifetime](Self::lifetime) of consumers, once it has shown that.
     has_lifetime_limit: Option<bool>,
     /// Most time by which the clock of the origin is ahead.

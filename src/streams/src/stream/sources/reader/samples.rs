@@ -95,6 +95,7 @@ impl SourceReader {
         }
         self.reads_files = info["config"]["storage"] == "file";
         self.origin_start = info["state"]["first_seq"].as_u64().unwrap_or(0);
+        self.origin_end = info["state"]["last_seq"].as_u64().unwrap_or(0);
         self.is_compared |= self.origin_start > position.sequence;
         self.stop(account);
     }
@@ -224,6 +225,12 @@ impl SourceReader {
         let mut search = self.search()?;
         let sample = self.attempt.as_ref()?.sample.as_ref()?;
         let place = match position.doubt_end() {
+            Some(_) if self.contradicts_state(search, sample) => {
+                // The next inquiry about the state may get no answer.
+                self.origin_end = 0;
+                self.retry(None, account);
+                return None;
+            }
             Some(end) => {
                 self.release_jobs(&sample.name, account, gate);
                 self.date_sample(&mut search, sample, first, end)
