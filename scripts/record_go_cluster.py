@@ -9,7 +9,7 @@ With "lagging", n0 is killed before the last changes of buckets and rings, and t
 "mixed" is like that for streams with several limits or kinds of consumers. It waits minutes for a snapshot.
 With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.
 With "drained", work queues still have jobs when the streams that copy them are empty. n0 misses the end.
-With "started", empty streams have copied work queues from an opt_start_seq on.
+With "started", a restart would let streams copy finished jobs again: from an opt_start_seq on, or after an old job.
 """
 
 import json
@@ -297,6 +297,15 @@ def started_history(servers: list[Server]) -> dict[str, Any]:
         time.sleep(2)
         publish(server, name, 5)
         work(server, f"FROM_{name}.worker", *[True] * 5)
+    # This copy keeps its first job. Its size limit makes the blocks small, so the later ones are deleted.
+    define(server, "CREATE", "STUCK", retention="workqueue")
+    define(server, "CREATE", "FROM_STUCK", retention="workqueue", sources=[{"name": "STUCK"}], discard="new",
+           max_bytes=120_000)
+    add_consumer(server, "FROM_STUCK", "worker")
+    time.sleep(2)
+    for number in range(5):
+        request(server, "STUCK.0", "x" * 20_000)
+        work(server, "FROM_STUCK.worker", number > 0)
     return {}
 
 

@@ -612,7 +612,7 @@ fn drained_source_repeats_no_job_that_its_queue_still_has() {
 
 /// Only the leader of each queue has removed the five copied jobs.
 #[test]
-fn drained_source_with_a_start_repeats_no_job_that_the_import_brings_back() {
+fn source_with_a_start_or_an_old_copy_repeats_no_job_that_the_import_brings_back() {
     let (members, expected) = volumes_of("2.10.29-started");
     let leader = expected["PARTIAL"]["info"]["cluster"]["leader"].as_str();
     let leader = leader.unwrap()[1..].parse().unwrap();
@@ -620,13 +620,16 @@ fn drained_source_with_a_start_repeats_no_job_that_the_import_brings_back() {
     drop(members.start());
     let all = members.start();
     expect_doubt(&all[0], "ACCEPTED", "has removed the sequences 1-5,");
+    expect_doubt(&all[0], "STUCK", "has removed the sequences 2-5,");
     let client = &mut login(&all[0], "");
     request(client, "$JS.API.STREAM.ACCEPT.ACCEPTED", "");
-    for name in ["ACCEPTED", "PARTIAL"] {
-        assert_eq!(all[0].wait_stream(name, |_| true)["state"]["messages"], 5);
+    request(client, "$JS.API.STREAM.ACCEPT.STUCK", "");
+    for (name, jobs) in [("ACCEPTED", 5), ("PARTIAL", 5), ("STUCK", 4)] {
+        let info = all[0].wait_stream(name, |_| true);
+        assert_eq!(info["state"]["messages"], jobs);
         let answer = request(client, &format!("{name}.0"), "next");
         assert_eq!(answer["seq"], 6, "{answer}");
-        all[0].wait_stream(&format!("FROM_{name}"), |it| it["state"]["messages"] != 0);
+        all[0].wait_stream(&format!("FROM_{name}"), |it| it["state"]["last_seq"] != 5);
         let subject = format!("$JS.API.STREAM.MSG.GET.FROM_{name}");
         let next = request(client, &subject, r#"{"seq":6}"#);
         assert_eq!(next["message"]["data"], "bmV4dA==", "{name}");

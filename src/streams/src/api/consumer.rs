@@ -29,14 +29,14 @@ const END_KEY: &str = "_nats.copy.end";
 /// Key in the metadata of a request whose start can be behind the copies.
 const STALE_KEY: &str = "_nats.copy.stale";
 
+/// Key in the metadata of a request for the time before which a source can have further copies.
+const DOUBT_KEY: &str = "_nats.copy.doubt";
+
 /// Key in the metadata of an answer for the history of an origin.
 const HISTORY_KEY: &str = "_nats.origin.epochs";
 
 /// Key in the metadata of an answer for the last epoch that has not begun with a rescue.
 const BASE_KEY: &str = "_nats.origin.base";
-
-/// Key in the metadata of an answer for the last job of an imported queue that may be finished.
-const DOUBTED_KEY: &str = "_nats.origin.doubted";
 
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
@@ -316,6 +316,16 @@ impl ConsumerConfig {
         self.metadata.contains_key(STALE_KEY)
     }
 
+    /// Says that nats-server may have copied messages after the start that are older than `end`.
+    pub(crate) fn set_doubt_end(&mut self, end: Nanos) {
+        self.metadata.insert(DOUBT_KEY.into(), end.to_string());
+    }
+
+    /// Removes the argument of [`set_doubt_end`](Self::set_doubt_end), and returns it.
+    pub(crate) fn take_doubt_end(&mut self) -> Option<Nanos> {
+        self.metadata.remove(DOUBT_KEY)?.parse().ok()
+    }
+
     /// Adds the history of an origin to its answer, and when it was `created` or last restored.
     pub(crate) fn set_origin_history(&mut self, history: &Epochs, created: Nanos) {
         self.set_origin_created(history.present().unwrap_or_default());
@@ -342,18 +352,6 @@ impl ConsumerConfig {
             .get(HISTORY_KEY)
             .and_then(|it| Epochs::parse(it));
         told.or_else(|| Some(Epochs(vec![(self.origin_created()?, 0)])))
-    }
-
-    /// Adds [`last_doubted_job`](Self::last_doubted_job) to the answer of a work queue.
-    pub(crate) fn set_last_doubted_job(&mut self, sequence: u64) {
-        self.metadata
-            .insert(DOUBTED_KEY.into(), sequence.to_string());
-    }
-
-    /// Returns the sequence up to which an import may have brought finished jobs back, or 0.
-    pub(crate) fn last_doubted_job(&self) -> u64 {
-        let told = self.metadata.get(DOUBTED_KEY);
-        told.and_then(|it| it.parse().ok()).unwrap_or(0)
     }
 
     /// Sends the deliveries for a mirror or source nowhere, so that it asks for its consumer again.

@@ -61,7 +61,8 @@ impl CutKeys {
 }
 
 /// Returns the keys for the *doubt* of an imported source, whose last copies nats-server has
-/// removed. An import sets the first two: the position, and the time from which nothing was copied.
+/// removed. An import sets the position, the time from which nothing was copied, and 1 if
+/// nats-server would fetch the messages in between again.
 pub(crate) fn doubt_keys(key: &str) -> [String; 3] {
     ["doubt", "uncopied", "decided"].map(|name| format!("{key} {name}"))
 }

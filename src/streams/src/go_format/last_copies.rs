@@ -2,7 +2,8 @@
 //! headers of the copies.
 //!
 //! If all copies from a source are removed, such a server goes on with the first message that is
-//! newer than its last one. An imported source does the same, but never skips more.
+//! newer than its last one. An imported source does the same. Beyond that, it skips only jobs that
+//! the import of their queue may have brought back.
 
 use std::collections::BTreeMap;
 use std::iter::zip;
@@ -238,17 +239,20 @@ impl<'a> LastCopies<'a> {
             let end = (self.unseen > last.unseen_before)
                 .then_some(end)
                 .max(is_edited.then(|| edited + 1));
-            // Otherwise, the blocks have all copies, or nats-server would skip nothing either.
-            if let Some(end) = end.filter(|_| !last.has_message && !has_first_message)
-                && source.named_consumer().is_none()
-            {
+            // Otherwise, the blocks have all copies.
+            if let Some(end) = end.filter(|_| source.named_consumer().is_none()) {
+                // nats-server would then go on from the last copy that it has, or from the start.
+                let is_waived = last.has_message || has_first_message;
                 let numbers = [position, end.max(1).cast_unsigned()];
+                let numbers = numbers.into_iter().chain(is_waived.then_some(1));
                 content.sources.extend(zip(doubt_keys(&key), numbers));
-                content.warnings.push(format!(
-                    "all copies from the source {key:?} are removed, so it is not known which \
-                     messages before {} were copied. The source logs if it skips them",
-                    Time(end)
-                ));
+                if !is_waived {
+                    content.warnings.push(format!(
+                        "all copies from the source {key:?} are removed, so it is not known which \
+                         messages before {} were copied. The source logs if it skips them",
+                        Time(end)
+                    ));
+                }
             }
             content
                 .sources
@@ -378,9 +382,10 @@ mod tests {
     }
 
     #[test]
-    fn no_doubt_remains_where_nats_server_would_skip_nothing() {
+    fn doubt_is_waived_where_nats_server_would_skip_nothing() {
         assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [40]);
-        assert_eq!(numbers(&[(5, "O 39", false), (6, "O 40", true)]), [40]);
-        assert_eq!(numbers(&[(1, "N 1 > > a", false)]), [0; 0]);
+        let records = [(5, "O 39", false), (6, "O 40", true)];
+        assert_eq!(numbers(&records), [40, 91, 1, 40]);
+        assert_eq!(numbers(&[(1, "N 1 > > a", false)]), [0, 91, 1]);
     }
 }

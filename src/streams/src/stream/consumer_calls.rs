@@ -294,7 +294,9 @@ impl ConsumerCalls<'_> {
             let (consumers, _, context) = self.parts();
             consumers.await_refused_copy(&context);
         }
-        result
+        let accepted = result?;
+        continuity::check_doubt(self.contents, config).await?;
+        Ok(accepted)
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.

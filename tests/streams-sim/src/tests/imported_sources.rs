@@ -151,20 +151,79 @@ fn source_returns_to_its_start_only_in_a_work_queue() {
 }
 
 #[test]
-fn source_with_a_start_skips_the_old_jobs_that_its_queue_doubts() {
-    for (last, expected) in [("2", &["3", "4"][..]), ("4", &["4"])] {
-        let mut server = with_doubt_and_start("workqueue", true, 1, |_, _| {});
-        // The answer repeats the metadata of the request.
-        connect_through(&mut server, |mut request| {
-            if request.payload.is_empty() {
+fn source_that_may_repeat_skips_the_old_jobs_that_its_queue_doubts() {
+    for (start, is_waived) in [(1, false), (0, true)] {
+        let mut server = with_doubt_and_start("workqueue", true, start, |_, positions| {
+            positions["O:Jkm8KtMT > > decided"] = json!(u64::from(is_waived));
+        });
+        connect_through(&mut server, |request| {
+            if body(&request)["config"]["metadata"]["_nats.copy.doubt"].is_null() {
                 return request;
             }
-            let mut body = body(&request);
-            body["config"]["metadata"]["_nats.origin.doubted"] = json!(last);
-            request.payload = body.to_string().into();
+            let error = json!({"code": 500, "err_code": 10029,
+                "description": "the origin may have finished its jobs up to 2"});
+            Message::new(&request.reply, json!({"error": error}).to_string())
+        });
+        assert_eq!(server.payloads("S"), ["3", "4"]);
+        server.update(json!({"sources": sources(true, 2)}));
+        connect(&mut server);
+        assert_eq!(server.payloads("S"), ["3", "4", "2"]);
+    }
+}
+
+#[test]
+fn source_with_a_waived_doubt_takes_no_sample_and_skips_nothing() {
+    for retention in ["limits", "workqueue"] {
+        let mut server = with_doubt_after(retention, true, |_, positions| {
+            positions["O:Jkm8KtMT > > decided"] = json!(1);
+        });
+        connect_through(&mut server, |request| {
+            assert_ne!(body(&request)["config"]["headers_only"], true);
             request
         });
-        assert_eq!(server.payloads("S"), expected);
+        assert_eq!(server.payloads("S"), ["1", "2", "3", "4"]);
+    }
+}
+
+/// A work queue keeps each job that is confirmed while an unread consumer exists.
+#[test]
+fn undecided_start_leaves_no_consumer_that_holds_the_jobs_of_a_queue() {
+    for start in [2, 50] {
+        let mut server = with_doubt_and_start("workqueue", true, start, |server, positions| {
+            let limits = json!({"inactive_threshold": 3600 * SECOND});
+            let config = json!({"name": "O", "subjects": ["o.>"], "retention": "workqueue",
+                "allow_direct": true, "consumer_limits": limits});
+            server.api("CONSUMER.DELETE.O.slow", Value::Null);
+            assert!(server.api("STREAM.UPDATE.O", config)["error"].is_null());
+            positions["O:Jkm8KtMT > > moved"] = json!(2);
+        });
+        connect(&mut server);
+        server.put("o.a", "5");
+        connect(&mut server);
+        assert_eq!(server.payloads("S").last().unwrap(), "5");
+        assert_ne!(server.payloads("O").last().unwrap(), "5");
+    }
+}
+
+#[test]
+fn sample_shows_a_queue_that_would_ignore_sourcing() {
+    for start in [0, 2] {
+        let mut server = with_doubt_and_start("workqueue", true, start, |_, _| {});
+        let mut has_sample = false;
+        connect_through(&mut server, |request| {
+            let config = &body(&request)["config"];
+            assert!(!has_sample || config["sourcing"] != true);
+            if config["headers_only"] != true {
+                return request;
+            }
+            has_sample = true;
+            let old = json!({"config": {}, "delivered": {"stream_seq": 4}, "num_pending": 0});
+            Message::new(&request.reply, old.to_string())
+        });
+        assert!(has_sample);
+        server.put("o.a", "5");
+        connect(&mut server);
+        assert_eq!(server.payloads("S").last().unwrap(), "5");
     }
 }
 

@@ -8,6 +8,9 @@ pub(super) enum Doubt {
     /// The messages after `position` that are older than `end` may have been copied. The first copy
     /// ends this.
     Open { position: u64, end: Nanos },
+    /// Like [`Open`](Self::Open), but nats-server would fetch these messages again. So does the
+    /// source, except for the jobs that the import of a work queue may have brought back.
+    Waived { position: u64, end: Nanos },
     /// The source has skipped the messages in doubt, which end with `last`.
     Skipped { last: u64 },
     /// An operator has set a start, from which the source fetches the messages up to `last` after
@@ -21,6 +24,7 @@ impl Doubt {
         match doubt {
             None => [0; 3],
             Some(Self::Open { position, end }) => [position, end.cast_unsigned(), 0],
+            Some(Self::Waived { position, end }) => [position, end.cast_unsigned(), 1],
             Some(Self::Skipped { last }) => [last, 0, 0],
             Some(Self::Decided { last, copied }) => [last, 0, copied + 1],
         }
@@ -34,7 +38,11 @@ impl Doubt {
                 last,
                 copied: next - 1,
             },
-            [position, end, _] => Self::Open {
+            [position, end, 0] => Self::Open {
+                position,
+                end: end.cast_signed(),
+            },
+            [position, end, _] => Self::Waived {
                 position,
                 end: end.cast_signed(),
             },
@@ -44,8 +52,20 @@ impl Doubt {
     /// Returns the time before which the next messages of a source at this `sequence` are in doubt.
     pub(super) fn end(self, sequence: u64) -> Option<Nanos> {
         match self {
-            Self::Open { position, end } if position == sequence => Some(end),
-            _ => None,
+            Self::Open { position, end } | Self::Waived { position, end } => {
+                (position == sequence).then_some(end)
+            }
+            Self::Skipped { .. } | Self::Decided { .. } => None,
+        }
+    }
+
+    pub(super) fn is_waived(self) -> bool {
+        matches!(self, Self::Waived { .. })
+    }
+
+    pub(super) fn waive(&mut self) {
+        if let Self::Open { position, end } = *self {
+            *self = Self::Waived { position, end };
         }
     }
 
@@ -53,9 +73,10 @@ impl Doubt {
     pub(super) fn decide(&mut self, sequence: u64) -> bool {
         let last = match *self {
             Self::Open { position, .. } if position == sequence => position,
+            Self::Waived { .. } if sequence == 0 => 0,
             Self::Skipped { last } => last,
             // After the first copy, a further start could repeat it.
-            Self::Open { .. } | Self::Decided { .. } => return sequence == 0,
+            Self::Open { .. } | Self::Waived { .. } | Self::Decided { .. } => return sequence == 0,
         };
         *self = Self::Decided {
             last,
@@ -93,6 +114,10 @@ mod tests {
         for doubt in [
             None,
             Some(Doubt::Open {
+                position: 0,
+                end: 9,
+            }),
+            Some(Doubt::Waived {
                 position: 0,
                 end: 9,
             }),

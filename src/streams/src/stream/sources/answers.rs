@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::reader::Inquiry;
-use super::{Sources, position, start_of};
+use super::{Sources, position, start_of, time_of};
 use crate::api::{ApiError, ConsumerConfig, Time};
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin, SourcePosition};
@@ -128,9 +128,6 @@ impl Sources {
                 committer.demand_journal();
                 reader.forget_consumer(account);
             }
-            (Some(Inquiry::End), Some(_)) => {
-                self.handle_end(index, answer, named, contents, committer)
-            }
             (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
                 let place = (start_of(answer), named);
                 self.handle_span(index, (number, end), place, contents, committer);
@@ -199,9 +196,7 @@ impl Sources {
             position.set_horizon(time.0);
             committer.demand_journal();
         }
-        // A nats-server 2.9 tells only when the consumer was created.
-        let now = Time::deserialize(info.get("ts").unwrap_or(&info["created"]));
-        position.note_return(now.unwrap_or_default().0);
+        position.note_return(time_of(info).unwrap_or(0));
         position.set_base(config.origin_base());
         if position.has_copies() {
             if is_news {

@@ -3,36 +3,56 @@
 //! The messages of the origin that are older than those copies are *in doubt*. The source finds
 //! their end with a [search](super::search), and skips them, because a repeat cannot be undone.
 //! Even a work queue can keep copied jobs: for a worker, or on replicas before 2.11.
+//!
+//! Where nats-server would fetch those messages again, the doubt is *waived*. The source then skips
+//! only what an imported work queue [refuses](super::continuity::check_doubt).
 
-use serde::Deserialize;
-use serde_json::Value;
-
-use super::{Sources, start_of};
-use crate::api::Time;
+use super::Sources;
+use super::search::Search;
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
 
 impl Sources {
-    /// Moves the start of an imported source back to the end of its origin, which `info` tells.
-    pub(super) fn handle_end(
+    /// Goes on after the samples of an imported source, which have found a `place`.
+    pub(super) fn handle_dating(
         &mut self,
         index: usize,
-        info: &Value,
-        named: Option<Origin>,
+        place: u64,
+        contents: &mut Contents,
+        committer: &mut Committer,
+    ) {
+        let reader = &mut self.readers[index];
+        let position = contents.positions().get(index);
+        if position.has_undecided_start() {
+            self.decide_start(index, place, contents, committer);
+        } else if reader.wants_old_jobs() {
+            position.waive_doubt();
+            committer.demand_journal();
+            reader.end_dating(&self.account);
+        } else {
+            let last = reader.search().map_or(place, Search::last_met);
+            let named = reader.sampled_origin();
+            self.skip_doubt(index, (place, last), named, contents, committer);
+        }
+    }
+
+    /// Moves the start of an imported source back to the `last` sequence of its origin.
+    fn decide_start(
+        &mut self,
+        index: usize,
+        last: u64,
         contents: &mut Contents,
         committer: &mut Committer,
     ) {
         let reader = &mut self.readers[index];
         let start = reader.source().opt_start_seq;
-        let last = start_of(info);
         let position = contents.positions().get(index);
-        if start.saturating_sub(1) <= last || !position.has_undecided_start() {
+        if start.saturating_sub(1) <= last {
             position.keep_start();
             committer.demand_journal();
-            return reader.forget_consumer(&self.account);
+            return reader.end_dating(&self.account);
         }
-        let now = Time::deserialize(info.get("ts").unwrap_or(&info["created"]));
-        let now = now.unwrap_or_default().0;
+        let now = reader.sampled_at();
         position.drop_start(now);
         log::warn!(
             "{} moves the opt_start_seq {start} of its source {:?} back to the end {last}, as \
@@ -41,7 +61,7 @@ impl Sources {
             reader.key()
         );
         // The origin can be younger than the last message of the stream.
-        let origin = named.or(Some(Origin::SeenAt(now)));
+        let origin = reader.sampled_origin().or(Some(Origin::SeenAt(now)));
         self.skip_doubt(index, (last, last), origin, contents, committer);
     }
 
@@ -74,7 +94,8 @@ impl Sources {
                 reader.key()
             );
         }
-        reader.outwait_inquiries(&self.account);
-        self.go_on(index, before, contents, committer);
+        reader.end_dating(&self.account);
+        // The next request waits until the journal has the new position.
+        committer.demand_sync();
     }
 }

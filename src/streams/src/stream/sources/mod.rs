@@ -19,6 +19,7 @@ mod trial;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use self::prints::{Print, Prints};
@@ -28,7 +29,7 @@ use super::checks::check_size;
 use super::failure::Failure;
 use super::publish::{Buffers, Intake};
 use crate::api::source_keys::source_key;
-use crate::api::{ApiError, SourceInfo};
+use crate::api::{ApiError, SourceInfo, Time};
 use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, Marks, SourcePosition, digest};
 use crate::format::{Record, SEQUENCE_MAX};
@@ -77,6 +78,12 @@ fn start_of(info: &Value) -> u64 {
     let reset = info["reset_seq"].as_u64().map(|it| it.saturating_sub(1));
     let passed = reset.or(info["delivered"]["stream_seq"].as_u64());
     passed.unwrap_or(0).min(SEQUENCE_MAX / 2)
+}
+
+/// Returns the time of the origin in an `answer`. Version 2.9 tells only that of a new consumer.
+fn time_of(answer: &Value) -> Option<Nanos> {
+    let time = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"]));
+    time.ok().map(|it| it.0)
 }
 
 /// Returns the position from which the reader with this index goes on.

@@ -3,7 +3,6 @@
 //! A source moves to the position that the origin names. A mirror makes a [trial](super::trial).
 
 use super::reader::Inquiry;
-use super::search::Search;
 use super::{Sources, position};
 use crate::api::ApiError;
 use crate::commit::Committer;
@@ -35,6 +34,11 @@ impl Sources {
         if has_code(ApiError::identity_mismatch("")) {
             // A nats-server does not tell a restored origin from a new one, but the times do.
             return reader.inquire(Inquiry::Successor, &self.account, committer.gate());
+        }
+        if let Some(last) = error.as_ref().and_then(ApiError::last_doubted_job)
+            && position.waived_doubt_end().is_some()
+        {
+            return self.skip_doubt(index, (last, last), None, contents, committer);
         }
         let is_following = match (changed, &error) {
             (Some((kept, history)), _)
@@ -179,11 +183,8 @@ impl Sources {
         committer: &mut Committer,
     ) {
         let Some(place) = place else { return };
-        if contents.positions().get(index).doubt_end().is_some() {
-            let reader = &self.readers[index];
-            let last = reader.search().map_or(place, Search::last_met);
-            let named = reader.sampled_origin();
-            return self.skip_doubt(index, (place, last), named, contents, committer);
+        if contents.positions().get(index).lacks_place() {
+            return self.handle_dating(index, place, contents, committer);
         }
         let end = position(&mut self.trial, contents, index).sequence;
         if place < end {
@@ -222,7 +223,7 @@ impl Sources {
     }
 
     /// Lets a reader go on from its changed position, which was the sequence `before`.
-    pub(super) fn go_on(
+    fn go_on(
         &mut self,
         index: usize,
         before: u64,

@@ -446,10 +446,27 @@ impl SourcePosition {
         }
     }
 
-    /// Returns the time before which nats-server may have copied further messages before an import.
+    /// Returns the time before which nats-server may have copied further messages before an import,
+    /// if the source must skip those.
     #[inline]
     pub(crate) fn doubt_end(&self) -> Option<Nanos> {
-        self.doubt?.end(self.sequence)
+        self.doubt.filter(|it| !it.is_waived())?.end(self.sequence)
+    }
+
+    /// Works like [`doubt_end`](Self::doubt_end) if the source may fetch those messages again.
+    pub(crate) fn waived_doubt_end(&self) -> Option<Nanos> {
+        self.doubt.filter(|it| it.is_waived())?.end(self.sequence)
+    }
+
+    /// Lets the source fetch the messages in doubt, unless their origin doubts them, too.
+    pub(crate) fn waive_doubt(&mut self) {
+        self.doubt.iter_mut().for_each(Doubt::waive);
+    }
+
+    /// Returns whether an imported source must ask its origin where it goes on. A consumer of
+    /// nats-server would have the position.
+    pub(crate) fn lacks_place(&self) -> bool {
+        self.has_undecided_start() || (self.doubt_end().is_some() && self.go_consumer().is_none())
     }
 
     /// Returns whether an operator has set a start for the messages in doubt.
@@ -483,7 +500,8 @@ impl SourcePosition {
 
     /// Skips the messages in doubt, and goes on after the sequence `place`.
     pub(crate) fn skip_doubt(&mut self, place: u64) {
-        self.advance(self.sequence.max(place), self.doubt_end().unwrap_or(0));
+        let end = self.doubt.and_then(|it| it.end(self.sequence));
+        self.advance(self.sequence.max(place), end.unwrap_or(0));
         self.doubt = Some(Doubt::Skipped {
             last: self.sequence,
         });
@@ -496,7 +514,7 @@ impl SourcePosition {
         sequence: u64,
         is_before_start: impl FnOnce() -> bool,
     ) -> bool {
-        let Some(doubt) = self.doubt else {
+        let Some(doubt) = self.doubt.filter(|it| !it.is_waived()) else {
             return false;
         };
         if let Some(copied) = doubt.position_after(sequence) {

@@ -2,7 +2,7 @@
 //! [doubt](crate::stream::sources::doubt).
 
 use super::samples::Sample;
-use super::{Inquiry, SourceReader};
+use super::{Confirmation, Inquiry, SourceReader};
 use crate::commit::Gate;
 use crate::contents::SourcePosition;
 use crate::interface::Nanos;
@@ -30,7 +30,9 @@ impl SourceReader {
     /// A start by time is usually right, so the samples hold few older jobs. It crashes nats-server
     /// 2.9 if a stream in memory has gaps. Even in 2.15, gaps can move it to a wrong place.
     fn opening(&self, position: &SourcePosition) -> Option<Start> {
-        if self.reads_files && !self.wants_old_jobs() {
+        if self.needs_only_end(position) {
+            None
+        } else if self.reads_files {
             position.doubt_end().map(Start::Time)
         } else if self.reads_work_queue == Some(true) {
             None
@@ -41,9 +43,14 @@ impl SourceReader {
     }
 
     /// Returns whether the source gets the jobs that its queue still has, as one with a start does
-    /// in nats-server. It then skips only those that the import of the queue may have brought back.
-    fn wants_old_jobs(&self) -> bool {
+    /// in nats-server.
+    pub(in crate::stream::sources) fn wants_old_jobs(&self) -> bool {
         self.source.opt_start_seq > 0 && self.reads_work_queue == Some(true)
+    }
+
+    /// Returns whether a sample at the end of the origin is enough. It also tells the version.
+    fn needs_only_end(&self, position: &SourcePosition) -> bool {
+        position.has_undecided_start() || self.wants_old_jobs()
     }
 
     /// Returns whether a sample shows a shorter origin than its state did. A replica of nats-server
@@ -63,17 +70,24 @@ impl SourceReader {
         search: &mut Search,
         sample: &Sample,
         first: Option<(u64, Nanos)>,
-        doubt_end: Nanos,
+        position: &SourcePosition,
     ) -> Option<u64> {
-        let passed = match search.start() {
-            Start::End if self.wants_old_jobs() => sample.start.min(sample.last_doubted_job),
-            _ => sample.start,
-        };
-        search.note(
-            passed,
-            first.map(|(sequence, time)| (sequence, time >= doubt_end)),
-        );
+        if self.needs_only_end(position) {
+            return Some(sample.start);
+        }
+        let is_new = |time| position.doubt_end() <= Some(time);
+        search.note(sample.start, first.map(|it| (it.0, is_new(it.1))));
         search.is_over().then(|| search.place())
+    }
+
+    /// Goes on after the last sample. The source still knows whether its origin is an old one.
+    pub(in crate::stream::sources) fn end_dating(&mut self, account: &Account) {
+        let is_old = self.has_old_origin();
+        self.outwait_inquiries(account);
+        self.forget_consumer(account);
+        if is_old {
+            self.confirmation = Confirmation::Acknowledgements;
+        }
     }
 
     /// Deletes a `consumer` of a work queue. While it exists, a nats-server keeps the jobs that

@@ -25,8 +25,6 @@ pub(in crate::stream::sources) enum Inquiry {
     Contact,
     /// The [`Retention`](Self::Retention) of an origin with a new identity.
     Successor,
-    /// The last sequence. A consumer that nobody reads tells it with its start.
-    End,
     /// The last sequence before a `time`, which an unread consumer tells with its start. That time
     /// is the end of the copied span with this `number`, or its start once that `end` is known.
     Span {
@@ -60,11 +58,7 @@ impl SourceReader {
             self.note_outage();
             last = None;
         }
-        if position.has_undecided_start() {
-            return Some(Inquiry::End);
-        }
-        // A consumer of nats-server would end the doubt, because it has the position.
-        if position.doubt_end().is_some() && position.go_consumer().is_none() {
+        if position.lacks_place() {
             return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         let search = self.due_search(position);
@@ -155,7 +149,6 @@ impl SourceReader {
                 config.deliver_policy = DeliverPolicy::ByStartTime;
                 config.opt_start_time = Some(Time(time));
             }
-            Inquiry::End => config.deliver_policy = DeliverPolicy::New,
             Inquiry::Consumer => body["action"] = json!("update"),
         }
         if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {

@@ -17,7 +17,6 @@ mod stall;
 mod sweep;
 mod waits;
 
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::acks::Probe;
@@ -27,7 +26,7 @@ use self::sweep::Sweep;
 use self::waits::{EXTERNAL_ANSWER_TIMEOUT, EXTERNAL_SILENCE_MAX, RETRY_DELAY_MIN, SILENCE_MAX};
 use crate::api::source_keys::source_key;
 use crate::api::{
-    self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform, Time,
+    self, ApiError, DeliverPolicy, MILLISECOND, SECOND, Source, SourceInfo, SubjectTransform,
     subjects,
 };
 use crate::commit::Gate;
@@ -587,10 +586,9 @@ impl SourceReader {
                 self.short_waits = 0;
             }
         }
-        // nats-server 2.9 tells its time only as that of a new consumer.
-        if let Ok(time) = Time::deserialize(answer.get("ts").unwrap_or(&answer["created"])) {
+        if let Some(time) = super::time_of(answer) {
             let asked_at = account.runtime().time_of_day() - self.round_trip;
-            self.clock_lead = time.0.saturating_sub(asked_at);
+            self.clock_lead = time.saturating_sub(asked_at);
         }
     }
 

@@ -193,6 +193,11 @@ impl SourceReader {
         if position.relies_on_go_consumer() {
             config.set_start_stale();
         }
+        if let Some(end) = position.waived_doubt_end()
+            && position.go_consumer().is_none()
+        {
+            config.set_doubt_end(end);
+        }
         config.set_copied_time(position.exact_time());
         if let Some(time) = position.origin().epoch() {
             config.set_origin_created(time);

@@ -18,7 +18,7 @@ use crate::links::Purpose;
 use crate::links::protocol::{Message, nats_field};
 use crate::services::Account;
 use crate::stream::sources::search::{Search, Start};
-use crate::stream::sources::start_of;
+use crate::stream::sources::{start_of, time_of};
 
 /// How far the clocks of two servers may have drifted apart since the last copy.
 const DRIFT_MAX: Nanos = 2 * SECOND;
@@ -35,15 +35,6 @@ fn drift(position: &SourcePosition) -> Nanos {
     if position.has_horizon() { 0 } else { DRIFT_MAX }
 }
 
-/// Returns whether the `info` of an origin shows a work queue on a server before 2.12.
-///
-/// Such a server ignores `sourcing`, so a request with it would leave an unread consumer. A cluster
-/// cannot delete that one, and keeps each job that is acknowledged until it expires.
-fn is_queue_before_2_12(info: &Value) -> bool {
-    let version = info["config"]["metadata"]["_nats.ver"].as_str();
-    info["config"]["retention"] == "workqueue" && version.is_none_or(|it| it.starts_with("2.11."))
-}
-
 /// What an origin has answered to the request for a sample.
 pub(super) struct Sample {
     /// Name of the consumer.
@@ -52,8 +43,8 @@ pub(super) struct Sample {
     pub(super) start: u64,
     /// The identity of the origin, if a nats-server has told it.
     named: Option<Origin>,
-    /// See [`ConsumerConfig::last_doubted_job`].
-    pub(super) last_doubted_job: u64,
+    /// The time of the origin.
+    time: Nanos,
 }
 
 impl SourceReader {
@@ -90,14 +81,25 @@ impl SourceReader {
     ) {
         self.has_remote_workers = info["config"]["num_replicas"].as_u64() > Some(1)
             && info["state"]["consumer_count"].as_u64() > Some(0);
-        if is_queue_before_2_12(info) {
-            self.confirmation = Confirmation::Acknowledgements;
+        if info["config"]["retention"] == "workqueue" {
+            self.note_version_of_queue(info);
         }
         self.reads_files = info["config"]["storage"] == "file";
         self.origin_start = info["state"]["first_seq"].as_u64().unwrap_or(0);
         self.origin_end = info["state"]["last_seq"].as_u64().unwrap_or(0);
         self.is_compared |= self.origin_start > position.sequence;
         self.stop(account);
+    }
+
+    /// Learns from the `info` of a work queue or its consumer whether the server is before 2.12.
+    ///
+    /// Such a server ignores `sourcing`, so a request with it would leave an unread consumer. A
+    /// cluster cannot delete that one, and keeps each job that is acknowledged until it expires.
+    fn note_version_of_queue(&mut self, info: &Value) {
+        let version = info["config"]["metadata"]["_nats.ver"].as_str();
+        if version.is_none_or(|it| it.starts_with("2.11.")) {
+            self.confirmation = Confirmation::Acknowledgements;
+        }
     }
 
     /// Returns a sequence before which the origin has no message.
@@ -150,6 +152,12 @@ impl SourceReader {
         self.attempt.as_ref()?.sample.as_ref()?.named
     }
 
+    /// Returns the time that the origin has told with the last sample, or 0.
+    pub(in crate::stream::sources) fn sampled_at(&self) -> Nanos {
+        let sample = self.attempt.as_ref().and_then(|it| it.sample.as_ref());
+        sample.map_or(0, |it| it.time)
+    }
+
     /// Handles the `info` of a sample, with which a nats-server may have `named` the origin.
     /// Returns the place if the search is over.
     pub(in crate::stream::sources) fn note_sample_created(
@@ -168,7 +176,7 @@ impl SourceReader {
         } else if refuses_lifetime(info) && self.reads_work_queue == Some(false) {
             self.retry(None, account);
             return None;
-        } else if !info["delivered"].is_object() && position.doubt_end().is_some() {
+        } else if !info["delivered"].is_object() && position.lacks_place() {
             self.has_refused_least_lifetime |= refuses_lifetime(info);
             self.note_refused(ApiError::deserialize(&info["error"]).ok(), account);
             return None;
@@ -176,17 +184,20 @@ impl SourceReader {
             // An origin that refuses samples may still accept the consumer.
             return Some(search.place());
         }
-        let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
         let name = info["name"].as_str().filter(|it| api::is_valid_name(it));
         attempt.sample = Some(Sample {
             name: name.unwrap_or_default().to_owned(),
             start: start_of(info),
             named,
-            last_doubted_job: config.last_doubted_job(),
+            time: time_of(info).unwrap_or(0),
         });
+        if self.reads_work_queue == Some(true) {
+            self.note_version_of_queue(info);
+        }
         if info["num_pending"] == 0 {
             return self.end_sample(None, position, account, gate);
         }
+        let attempt = self.attempt.as_ref()?;
         attempt.subscribe(Purpose::Source, &attempt.deliver_subject, account);
         self.wait_from(account.runtime().now(), super::EXTERNAL_SILENCE_MAX);
         None
@@ -224,18 +235,16 @@ impl SourceReader {
         self.sample_repeats = 0;
         let mut search = self.search()?;
         let sample = self.attempt.as_ref()?.sample.as_ref()?;
-        let place = match position.doubt_end() {
-            Some(_) if self.contradicts_state(search, sample) => {
-                // The next inquiry about the state may get no answer.
-                self.origin_end = 0;
-                self.retry(None, account);
-                return None;
-            }
-            Some(end) => {
-                self.release_jobs(&sample.name, account, gate);
-                self.date_sample(&mut search, sample, first, end)
-            }
-            None => self.compare_sample(&mut search, sample, first, position),
+        let place = if !position.lacks_place() {
+            self.compare_sample(&mut search, sample, first, position)
+        } else if self.contradicts_state(search, sample) {
+            // The next inquiry about the state may get no answer.
+            self.origin_end = 0;
+            self.retry(None, account);
+            return None;
+        } else {
+            self.release_jobs(&sample.name, account, gate);
+            self.date_sample(&mut search, sample, first, position)
         };
         match place {
             Some(_) => self.inquiry = Some(Inquiry::Sample(search)),
@@ -280,7 +289,7 @@ impl SourceReader {
 
     /// Holds the confirmations to a work queue back until the consumers of the last inquiries have
     /// ended. The queue would keep each job that is confirmed while those exist.
-    pub(in crate::stream::sources) fn outwait_inquiries(&mut self, account: &Account) {
+    pub(super) fn outwait_inquiries(&mut self, account: &Account) {
         if self.reads_work_queue == Some(true) {
             self.confirms_from = account.runtime().now() + EXPIRY_WAIT - self.round_trip;
         }
