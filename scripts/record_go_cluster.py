@@ -299,8 +299,8 @@ def started_history(servers: list[Server]) -> dict[str, Any]:
         work(server, f"FROM_{name}.worker", *[True] * 5)
     # This copy keeps its first job. Its size limit makes the blocks small, so the later ones are deleted.
     define(server, "CREATE", "STUCK", retention="workqueue")
-    define(server, "CREATE", "FROM_STUCK", retention="workqueue", sources=[{"name": "STUCK"}], discard="new",
-           max_bytes=120_000)
+    sources = [{"name": "STUCK", "opt_start_seq": 1000}]  # nats-server moves this start back to the end
+    define(server, "CREATE", "FROM_STUCK", retention="workqueue", sources=sources, discard="new", max_bytes=120_000)
     add_consumer(server, "FROM_STUCK", "worker")
     time.sleep(2)
     for number in range(5):

@@ -620,13 +620,12 @@ fn source_with_a_start_or_an_old_copy_repeats_no_job_that_the_import_brings_back
     drop(members.start());
     let all = members.start();
     expect_doubt(&all[0], "ACCEPTED", "has removed the sequences 1-5,");
-    expect_doubt(&all[0], "STUCK", "has removed the sequences 2-5,");
+    expect_doubt(&all[0], "STUCK", "has removed the sequences 1-5,");
     let client = &mut login(&all[0], "");
     request(client, "$JS.API.STREAM.ACCEPT.ACCEPTED", "");
     request(client, "$JS.API.STREAM.ACCEPT.STUCK", "");
-    for (name, jobs) in [("ACCEPTED", 5), ("PARTIAL", 5), ("STUCK", 4)] {
-        let info = all[0].wait_stream(name, |_| true);
-        assert_eq!(info["state"]["messages"], jobs);
+    for name in ["ACCEPTED", "PARTIAL", "STUCK"] {
+        assert_eq!(all[0].wait_stream(name, |_| true)["state"]["messages"], 5);
         let answer = request(client, &format!("{name}.0"), "next");
         assert_eq!(answer["seq"], 6, "{answer}");
         all[0].wait_stream(&format!("FROM_{name}"), |it| it["state"]["last_seq"] != 5);

@@ -13,7 +13,7 @@ use super::index::StoredSource;
 use crate::api::source_keys::{
     CutKeys, StartRule, doubt_keys, origin_keys, readings, source_key, start_rule_key, time_keys,
 };
-use crate::api::{PublishHeaders, StreamConfig, SubjectTransform, Time, covers};
+use crate::api::{PublishHeaders, Source, StreamConfig, SubjectTransform, Time, covers};
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
@@ -187,6 +187,41 @@ impl<'a> LastCopies<'a> {
         }
     }
 
+    /// Notes whether the start of the source `key` still applies. Returns its position.
+    fn judge_start(
+        &self,
+        source: &Source,
+        key: &str,
+        moves_starts: bool,
+        content: &mut Content,
+    ) -> u64 {
+        let last = &self.found[key];
+        let rule = |it: StartRule| (start_rule_key(key), it as u64);
+        if last.position + 1 >= source.opt_start_seq {
+            return last.position;
+        } else if last.has_message {
+            // The start must not apply again when the source skips jobs, or goes back.
+            content.sources.push(rule(StartRule::Void));
+            return last.position;
+        }
+        // The server of another domain decides by itself.
+        let is_remote = source
+            .external
+            .as_ref()
+            .is_some_and(|it| covers("$JS.*.API", &it.api));
+        if moves_starts && !is_remote {
+            content.sources.push(rule(StartRule::Undecided));
+        } else if last.position > 0 || self.unseen > 0 {
+            content.warnings.push(format!(
+                "the source {key:?} copies nothing before its opt_start_seq {}. If its origin has \
+                 not reached that, nats-server may have begun earlier: then lower it",
+                source.opt_start_seq
+            ));
+        }
+        // Removed copies can come from a time before the start was set.
+        0
+    }
+
     /// Adds the position and the origin of each source, and the doubts about later copies. An old
     /// server `moves_starts` back to the end of their origins.
     pub(super) fn add_positions(
@@ -212,25 +247,7 @@ impl<'a> LastCopies<'a> {
                     .extend((last.sequence >= stored.end.max(1)).then_some((key, last.position)));
                 continue;
             }
-            // Removed copies can come from a time before the start was set.
-            let is_before_start = !last.has_message && last.position + 1 < source.opt_start_seq;
-            let position = if is_before_start { 0 } else { last.position };
-            // The server of another domain decides by itself.
-            let is_remote = source
-                .external
-                .as_ref()
-                .is_some_and(|it| covers("$JS.*.API", &it.api));
-            if is_before_start && moves_starts && !is_remote {
-                content
-                    .sources
-                    .push((start_rule_key(&key), StartRule::Undecided as u64));
-            } else if is_before_start && (last.position > 0 || self.unseen > 0) {
-                content.warnings.push(format!(
-                    "the source {key:?} copies nothing before its opt_start_seq {}. If its origin \
-                     has not reached that, nats-server may have begun earlier: then lower it",
-                    source.opt_start_seq
-                ));
-            }
+            let position = self.judge_start(source, &key, moves_starts, content);
             // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
             let edited = self.edited[origin_name(&key)]
                 .max(self.rerouted[stream_name(&key)])
@@ -355,7 +372,7 @@ mod tests {
         let numbers = |records| numbers_of(json!([{"name": "O", "opt_start_seq": 70}]), records);
         assert_eq!(numbers(&[]), [2, 0, 91]);
         assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [2]);
-        assert_eq!(numbers(&[(9, "O 40 > > a", false)]), [40]);
+        assert_eq!(numbers(&[(9, "O 40 > > a", false)]), [3, 40]);
         assert_eq!(numbers(&[(9, "O 70 > > a", true)]), [70]);
     }
 

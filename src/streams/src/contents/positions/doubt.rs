@@ -73,7 +73,7 @@ impl Doubt {
     pub(super) fn decide(&mut self, sequence: u64) -> bool {
         let last = match *self {
             Self::Open { position, .. } if position == sequence => position,
-            Self::Waived { .. } if sequence == 0 => 0,
+            Self::Waived { position, .. } if position == sequence => 0,
             Self::Skipped { last } => last,
             // After the first copy, a further start could repeat it.
             Self::Open { .. } | Self::Waived { .. } | Self::Decided { .. } => return sequence == 0,
@@ -107,6 +107,18 @@ mod tests {
             [None, Some(7), None]
         );
         assert!(!doubt.decide(8));
+    }
+
+    #[test]
+    fn start_ends_a_waived_doubt_and_repeats_no_copy() {
+        let mut doubt = Doubt::Waived {
+            position: 3,
+            end: 9,
+        };
+        assert!(!doubt.decide(4));
+        assert!(doubt.decide(3));
+        assert_eq!(doubt.end(3), None);
+        assert_eq!([1, 4].map(|it| doubt.position_after(it)), [Some(3), None]);
     }
 
     #[test]
