@@ -245,7 +245,7 @@ def queues_history(servers: list[Server]) -> dict[str, Any]:
     for name in ["SOURCED", "MIRRORED", "REFUSED"]:
         define(server, "CREATE", name, retention="workqueue")
     source = {"name": "SOURCED", "filter_subject": "SOURCED.0"}
-    define(server, "CREATE", "DRAINED", retention="workqueue", sources=[source])
+    define(server, "CREATE", "DRAINED", retention="workqueue", subjects=[], sources=[source])
     define(server, "CREATE", "MIRROR", subjects=[], mirror={"name": "MIRRORED"})
     define(server, "CREATE", "BACKLOG", retention="interest")
     for name in ["DRAINED", "REFUSED", "BACKLOG"]:

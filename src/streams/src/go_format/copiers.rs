@@ -36,13 +36,15 @@ struct Progress {
     sequence_max: u64,
     /// The [stretches](Arrival::stretches), each with the number of its taken jobs without a copy.
     stretches: Vec<(Stretch, u64)>,
+    /// Whether the copying stream has subjects or another origin.
+    has_other_inputs: bool,
 }
 
 impl Progress {
     fn new(source: &Source, copy: &GoCopy, arrival: Option<&Arrival>, now: Nanos) -> Self {
         let config = &copy.definition.config;
         let key = source_key(source);
-        let [_, uncopied, _] = doubt_keys(&key);
+        let [_, uncopied, waived] = doubt_keys(&key);
         let number = |key| copy.sources.get(key).copied().unwrap_or(0);
         let has_limit = config.max_msgs.max(config.max_bytes) > 0 || config.discard_new_per_subject;
         Self {
@@ -50,7 +52,11 @@ impl Progress {
                 Some(_) => copy.end.sequence,
                 None => number(&key),
             },
-            uncopied_since: number(&uncopied).cast_signed(),
+            // A source with a waived doubt asks for the jobs after its position again.
+            uncopied_since: match number(&waived) {
+                0 => number(&uncopied).cast_signed(),
+                _ => 0,
+            },
             last_time: copy.end.last_time,
             length_max: match usize::try_from(config.max_msg_size) {
                 _ if config.sealed || (config.discard == Discard::New && has_limit) => 0,
@@ -76,6 +82,10 @@ impl Progress {
                 .flat_map(|it| &it.stretches)
                 .map(|it| (*it, 0))
                 .collect(),
+            has_other_inputs: !config.subjects.is_empty()
+                || config
+                    .origins()
+                    .any(|it| it.name != source.name || it.external.is_some()),
         }
     }
 
@@ -105,7 +115,8 @@ impl Progress {
     /// Returns whether the stream has removed neither one message for each taken job in the stretch
     /// of a job, nor one for each sequence there. The queue ends with the sequence `last`.
     ///
-    /// A surplus counts, too, because repeats and other messages can stand in for a missed job.
+    /// A surplus counts, too, because repeats can stand in for a missed job. With other inputs,
+    /// even the right number proves nothing.
     fn is_unbalanced(&self, job: &Record, last: u64) -> bool {
         let at = self.stretch_of(job);
         let previous = at
@@ -117,7 +128,7 @@ impl Progress {
                 .saturating_sub(2)
                 .min(last)
                 .saturating_sub(previous);
-            stretch.removed != *count && stretch.removed != sequences
+            self.has_other_inputs || (stretch.removed != *count && stretch.removed != sequences)
         })
     }
 }
@@ -318,6 +329,34 @@ mod tests {
             let mut copiers = Copiers { all, last: 6 };
             (1..=6).for_each(|it| copiers.count(&job(it)));
             assert_eq!(jobs(|it| copiers.have_stored(it)), expected, "{streams:?}");
+        }
+    }
+
+    /// The stream has removed one message, and has no copy of the job 1.
+    #[test]
+    fn removed_message_is_no_copy_if_the_stream_has_other_inputs_or_waives_its_doubt() {
+        for (inputs, waived, is_stored) in [
+            (r#"]"#, 0, true),
+            (r#"]"#, 1, false),
+            (r#"], "subjects": ["own"]"#, 0, false),
+            (r#", {"name": "R"}]"#, 0, false),
+        ] {
+            let mut copy = GoCopy::default();
+            let json = format!(r#"{{"sources": [{{"name": "Q"}}{inputs}}}"#);
+            copy.definition.config = serde_json::from_str(&json).unwrap();
+            copy.end.last_time = 9;
+            copy.sources = std::iter::zip(doubt_keys("Q > >"), [0, 9, waived]).collect();
+            let arrival = Arrival {
+                stretches: vec![Stretch { end: 9, removed: 1 }],
+                ..Arrival::default()
+            };
+            let source = &copy.definition.config.sources[0];
+            let all = vec![Copier {
+                copies: vec![Progress::new(source, &copy, Some(&arrival), 0)],
+                ..Copier::new(source)
+            }];
+            let copiers = Copiers { all, last: 1 };
+            assert_eq!(copiers.have_stored(&job(1)), is_stored, "{inputs} {waived}");
         }
     }
 

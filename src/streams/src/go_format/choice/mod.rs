@@ -238,10 +238,11 @@ impl<'a> Volumes<'a> {
         let tail = tail.map(|it| it.1);
         let retention = definition.config.retention;
         let doubt = self.doubt_about_copies(key, &copies, all.len(), replicas);
-        // Before 2.11, a missing replica can be the only one that has removed the copied jobs.
+        // Before 2.11, only one replica removes a copied job. It can be missing, or can have been
+        // killed before it has written that.
+        let is_incomplete = copies.len() < replicas || copies.iter().any(|it| !it.copy.is_clean);
         let lacks_removals = doubt.is_some()
-            || (copies.len() < replicas
-                && !assignment.is_some_and(|it| it.logs_acknowledgements()));
+            || (is_incomplete && !assignment.is_some_and(|it| it.logs_acknowledgements()));
         let mut choice = Choice {
             key,
             definition,

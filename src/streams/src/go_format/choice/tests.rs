@@ -493,16 +493,18 @@ fn job_that_an_intact_replica_lacks_is_left_out_if_it_is_copied_and_else_in_doub
 
 #[test]
 fn queue_doubts_its_jobs_up_to_the_last_that_a_replica_may_have_removed() {
-    for (first, is_lost, retention, expected) in [
-        ("xxx", false, Retention::WorkQueue, None),
-        ("x.x", false, Retention::WorkQueue, Some(2)),
-        ("xxx", true, Retention::WorkQueue, Some(3)),
-        ("x.x", true, Retention::Limits, None),
+    for (first, fate, retention, expected) in [
+        ("xxx", "stopped", Retention::WorkQueue, None),
+        ("x.x", "stopped", Retention::WorkQueue, Some(2)),
+        ("xxx", "killed", Retention::WorkQueue, Some(3)),
+        ("xxx", "lost", Retention::WorkQueue, Some(3)),
+        ("x.x", "lost", Retention::Limits, None),
     ] {
-        let mut all = diverged([first, "xxx", "xxx"], |_, copy| {
+        let mut all = diverged([first, "xxx", "xxx"], |at, copy| {
             copy.definition.config.retention = retention;
+            copy.is_clean = at > 0 || fate != "killed";
         });
-        all.0[0].copies.retain(|_, _| !is_lost);
+        all.0[0].copies.retain(|_, _| fate != "lost");
         assert_eq!(
             with_comparison(all, |it| it.definition.last_doubted_job),
             expected
