@@ -295,6 +295,7 @@ impl ConsumerCalls<'_> {
             consumers.await_refused_copy(&context);
         }
         let accepted = result?;
+        // A source asks again at once after this refusal, so no job is kept for it.
         continuity::check_doubt(self.contents, config).await?;
         Ok(accepted)
     }

@@ -150,20 +150,33 @@ fn source_returns_to_its_start_only_in_a_work_queue() {
     }
 }
 
+/// Answers the request of a source with a waived doubt as an imported work queue does.
+fn refuse_jobs_up_to(last: u64, request: Message) -> Message {
+    if body(&request)["config"]["metadata"]["_nats.copy.doubt"].is_null() {
+        return request;
+    }
+    let error = json!({"code": 500, "err_code": 10029,
+        "description": format!("the origin may have finished its jobs up to {last}")});
+    Message::new(&request.reply, json!({"error": error}).to_string())
+}
+
+#[test]
+fn impossible_sequence_in_a_refusal_is_an_error_and_skips_nothing() {
+    let mut server = with_doubt_and_start("workqueue", true, 1, |_, _| {});
+    connect_through(&mut server, |it| refuse_jobs_up_to(u64::MAX, it));
+    let info = server.api("STREAM.INFO.S", Value::Null);
+    assert_eq!(info["sources"][0]["error"]["err_code"], 10029);
+    connect(&mut server);
+    assert_eq!(server.payloads("S"), ["1", "2", "3", "4"]);
+}
+
 #[test]
 fn source_that_may_repeat_skips_the_old_jobs_that_its_queue_doubts() {
     for (start, is_waived) in [(1, false), (0, true)] {
         let mut server = with_doubt_and_start("workqueue", true, start, |_, positions| {
             positions["O:Jkm8KtMT > > decided"] = json!(u64::from(is_waived));
         });
-        connect_through(&mut server, |request| {
-            if body(&request)["config"]["metadata"]["_nats.copy.doubt"].is_null() {
-                return request;
-            }
-            let error = json!({"code": 500, "err_code": 10029,
-                "description": "the origin may have finished its jobs up to 2"});
-            Message::new(&request.reply, json!({"error": error}).to_string())
-        });
+        connect_through(&mut server, |it| refuse_jobs_up_to(2, it));
         assert_eq!(server.payloads("S"), ["3", "4"]);
         server.update(json!({"sources": sources(true, 2)}));
         connect(&mut server);

@@ -7,6 +7,7 @@ use super::{Sources, position};
 use crate::api::ApiError;
 use crate::commit::Committer;
 use crate::contents::{Contents, Origin};
+use crate::format::SEQUENCE_MAX;
 use crate::links::protocol::Message;
 
 impl Sources {
@@ -36,6 +37,7 @@ impl Sources {
             return reader.inquire(Inquiry::Successor, &self.account, committer.gate());
         }
         if let Some(last) = error.as_ref().and_then(ApiError::last_doubted_job)
+            && last <= SEQUENCE_MAX / 2
             && position.waived_doubt_end().is_some()
         {
             return self.skip_doubt(index, (last, last), None, contents, committer);

@@ -463,8 +463,8 @@ impl SourcePosition {
         self.doubt.iter_mut().for_each(Doubt::waive);
     }
 
-    /// Returns whether an imported source must ask its origin where it goes on. A consumer of
-    /// nats-server would have the position.
+    /// Returns whether an imported source must take samples to find its position. It need not while
+    /// the origin may have the consumer of nats-server, which knows that position.
     pub(crate) fn lacks_place(&self) -> bool {
         self.has_undecided_start() || (self.doubt_end().is_some() && self.go_consumer().is_none())
     }
