@@ -11,6 +11,8 @@ use crate::monitor::format;
 const NAMED_MAX: usize = 5;
 /// Item of the cause that counts the others.
 const OTHERS: &str = "(other)";
+/// Value of [`Kind::log_after`] for the causes that are not logged at once.
+pub(super) const A_WHILE: Duration = Duration::from_secs(5);
 
 /// How grave a cause is. Each level also has the effects of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@
 //!                                                                     log, service manager
 //! ```
 //!
-//! - `causes.rs` has [`KINDS`], with one entry for each kind of cause. Nothing else decides whether
+//! - `causes/` has [`KINDS`], with one entry for each kind of cause. Nothing else decides whether
 //!   the server is well. `kind.rs` defines an entry and the effects of its [`Gravity`].
 //! - `facts.rs` has what the parts report, and `probes.rs` finds a part that has stopped answering.
 //! - `cause_log.rs` logs the changes. `alerts.rs` writes the rules for Prometheus.

@@ -1,0 +1,89 @@
+//! The list of all kinds of causes, which are defined in a file for each subject.
+//!
+//! A new cause is a constant in such a file, and a line in [`KINDS`]. If it needs a new fact, the
+//! fact becomes a field in `facts.rs`. `UPDATE_PAGES=1 cargo test --workspace --lib alerts` then
+//! writes its alert rule.
+//!
+//! A text should not change while its cause lasts, so that it stands still on the page.
+
+mod catalogue;
+mod limits;
+mod logins;
+mod peers;
+mod server;
+mod store;
+mod streams;
+mod texts;
+
+pub(in crate::monitor) use self::peers::unexplained_routes;
+use super::kind::Kind;
+
+/// All kinds of causes. The gravest are first, which is the order in which causes are shown.
+pub(in crate::monitor) const KINDS: &[Kind] = &[
+    server::SHARD_SILENT,
+    store::STREAMS_SILENT,
+    server::STOPPING,
+    server::LAME_DUCK,
+    catalogue::JETSTREAM_IN_CLUSTER,
+    store::JETSTREAM_ENCRYPTED,
+    store::STORE_UNREADABLE,
+    store::STREAMS_LOADING,
+    catalogue::MEMBER_SUPERSEDED,
+    catalogue::MEMBER_REMOVED,
+    catalogue::RESCUE_PENDING,
+    catalogue::CLUSTER_CONFLICT,
+    catalogue::IMPORT_PENDING,
+    catalogue::CLUSTER_FOUNDING,
+    catalogue::CATALOGUE_UNAVAILABLE,
+    streams::STREAMS_FAILED,
+    streams::STREAM_LEADERLESS,
+    streams::REPLICA_BEHIND,
+    logins::RESOLVER_SILENT,
+    store::DISK_FULL,
+    store::DISK_SLOW,
+    store::MESSAGES_LOST,
+    peers::MEMBER_MISSING,
+    peers::ROUTE_DOWN,
+    peers::REMOTE_DOWN,
+    peers::HUB_SILENT,
+    peers::MESSAGES_DROPPED,
+    logins::CERTIFICATE_EXPIRED,
+    streams::REPLICA_MISSING,
+    catalogue::CLUSTER_SETTINGS,
+    streams::STREAM_IN_DOUBT,
+    catalogue::STRAY_DIRECTORY,
+    store::ACCOUNT_UNSERVED,
+    store::STORAGE_LIMIT,
+    store::ACCOUNT_LIMIT,
+    store::MESSAGES_REFUSED,
+    streams::ORIGIN_FAILED,
+    streams::COPY_ABSENT,
+    streams::DEAD_LETTERS_WAITING,
+    logins::CALLOUT_FAILING,
+    logins::RESOLVER_FAILING,
+    logins::JWT_NOT_APPLIED,
+    logins::JWT_EXPIRING,
+    server::RELOAD_FAILED,
+    logins::CERTIFICATE_EXPIRING,
+    server::SLOW_CONSUMERS,
+    server::CONNECTION_LIMIT,
+];
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn kinds_are_complete_unique_and_ordered_by_gravity() {
+        assert!(KINDS.is_sorted_by(|a, b| a.gravity >= b.gravity));
+        let names: HashSet<_> = KINDS.iter().map(|kind| kind.name).collect();
+        assert_eq!(names.len(), KINDS.len());
+        for kind in KINDS {
+            assert!(!kind.name.is_empty() && !kind.title.is_empty(), "{kind:?}");
+            let needs_alert = !kind.is_planned() && kind.name != "shard_silent";
+            assert_eq!(kind.alert.is_some(), needs_alert, "{kind:?}");
+        }
+    }
+}

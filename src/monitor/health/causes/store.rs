@@ -1,0 +1,237 @@
+//! Causes in the stream thread, its disk and its limits.
+
+use std::time::Duration;
+
+use gnatsd_config::UnservedStreams;
+
+use super::limits::{LIMIT_PERCENT, is_near};
+use super::texts::account_name;
+use crate::jetstream::SLOW_JOB;
+use crate::monitor::format::cut;
+use crate::monitor::health::facts::{EVENT_TIME, Facts};
+use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind};
+
+pub(super) const STREAMS_SILENT: Kind = Kind {
+    name: "streams_silent",
+    gravity: Gravity::Hung,
+    title: "the stream thread does not answer",
+    remedy: "It is frozen, or gets no CPU time. Restart the server if that lasts.",
+    alert: Some(("GnatsdStreamsSilent", "0m")),
+    find: |facts, found| {
+        let text = "The stream thread does not answer, so /healthz fails.";
+        found.add_if(facts.are_streams_silent, text);
+    },
+    ..Kind::NEW
+};
+
+pub(super) const JETSTREAM_ENCRYPTED: Kind = Kind {
+    name: "jetstream_encrypted",
+    gravity: Gravity::Down,
+    title: "JetStream is off, because its files cannot be encrypted",
+    remedy: "Remove the key and the cipher from the jetstream block, use an encrypted volume, \
+             and restart the server.",
+    alert: Some(("GnatsdJetStreamEncrypted", "0m")),
+    find: |facts, found| {
+        found.add_if(
+            facts.config.options.unserved_streams == Some(UnservedStreams::Encrypted),
+            "JetStream is off, because the configuration asks for encryption, so /healthz fails.",
+        );
+    },
+    ..Kind::NEW
+};
+
+pub(super) const STORE_UNREADABLE: Kind = Kind {
+    name: "store_unreadable",
+    gravity: Gravity::Down,
+    title: "JetStream cannot read its store",
+    remedy: "The log has the reason. Repair the store directory, and restart the server.",
+    alert: Some(("GnatsdStoreUnreadable", "0m")),
+    find: |facts, found| {
+        let text = "The store cannot be read, and no stream is served, so /healthz fails.";
+        found.add_if(facts.report.is_store_unreadable, text);
+        found.add_if(
+            facts.config.options.unserved_streams == Some(UnservedStreams::NoStore),
+            "This member runs without streams, because it needs a writable store_dir that no \
+             other server uses.",
+        );
+    },
+    ..Kind::NEW
+};
+
+pub(super) const STREAMS_LOADING: Kind = Kind {
+    name: "streams_loading",
+    gravity: Gravity::NotReady,
+    title: "JetStream is loading its streams",
+    find: |facts, found| {
+        found.add_if(
+            facts.streams.is_some() && !facts.has_report,
+            "The streams are being loaded. Clients cannot connect yet.",
+        );
+    },
+    ..Kind::NEW
+};
+
+pub(super) const DISK_FULL: Kind = Kind {
+    name: "disk_full",
+    gravity: Gravity::Critical,
+    title: "the disk is full",
+    remedy: "Free space, or purge a stream if the streams are what fills the disk. \
+             No restart is needed.",
+    section: "streams",
+    log_after: A_WHILE,
+    alert: Some(("GnatsdDiskFull", "0m")),
+    find: |facts, found| {
+        let text = "The disk is full, so streams on this server take no messages.";
+        found.add_if(facts.report.is_disk_full, text);
+    },
+};
+
+pub(super) const DISK_SLOW: Kind = Kind {
+    name: "disk_slow",
+    gravity: Gravity::Critical,
+    title: "the disk hangs or is very slow",
+    remedy: "Check the device of the store directory. A restart does not help.",
+    section: "streams",
+    alert: Some(("GnatsdDiskSlow", "0m")),
+    find: |facts, found| {
+        // An import at the start is one long job.
+        if facts.has_report
+            && facts.cluster.takeover.is_none()
+            && facts.streams.is_some_and(|it| it.is_disk_slow())
+        {
+            let text = format!("A disk job has taken more than {SLOW_JOB:?}, so publishers wait.");
+            found.add("", text);
+        }
+    },
+    ..Kind::NEW
+};
+
+pub(super) const MESSAGES_LOST: Kind = Kind {
+    name: "messages_lost",
+    gravity: Gravity::Critical,
+    title: "stored messages are damaged or missing",
+    remedy: "The log names them. Check the disk.",
+    section: "streams",
+    log_after: A_WHILE,
+    alert: Some(("GnatsdMessagesLost", "0m")),
+    find: |facts, found| {
+        if let count @ 1.. = facts.report.lost_messages {
+            found.add(
+                "",
+                format!("Stored messages that are damaged or missing: {count}."),
+            );
+        }
+    },
+};
+
+pub(super) const ACCOUNT_UNSERVED: Kind = Kind {
+    name: "account_unserved",
+    title: "an account with streams has no JetStream",
+    remedy: "The files are kept. Enable JetStream for the account, or remove the directories \
+             of its streams while the server is stopped.",
+    alert: Some(("GnatsdAccountUnserved", "0m")),
+    find: |facts, found| {
+        for (name, count) in &facts.report.unserved_accounts {
+            let text = "does not have JetStream, so its streams are kept but not served";
+            found.add(
+                name,
+                format!("Account '{}' {text}: {count}.", account_name(facts, name)),
+            );
+        }
+    },
+    ..Kind::NEW
+};
+
+pub(super) const STORAGE_LIMIT: Kind = Kind {
+    name: "storage_limit",
+    title: "streams are at a limit of the server",
+    remedy: "Raise the limit and reload the configuration, or purge a stream.",
+    section: "streams",
+    alert: Some(("GnatsdStorageLimit", "0m")),
+    find: server_limits,
+    ..Kind::NEW
+};
+
+pub(super) const ACCOUNT_LIMIT: Kind = Kind {
+    name: "account_limit",
+    title: "streams are at a limit of their account",
+    remedy: "Raise the limit and reload or push the account, purge a stream, or shorten a \
+             duplicate window.",
+    section: "streams",
+    alert: Some(("GnatsdAccountLimit", "0m")),
+    find: account_limits,
+    ..Kind::NEW
+};
+
+pub(super) const MESSAGES_REFUSED: Kind = Kind {
+    name: "messages_refused",
+    title: "streams have refused messages",
+    remedy: "The disk hangs, or is too slow for the publishers. Check it, or publish less. \
+             In a cluster, a route may also have stalled during a change of leader.",
+    section: "streams",
+    log_after: A_WHILE,
+    alert: Some(("GnatsdMessagesRefused", "0m")),
+    find: |facts, found| {
+        found.add_if(
+            facts.refused.are_recent(facts.now) || facts.shards.dropped.are_recent(facts.now),
+            "Streams have refused messages in the last minute, because too many were waiting.",
+        );
+    },
+    ..Kind::NEW
+};
+
+fn server_limits(facts: &Facts<'_>, found: &mut Found) {
+    let Some(options) = facts.streams.map(|streams| streams.options()) else {
+        return;
+    };
+    for (used, max, option) in [
+        (
+            facts.report.usage.storage,
+            options.max_storage,
+            "max_file_store",
+        ),
+        (
+            facts.report.usage.memory,
+            options.max_memory,
+            "max_memory_store",
+        ),
+    ] {
+        if is_near(used, max) {
+            found.add(
+                option,
+                format!("Streams use at least {LIMIT_PERCENT} % of {option}."),
+            );
+        }
+    }
+}
+
+fn account_limits(facts: &Facts<'_>, found: &mut Found) {
+    let is_recent = |at| Duration::from_nanos(facts.report.now.abs_diff(at)) <= EVENT_TIME;
+    for account in &facts.report.accounts {
+        let (item, name) = (cut(&account.name), account_name(facts, &account.name));
+        let limits = [
+            (
+                account.usage.storage,
+                account.limits.max_storage,
+                "max_file",
+            ),
+            (
+                account.usage.memory,
+                account.limits.max_memory,
+                "max_memory",
+            ),
+        ];
+        let near = limits
+            .iter()
+            .find(|(used, max, _)| max.is_some_and(|max| is_near(*used, max)));
+        if account.refused_at.is_some_and(is_recent) {
+            found.add(
+                &item,
+                format!("Account '{name}' refuses messages that exceed its limit."),
+            );
+        } else if let Some((.., option)) = near {
+            let text = format!("Account '{name}' uses at least {LIMIT_PERCENT} % of its {option}.");
+            found.add(&item, text);
+        }
+    }
+}
