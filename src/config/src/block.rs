@@ -3,11 +3,10 @@
 //!
 //! Each option is defined by one [`Opt`] in a table below `options/`.
 
-use gnatsd_core::conf::{Entry, Value};
-
 use super::error::Reason;
 use super::findings::Findings;
 use super::flag::Flag;
+use crate::conf::{Entry, Value};
 
 /// Definition of a configuration option: its names, description, default, effect and tests.
 ///

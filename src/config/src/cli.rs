@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use gnatsd_core::conf::Value;
+use crate::conf::Value;
 
 /// Parsed command line. `F` is the type that identifies a flag.
 pub struct CommandLine<F> {

@@ -6,7 +6,8 @@
 use std::io::{self, Write};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use gnatsd_core::conf::{Located, Map, Value};
+
+use crate::conf::{Located, Map, Value};
 
 /// Returns `sha256:` and 64 hexadecimal digits.
 pub(super) fn digest(map: &Map) -> String {

@@ -11,7 +11,7 @@ mod tls_flags;
 
 use std::path::PathBuf;
 
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use super::findings::Positions;
 use super::settings::Options;

@@ -2,12 +2,11 @@
 
 use std::borrow::Cow;
 
-use gnatsd_core::conf::{Entry, Located, Map, Value};
-
 use super::block::{Effect, Key, Opt, find_key, find_option};
 use super::error::Reason;
 use super::findings::{Findings, Positions};
 use super::values;
+use crate::conf::{Entry, Located, Map, Value};
 pub(super) use repeated::is_same_value;
 use repeated::{merge_blocks, warn_about_duplicates};
 use unknown::split_name;

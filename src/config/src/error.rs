@@ -5,10 +5,13 @@
 
 use std::fmt;
 
-use gnatsd_core::conf::{ConfError, DurationError, Position, Problem};
+use gnatsd_core::duration::DurationError;
 use gnatsd_core::engine::SHARDS_MAX;
+use gnatsd_core::position::Position;
 pub use security::{LoginError, PermissionError, TlsError};
 pub use websocket::WebSocketError;
+
+use crate::conf::{ConfError, Problem};
 
 mod security;
 mod websocket;

@@ -2,12 +2,11 @@
 //!
 //! All invalid settings are reported at once, each with its position. After an error in the
 //! structure of the text, such as a missing brace, the rest is not read. The syntax is defined in
-//! `gnatsd_core::conf`, and the keys in `options/`.
+//! `conf/`, and the keys in `options/`.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use gnatsd_core::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 use gnatsd_host::files;
 
 use super::digest::digest;
@@ -17,6 +16,7 @@ use super::error::{ConfigError, Reason};
 use super::findings::Findings;
 use super::options::{accounts, leaves, logins, websocket};
 use super::table::TOP_LEVEL;
+use crate::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
 /// Reads a configuration file and its includes, using `variable` to look up environment variables.
 ///

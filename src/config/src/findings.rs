@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use super::error::{ConfigError, Reason};
 

@@ -14,6 +14,7 @@
 //! url, values             conversion of single values
 //! spelling                nearest name for a mistyped one
 //! findings, error         errors and warnings
+//! conf/                   parser for the configuration language
 //! ```
 //!
 //! Each option is defined by one block below `options/`: its names, default, description, effect
@@ -25,13 +26,14 @@
 //! ```text
 //!   reference > load > file, flags, prepare > changes, ports, table, help_tls, digest >
 //!   options > entries > block > draft > settings > flag > cli > url > values > spelling >
-//!   findings > error
+//!   findings > error > conf
 //! ```
 #![forbid(unsafe_code)]
 
 mod block;
 mod changes;
 pub mod cli;
+pub mod conf;
 mod digest;
 mod draft;
 mod entries;

@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use gnatsd_core::conf::{self, Sources};
-
 use super::block::option_name;
 use super::draft::Draft;
 use super::error::ConfigError;
@@ -14,6 +12,7 @@ use super::options::{cluster, logins, permissions, tls};
 use super::settings::Options;
 use super::table::TOP_LEVEL;
 use super::{file, flags, prepare};
+use crate::conf::{self, Sources};
 
 /// Test case for an option: an input and its expected result.
 ///

@@ -6,10 +6,12 @@ use std::borrow::Cow;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gnatsd_core::conf::{DurationError, Located, Map, Position, Value, parse_go_duration};
+use gnatsd_core::duration::{DurationError, parse_go_duration};
+use gnatsd_core::position::Position;
 
 use super::error::Reason;
 use super::findings::Findings;
+use crate::conf::{Located, Map, Value};
 
 /// What an option for a text takes, in an error message.
 pub(super) const TEXT: &str = "a string";

@@ -7,8 +7,8 @@
 //!
 //! ```text
 //!   link_table, placement > engine > leaf > route > client, interest, link > proto > accounts >
-//!   auth > permissions > allocation, close_reason, conf, meter, port, quote, rng, shard_set,
-//!   stream_limits, subject, time > bytes
+//!   auth > permissions, position > allocation, close_reason, duration, meter, port, quote, rng,
+//!   shard_set, stream_limits, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
@@ -18,7 +18,7 @@ pub mod auth;
 mod bytes;
 pub mod client;
 pub mod close_reason;
-pub mod conf;
+pub mod duration;
 pub mod engine;
 pub mod interest;
 pub mod leaf;
@@ -28,6 +28,7 @@ pub mod meter;
 pub mod permissions;
 pub mod placement;
 pub mod port;
+pub mod position;
 pub mod proto;
 pub mod quote;
 mod rng;

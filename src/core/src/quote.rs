@@ -88,6 +88,26 @@ fn write_unicode_escape(f: &mut fmt::Formatter<'_>, c: char) -> fmt::Result {
     }
 }
 
+/// Writer that escapes control characters, so that an error message stays on one line and cannot
+/// inject terminal escape sequences.
+pub struct OneLine<'a, 'f>(
+    /// The formatter that gets the escaped text.
+    pub &'a mut fmt::Formatter<'f>,
+);
+
+impl Write for OneLine<'_, '_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for c in text.chars() {
+            if c.is_control() {
+                write!(self.0, "{}", c.escape_default())?;
+            } else {
+                self.0.write_char(c)?;
+            }
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

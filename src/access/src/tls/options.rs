@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 /// Default TLS handshake timeout, matching nats-server 2.x. The 500 ms used by gnatsd 1.2.0 is too
 /// short for high-latency clients.

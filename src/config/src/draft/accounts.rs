@@ -6,8 +6,8 @@ use std::sync::Arc;
 use gnatsd_core::accounts::{
     AccountSpec, Accounts, AccountsSpec, DEFAULT_ACCOUNT, DEFAULT_SYSTEM_ACCOUNT, Part,
 };
-use gnatsd_core::conf::Position;
 use gnatsd_core::permissions::Rules;
+use gnatsd_core::position::Position;
 
 use super::logins::Logins;
 use crate::error::{ConfigError, LoginError, Reason};

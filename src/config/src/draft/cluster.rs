@@ -1,6 +1,6 @@
 //! Options of the cluster while they are read, and the flags that replace parts of its block.
 
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use crate::cli::invalid_value;
 use crate::error::ClusterError;

@@ -1,7 +1,7 @@
 //! Options of JetStream while they are read, and the decision whether the server stores streams.
 
-use gnatsd_core::conf::Position;
 use gnatsd_core::permissions::Permissions;
+use gnatsd_core::position::Position;
 
 use crate::findings::Findings;
 use crate::settings::{ClusterOptions, JetStreamOptions, Options, UnservedStreams};

@@ -1,6 +1,6 @@
 //! Options for leaf nodes while they are read.
 
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use crate::settings::LeafOptions;
 

@@ -2,7 +2,7 @@
 
 use gnatsd_access::auth::{Authorization, ConnectionType, UserEntry, is_hash, is_valid_hash};
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use super::permissions::Permissions;
 use crate::error::{LoginError, Reason};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use gnatsd_access::auth::jwt::Trust;
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use crate::settings::ResolverOptions;
 

@@ -5,8 +5,8 @@
 //! 2.x apply, where a missing or empty list allows everything. The resulting [`Rules`] are
 //! explicit, so that no other module depends on the form.
 
-use gnatsd_core::conf::Position;
 use gnatsd_core::permissions::{AccessLists, Entry, Responses, Rules};
+use gnatsd_core::position::Position;
 
 use crate::findings::Findings;
 

@@ -6,9 +6,8 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use gnatsd_core::conf::{Entry, Map, Value};
-
 use crate::block::{Key, NameOf, find_key};
+use crate::conf::{Entry, Map, Value};
 use crate::error::Reason;
 use crate::findings::Findings;
 use crate::values;

@@ -7,9 +7,10 @@
 
 use std::iter;
 
-use gnatsd_core::conf::{Entry, Map, Position, Problem, Value};
+use gnatsd_core::position::Position;
 
 use crate::block::Key;
+use crate::conf::{Entry, Map, Problem, Value};
 use crate::error::Reason;
 use crate::findings::Findings;
 use crate::spelling::{edits, letters, nearest};

@@ -4,10 +4,11 @@
 //! import or list of importers.
 
 use gnatsd_core::accounts::{AccountLimits, AccountsSpec, DEFAULT_ACCOUNT, Part};
-use gnatsd_core::conf::{Entry, Located, Position, Value};
+use gnatsd_core::position::Position;
 
 use super::{logins, permissions};
 use crate::block::{self, Change, Effect, Opt};
+use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
 use crate::draft::accounts::AccountDraft;
 use crate::entries::{self, STRICT};

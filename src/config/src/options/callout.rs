@@ -7,9 +7,9 @@ use std::sync::Arc;
 use gnatsd_access::auth::Callout;
 use gnatsd_access::auth::nkey::{self, KeyKind};
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::conf::{Entry, Value};
 
 use crate::block::{Effect, Opt};
+use crate::conf::{Entry, Value};
 use crate::draft::Draft;
 use crate::draft::logins::Logins;
 use crate::entries::{self, STRICT};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use gnatsd_core::conf::Position;
 use gnatsd_core::permissions::Rules;
+use gnatsd_core::position::Position;
 
 use super::callout::mistake;
 use super::{logins, permissions, tls};

@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use gnatsd_core::accounts::check_domain;
-use gnatsd_core::conf::{Entry, Value};
 use gnatsd_core::stream_limits::{BatchLimits, Durability, Nanos};
 
 use crate::block::{self, Change, Effect, Opt};
 use crate::cli::ValueKind;
+use crate::conf::{Entry, Value};
 use crate::draft::Draft;
 use crate::draft::jetstream::JetStreamDraft;
 use crate::entries::{self, STRICT};

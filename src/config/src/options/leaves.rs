@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use gnatsd_access::auth::nkey::{self, KeyKind};
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::conf::Entry;
 
 use super::tls;
 use crate::block::{self, Change, Effect, Opt};
+use crate::conf::Entry;
 use crate::draft::Draft;
 use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS, NOT_COMPRESSED};
 use crate::entries::{self, STRICT};

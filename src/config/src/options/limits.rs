@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use gnatsd_core::conf::{GoDuration, Value};
+use gnatsd_core::duration::GoDuration;
 use gnatsd_core::engine::Limits;
 
 use crate::block::{Change, Effect, Opt};
+use crate::conf::Value;
 use crate::draft::Draft;
 use crate::error::Reason;
 use crate::settings::{CONNECTIONS_MAX_DEFAULT, Options, WRITE_DEADLINE_DEFAULT};

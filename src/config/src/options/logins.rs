@@ -7,11 +7,12 @@ use std::collections::HashSet;
 use gnatsd_access::auth::{Authorization, ConnectionType, nkey};
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Entry, Located, Position, Value};
+use gnatsd_core::position::Position;
 
 use super::{callout, permissions};
 use crate::block::{self, Change, Effect, Opt};
 use crate::cli::ValueKind;
+use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
 use crate::draft::logins::{Logins, OtherPortUser, UserDraft};
 use crate::entries::{self, Unknown};

@@ -2,10 +2,10 @@
 
 use gnatsd_access::auth::Authorization;
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Entry, Located, Value};
 
 use crate::block::{self, Change, Effect, Opt};
 use crate::cli::ValueKind;
+use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
 use crate::entries::{self, Unknown};
 use crate::error::{LoginError, Reason};

@@ -9,10 +9,10 @@ use std::path::Path;
 
 use gnatsd_access::auth::jwt::{Operator, Outline, TOKEN_BYTES_MAX, check_sentinel};
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Entry, Value};
 use gnatsd_host::files;
 
 use crate::block::{Change, Effect, Opt};
+use crate::conf::{Entry, Value};
 use crate::draft::Draft;
 use crate::entries::{self, Unknown};
 use crate::error::Reason;

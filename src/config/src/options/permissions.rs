@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use gnatsd_core::conf::{DurationError, Located, Value, parse_go_duration};
+use gnatsd_core::duration::{DurationError, parse_go_duration};
 use gnatsd_core::permissions::{Entry, Responses};
 use gnatsd_core::subject::is_valid_subscription;
 
 use crate::block::{Change, Effect, Opt};
+use crate::conf::{Located, Value};
 use crate::draft::permissions::{Form, Permissions, PermissionsDraft};
 use crate::entries::{self, Unknown};
 use crate::error::{PermissionError, Reason};

@@ -1,12 +1,12 @@
 //! Options for the process, its files and its threads.
 
-use gnatsd_core::conf::Value;
 use gnatsd_core::engine::SHARDS_MAX;
 #[cfg(test)]
 use gnatsd_shards::DriverChoice;
 
 use crate::block::{Change, Effect, Opt};
 use crate::cli::ValueKind;
+use crate::conf::Value;
 use crate::draft::Draft;
 use crate::error::Reason;
 use crate::flag::{Flag, Section};

@@ -1,8 +1,7 @@
 //! Options of services that this server does not have.
 
-use gnatsd_core::conf::Entry;
-
 use crate::block::{Effect, Opt};
+use crate::conf::Entry;
 use crate::draft::Draft;
 use crate::findings::Findings;
 #[cfg(test)]

@@ -6,10 +6,11 @@
 use gnatsd_access::tls::{
     HANDSHAKE_FIRST_AUTO, HandshakeFirst, TlsOptions, TlsVersion, check_names,
 };
-use gnatsd_core::conf::{Entry, Located, Value, parse_go_duration};
+use gnatsd_core::duration::parse_go_duration;
 
 use crate::block::{self, Change, Effect, Opt};
 use crate::cli::ValueKind;
+use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
 use crate::entries::{self, Unknown};
 use crate::error::{Reason, TlsError};

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use gnatsd_access::websocket::{Origin, check_field};
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Entry, Position, Value};
+use gnatsd_core::position::Position;
 
 use super::{logins, tls};
 use crate::block::{self, Change, Effect, Opt};
+use crate::conf::{Entry, Value};
 use crate::draft::Draft;
 use crate::draft::logins::hash_warning;
 use crate::entries::{self, Unknown};

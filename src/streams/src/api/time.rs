@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use gnatsd_core::conf::parse_go_duration;
+use gnatsd_core::duration::parse_go_duration;
 use jiff::Timestamp;
 use serde::de::{self, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use gnatsd_core::conf::{Map, Sources, Value, parse_text};
+use gnatsd_config::conf::{Map, Sources, Value, parse_text};
 use libfuzzer_sys::fuzz_target;
 
 /// Maximum number of included files, enough to exercise nesting while keeping each run short.

@@ -1,9 +1,10 @@
 //! Reads the blocks and lists inside of an account.
 
 use gnatsd_core::accounts::Kind;
-use gnatsd_core::conf::{Entry, Located, Map, Position, Value};
+use gnatsd_core::position::Position;
 
 use crate::block::Opt;
+use crate::conf::{Entry, Located, Map, Value};
 use crate::entries::{self, STRICT};
 use crate::error::Reason;
 use crate::findings::Findings;

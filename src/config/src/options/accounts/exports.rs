@@ -3,10 +3,10 @@
 use gnatsd_core::accounts::{
     DEFAULT_RESPONSE_THRESHOLD, ExportSpec, Kind, Latency, Part, ResponseType, Sampling,
 };
-use gnatsd_core::conf::{Entry, Located, Value};
 
 use super::blocks::{NO_SUBJECT, NO_TRACING, percent, read_block, read_list, set_kind};
 use crate::block::{Change, Effect, Opt};
+use crate::conf::{Entry, Located, Value};
 use crate::draft::accounts::AccountDraft;
 use crate::error::Reason;
 use crate::findings::Findings;

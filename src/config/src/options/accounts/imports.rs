@@ -1,10 +1,10 @@
 //! Options of the entries of `imports`.
 
 use gnatsd_core::accounts::{ImportSpec, Kind, LocalSubject, Part};
-use gnatsd_core::conf::{Entry, Located};
 
 use super::blocks::{NO_SUBJECT, NO_TRACING, read_block, read_list, set_kind};
 use crate::block::{Change, Effect, Opt};
+use crate::conf::{Entry, Located};
 use crate::draft::accounts::AccountDraft;
 use crate::error::Reason;
 use crate::findings::Findings;

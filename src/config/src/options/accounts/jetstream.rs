@@ -1,10 +1,10 @@
 //! The option `jetstream` of an account, with its limits.
 
-use gnatsd_core::conf::{Entry, Value};
 use gnatsd_core::stream_limits::AccountLimits;
 
 use super::blocks::read_block;
 use crate::block::{Change, Effect, Opt};
+use crate::conf::{Entry, Value};
 use crate::draft::accounts::AccountDraft;
 use crate::findings::Findings;
 use crate::options::jetstream::{FIXED_REPLICATION, count, is_enabled, size};

@@ -1,10 +1,10 @@
 //! Options of subject mappings.
 
 use gnatsd_core::accounts::{DestinationSpec, MappingSpec, Part};
-use gnatsd_core::conf::{Entry, Located, Value};
 
 use super::blocks::{named_entries, percent, read_block, read_list};
 use crate::block::{Change, Effect, Opt};
+use crate::conf::{Entry, Located, Value};
 use crate::draft::accounts::AccountDraft;
 use crate::error::Reason;
 use crate::findings::Findings;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use gnatsd_access::auth::{Authorization, UserEntry, nkey};
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Entry, Located, Position};
+use gnatsd_core::position::Position;
 
 use crate::block::{Effect, Opt};
+use crate::conf::{Entry, Located};
 use crate::draft::leaves::LeafDraft;
 use crate::draft::logins::hash_warning;
 use crate::entries::{self, STRICT};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use gnatsd_core::conf::Entry;
 use gnatsd_core::route::Address;
 
 use crate::block::{Change, Effect, Opt};
+use crate::conf::Entry;
 use crate::entries::{self, STRICT};
 use crate::error::Reason;
 use crate::findings::Findings;

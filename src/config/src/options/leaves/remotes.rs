@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use gnatsd_access::auth::Signer;
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::conf::{Entry, Located, Value};
 use gnatsd_core::leaf::{HubUrl, Remote, RemoteLogin};
 use gnatsd_core::subject::is_valid_subscription;
 
 use super::proxy;
 use crate::block::{self, Change, Effect, Opt};
+use crate::conf::{Entry, Located, Value};
 use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS, NOT_COMPRESSED};
 use crate::entries::{self, STRICT};
 use crate::error::Reason;

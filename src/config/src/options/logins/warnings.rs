@@ -4,8 +4,9 @@
 
 use gnatsd_access::auth::{Authorization, is_hash};
 use gnatsd_core::auth::Secret;
-use gnatsd_core::conf::{Map, Position};
+use gnatsd_core::position::Position;
 
+use crate::conf::Map;
 use crate::draft::Draft;
 use crate::draft::logins::hash_warning;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use gnatsd_access::auth::jwt::{AccountJwt, Trust};
 use gnatsd_access::auth::nkey::{self, KeyKind};
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 use jiff::Timestamp;
 
 use crate::draft::Draft;

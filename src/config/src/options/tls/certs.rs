@@ -1,9 +1,9 @@
 //! The list `certs` in a `tls` block.
 
 use gnatsd_access::tls::{KeyFiles, TlsOptions};
-use gnatsd_core::conf::{Entry, Located};
 
 use crate::block::{Effect, Opt};
+use crate::conf::{Entry, Located};
 use crate::entries::{self, Unknown};
 use crate::error::{Reason, TlsError};
 use crate::findings::Findings;

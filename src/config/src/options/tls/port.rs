@@ -3,7 +3,7 @@
 //! Such a key is an error if the port would accept more peers without it, and otherwise a warning.
 
 use gnatsd_access::tls::{HandshakeFirst, TlsOptions};
-use gnatsd_core::conf::Position;
+use gnatsd_core::position::Position;
 
 use crate::error::{Reason, TlsError};
 use crate::findings::{Findings, Positions};

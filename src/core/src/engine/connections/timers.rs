@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::connection::{FinalRead, ping_interval};
 use super::{Connection, ConnectionState, Connections, Wait};
 use crate::client::{CloseReason, PingAction};
-use crate::conf::GoDuration;
+use crate::duration::GoDuration;
 use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::schedule::Class;

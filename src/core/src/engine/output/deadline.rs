@@ -8,7 +8,7 @@
 
 use super::flush;
 use crate::client::CloseReason;
-use crate::conf::GoDuration;
+use crate::duration::GoDuration;
 use crate::engine::Edge;
 use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;

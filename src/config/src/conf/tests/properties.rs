@@ -1,7 +1,5 @@
 //! Property tests of the configuration language. No input may cause a panic or an endless loop.
 
-use std::path::Path;
-
 use proptest::prelude::*;
 
 use super::*;
@@ -124,16 +122,5 @@ proptest! {
         if let Ok(map) = parse_text(Path::new("a"), text, &mut SameText(String::new())) {
             prop_assert!(map.len() <= values.len());
         }
-    }
-
-    #[test]
-    fn durations_read_back(nanos in 0..i64::MAX.cast_unsigned()) {
-        let duration = std::time::Duration::from_nanos(nanos);
-        prop_assert_eq!(parse_go_duration(&GoDuration(duration).to_string()), Ok(duration));
-    }
-
-    #[test]
-    fn no_duration_panics(text in "[-+]?[0-9.]{0,30}[a-z\u{b5}]{0,3}[0-9.]{0,3}[a-z]{0,2}") {
-        let _ = parse_go_duration(&text);
     }
 }

@@ -1,11 +1,13 @@
 //! Variables of the configuration language. They refer to other keys or to the environment.
 
+use gnatsd_core::position::Position;
 use zeroize::Zeroizing;
 
 use super::error::{ConfError, Problem};
 use super::lexer::Scalar;
-use super::parser::{Document, NESTING_MAX, Parser};
-use super::value::{Located, Position, Value};
+use super::limits::NESTING_MAX;
+use super::parser::{Document, Parser};
+use super::value::{Located, Value};
 
 /// Minimum number of bytes that each value in a variable expansion counts toward
 /// [`INPUT_BYTES_MAX`](super::INPUT_BYTES_MAX).

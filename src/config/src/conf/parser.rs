@@ -8,20 +8,13 @@ use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use gnatsd_core::position::Position;
 use zeroize::Zeroizing;
 
 use super::error::{ConfError, Construct, Problem};
 use super::lexer::{Key, Lexer, Scalar, is_blank, is_line_end};
-use super::value::{Entry, Located, Map, Position, Value};
-
-/// Maximum combined nesting depth of maps, arrays, includes and environment variables.
-///
-/// Typical files have fewer than ten levels. Each level takes about 1 KiB of stack.
-pub const NESTING_MAX: usize = 128;
-
-/// Maximum combined size of a configuration file and its includes, in bytes. The same limit applies
-/// separately to variable expansions.
-pub const INPUT_BYTES_MAX: usize = 64 << 20;
+use super::limits::{INPUT_BYTES_MAX, NESTING_MAX};
+use super::value::{Entry, Located, Map, Value};
 
 /// Number of errors after which the parser stops.
 const ERRORS_MAX: usize = 100;

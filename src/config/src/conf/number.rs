@@ -3,9 +3,11 @@
 //! A word that only starts like a number, such as `2s`, `5abc` or `0x10`, is a string as in
 //! nats-server 2.x. gnatsd 1.2.0 rejects it.
 
+use gnatsd_core::position::Position;
+
 use super::error::{ConfError, Problem};
 use super::lexer::{Lexer, Mark};
-use super::value::{Date, Position, Value};
+use super::value::{Date, Value};
 
 /// Format of a date in a configuration file. `0` stands for any digit.
 const DATE_FORM: &[u8] = b"0000-00-00T00:00:00Z";

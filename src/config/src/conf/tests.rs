@@ -3,6 +3,7 @@
 
 mod includes;
 mod limits;
+mod properties;
 mod values;
 mod variables;
 

@@ -9,8 +9,10 @@
 
 use std::sync::Arc;
 
+use gnatsd_core::position::Position;
+
 use super::error::{ConfError, Construct, FoundChar, Problem};
-use super::value::{Position, Value};
+use super::value::Value;
 
 /// UTF-8 byte order mark, skipped at the start of a file. gnatsd 1.2.0 instead treats it as part of
 /// the first key and so fails to recognize that key.

@@ -173,6 +173,8 @@ impl fmt::Display for GoDuration {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -242,6 +244,19 @@ mod tests {
         for &(nanos, text) in table {
             assert_eq!(GoDuration(Duration::from_nanos(nanos)).to_string(), text);
             assert_eq!(parse_go_duration(text), Ok(Duration::from_nanos(nanos)));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn durations_read_back(nanos in 0..i64::MAX.cast_unsigned()) {
+            let duration = Duration::from_nanos(nanos);
+            prop_assert_eq!(parse_go_duration(&GoDuration(duration).to_string()), Ok(duration));
+        }
+
+        #[test]
+        fn no_duration_panics(text in "[-+]?[0-9.]{0,30}[a-z\u{b5}]{0,3}[0-9.]{0,3}[a-z]{0,2}") {
+            let _ = parse_go_duration(&text);
         }
     }
 }

@@ -6,7 +6,8 @@
 
 use std::fmt::{self, Write as _};
 
-use super::value::Position;
+use gnatsd_core::position::Position;
+use gnatsd_core::quote::OneLine;
 
 /// Error in a configuration file, with its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,23 +188,6 @@ impl fmt::Display for FoundChar {
     }
 }
 
-/// Writer that escapes control characters, so that an error message stays on one line and cannot
-/// inject terminal escape sequences.
-pub(super) struct OneLine<'a, 'f>(pub(super) &'a mut fmt::Formatter<'f>);
-
-impl fmt::Write for OneLine<'_, '_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        for c in text.chars() {
-            if c.is_control() {
-                write!(self.0, "{}", c.escape_default())?;
-            } else {
-                self.0.write_char(c)?;
-            }
-        }
-        Ok(())
-    }
-}
-
 impl Construct {
     fn text(self) -> &'static str {
         match self {
@@ -338,13 +322,13 @@ impl fmt::Display for Problem {
                 write!(
                     f,
                     "Nested deeper than {} levels.",
-                    super::parser::NESTING_MAX
+                    super::limits::NESTING_MAX
                 )
             }
             Problem::TooLarge => write!(
                 f,
                 "More than {} MiB of text, included files and variables counted.",
-                super::parser::INPUT_BYTES_MAX >> 20
+                super::limits::INPUT_BYTES_MAX >> 20
             ),
         }
     }
