@@ -24,6 +24,8 @@ mod proposals;
 mod registrar;
 mod roster;
 mod shared;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use self::courier::Courier;
 pub(crate) use self::depositor::Depositor;
