@@ -135,6 +135,20 @@ impl Server {
 
     /// Returns all messages of a stream, as answers to a direct get.
     pub fn read_all(&mut self, stream: &str) -> Vec<Message> {
+        Client::read_all(self, stream)
+    }
+}
+
+/// The requests with which a client reads the content of a server or a cluster.
+pub trait Client {
+    /// Returns the answer from a subject after `$JS.API.`. Panics if it is an error.
+    fn api(&mut self, subject: &str, body: Value) -> Value;
+
+    /// Returns all answers that a request gets without a timer.
+    fn request_many(&mut self, message: Message) -> Vec<Message>;
+
+    /// Returns all messages of a stream, as answers to a direct get.
+    fn read_all(&mut self, stream: &str) -> Vec<Message> {
         let (subject, mut all) = (format!("DIRECT.GET.{stream}"), Vec::<Message>::new());
         loop {
             let last = all.last().and_then(|it| it.number("Nats-Sequence"));
@@ -151,6 +165,16 @@ impl Server {
                 return all;
             }
         }
+    }
+}
+
+impl Client for Server {
+    fn api(&mut self, subject: &str, body: Value) -> Value {
+        Server::api(self, subject, body)
+    }
+
+    fn request_many(&mut self, message: Message) -> Vec<Message> {
+        Server::request_many(self, message)
     }
 }
 

@@ -24,7 +24,7 @@ mod server;
 #[cfg(test)]
 mod tests;
 
-pub use client::time_text;
+pub use client::{Client, time_text};
 pub use history::{
     CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, Tally, run, run_many, unreached_rules,
 };

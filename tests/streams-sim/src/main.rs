@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use gnatsd_streams::interface::Mutant;
+use gnatsd_streams::simulated::SimulatedDisk;
 use gnatsd_streams_sim::{
     CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, run_many, sample, unreached_rules,
 };
@@ -11,7 +12,7 @@ use gnatsd_streams_sim::{
 const USAGE: &str = "\
 usage: gnatsd-streams-sim [--group|--cluster] [--seeds N] [--from N] [--failures N] [--mutant NAME]
        gnatsd-streams-sim [--group|--cluster] --seed N [--mutant NAME] [--trace]
-       gnatsd-streams-sim --write-store DIRECTORY
+       gnatsd-streams-sim [--cluster] --write-store DIRECTORY
 
   --group        simulate the replicas of a stream, and not a single server
   --cluster      simulate whole members with their engines and routes
@@ -127,6 +128,13 @@ fn simulate(args: &Args) -> ExitCode {
     ExitCode::from(u8::from(failures > 0))
 }
 
+fn create_sample(shape: Shape) -> SimulatedDisk {
+    match shape {
+        Shape::Single => sample::create(),
+        Shape::Group | Shape::Cluster => sample::cluster::create(),
+    }
+}
+
 fn main() -> ExitCode {
     if !cfg!(debug_assertions) {
         eprintln!(
@@ -135,7 +143,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let result = parse(std::env::args().skip(1)).and_then(|args| match &args.store {
-        Some(path) => sample::save(path.as_ref())
+        Some(path) => sample::save(&create_sample(args.shape), path.as_ref())
             .map(|()| ExitCode::SUCCESS)
             .map_err(|error| format!("{path}: {error}")),
         None => Ok(simulate(&args)),

@@ -1,12 +1,14 @@
 //! A small store with every kind of file and record. Later versions must be able to open it.
 
+pub mod cluster;
+
 use std::path::Path;
 use std::{fs, io};
 
 use gnatsd_streams::simulated::{Random, SimulatedDisk};
 use serde_json::{Value, json};
 
-use crate::client::{stream_config, time_text};
+use crate::client::{Client, stream_config, time_text};
 use crate::message::{Message, text_of};
 use crate::server::{SECOND, Server, Settings};
 
@@ -159,7 +161,7 @@ fn add_busy(server: &mut Server) {
     }
 }
 
-fn names(server: &mut Server, subject: &str, field: &str) -> Vec<String> {
+fn names(server: &mut impl Client, subject: &str, field: &str) -> Vec<String> {
     serde_json::from_value(server.api(subject, Value::Null)[field].take()).unwrap_or_default()
 }
 
@@ -167,7 +169,15 @@ fn names(server: &mut Server, subject: &str, field: &str) -> Vec<String> {
 fn lasting(mut value: Value) -> Value {
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|name, _| {
-            !["ts", "type", "last_active", "metadata", "num_waiting"].contains(&name.as_str())
+            ![
+                "ts",
+                "type",
+                "last_active",
+                "metadata",
+                "num_waiting",
+                "cluster",
+            ]
+            .contains(&name.as_str())
         });
         fields.values_mut().for_each(|it| *it = lasting(it.take()));
     }
@@ -175,9 +185,15 @@ fn lasting(mut value: Value) -> Value {
 }
 
 /// Returns the streams of the sample with their messages, and its consumers.
-pub fn describe(server: &mut Server) -> Value {
+pub fn describe(server: &mut impl Client) -> Value {
+    let streams = names(server, "STREAM.NAMES", "streams");
+    describe_streams(server, &streams)
+}
+
+/// Works like [`describe`] for the named streams.
+fn describe_streams(server: &mut impl Client, streams: &[String]) -> Value {
     let mut all = json!({});
-    for name in &names(server, "STREAM.NAMES", "streams") {
+    for name in streams {
         let messages = server.read_all(name).into_iter().map(|message| {
             let is_stored = |line: &&str| {
                 line.contains(':')
@@ -219,18 +235,19 @@ pub fn create() -> SimulatedDisk {
     server.kill();
     let disk = SimulatedDisk::default();
     disk.put(DESCRIPTION, description.as_bytes());
-    for (path, content) in server.disk().files() {
-        // The reserve has only zeros, and each start adjusts its length.
-        disk.put(
-            &path,
-            if path.contains("/reserve") {
-                &[]
-            } else {
-                &content
-            },
-        );
-    }
+    add_files(&disk, "", server.disk());
     disk
+}
+
+/// Copies all files of a `store` to a sample, and puts a `prefix` before their paths.
+pub(crate) fn add_files(sample: &SimulatedDisk, prefix: &str, store: &SimulatedDisk) {
+    for (path, mut content) in store.files() {
+        // The reserve has only zeros, and each start adjusts its length.
+        if path.contains("/reserve") {
+            content.clear();
+        }
+        sample.put(&format!("{prefix}{path}"), &content);
+    }
 }
 
 /// Starts a server on a sample, a few seconds after its kill.
@@ -246,10 +263,28 @@ pub fn open(disk: SimulatedDisk) -> Server {
     )
 }
 
-/// Writes a new sample to a directory, which must not exist.
-pub fn save(directory: &Path) -> io::Result<()> {
+/// Reads all files below a directory. Panics if one is unreadable.
+pub(crate) fn load(root: &Path) -> SimulatedDisk {
+    let disk = SimulatedDisk::default();
+    let mut paths = vec![root.to_owned()];
+    while let Some(path) = paths.pop() {
+        if let Ok(entries) = fs::read_dir(&path) {
+            paths.extend(entries.map(|it| it.expect("a readable directory").path()));
+        } else {
+            let name = path.strip_prefix(root).expect("a path below the root");
+            disk.put(
+                &name.to_string_lossy(),
+                &fs::read(&path).expect("a readable file"),
+            );
+        }
+    }
+    disk
+}
+
+/// Writes a sample to a directory, which must not exist.
+pub fn save(sample: &SimulatedDisk, directory: &Path) -> io::Result<()> {
     fs::create_dir(directory)?;
-    for (path, content) in create().files() {
+    for (path, content) in sample.files() {
         let path = directory.join(path);
         fs::create_dir_all(path.parent().unwrap_or(directory))?;
         fs::write(path, content)?;

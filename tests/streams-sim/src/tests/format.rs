@@ -10,24 +10,41 @@ use super::*;
 use crate::history::is_packed;
 use crate::sample;
 
-fn load(root: &Path, directory: &Path, disk: &SimulatedDisk) {
-    for path in fs::read_dir(directory)
-        .unwrap()
-        .map(|it| it.unwrap().path())
-    {
-        if path.is_dir() {
-            load(root, &path, disk);
-        } else {
-            disk.put(
-                path.strip_prefix(root).unwrap().to_str().unwrap(),
-                &fs::read(&path).unwrap(),
-            );
+/// Returns the samples in `stores/` of one kind. That is the start of their names up to the last
+/// `-`, and is empty for those of a single server.
+pub(super) fn recorded(kind: &str) -> Vec<SimulatedDisk> {
+    let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("stores");
+    let mut all = Vec::new();
+    for entry in fs::read_dir(stores).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        match name.rsplit_once('-').map_or("", |it| it.0) {
+            other if other == kind => all.push(sample::load(&entry.path())),
+            "" | "cluster" | "sources" => {}
+            _ => panic!("no test opens {name}"),
         }
     }
+    assert!(!all.is_empty());
+    all
+}
+
+/// Returns the [`sample::DESCRIPTION`] of a sample.
+pub(super) fn description(disk: &SimulatedDisk) -> Value {
+    serde_json::from_slice(&disk.files()[sample::DESCRIPTION]).unwrap()
+}
+
+/// Returns the store that [`sample::add_files`] has put into a sample with this `prefix`.
+pub(super) fn part(sample: &SimulatedDisk, prefix: &str) -> SimulatedDisk {
+    let store = SimulatedDisk::default();
+    for (path, content) in sample.files() {
+        if let Some(path) = path.strip_prefix(prefix) {
+            store.put(path, &content);
+        }
+    }
+    store
 }
 
 /// Compares two values. A later version may have more fields.
-fn assert_contains(actual: &Value, expected: &Value, path: &str) {
+pub(super) fn assert_contains(actual: &Value, expected: &Value, path: &str) {
     let Some(fields) = expected.as_object() else {
         return assert_eq!(actual, expected, "{path}");
     };
@@ -38,7 +55,7 @@ fn assert_contains(actual: &Value, expected: &Value, path: &str) {
 
 /// Compares a sample with its description, and checks the state that only later events show.
 fn check(disk: SimulatedDisk) {
-    let expected: Value = serde_json::from_slice(&disk.files()[sample::DESCRIPTION]).unwrap();
+    let expected = description(&disk);
     let written = versions(&disk);
     let mut server = sample::open(disk);
     for _ in 0..2 {
@@ -128,14 +145,7 @@ fn version_changes_together_with_the_configuration() {
 
 #[test]
 fn stores_of_all_releases_open_with_their_content() {
-    let stores = Path::new(env!("CARGO_MANIFEST_DIR")).join("stores");
-    let stores = Vec::from_iter(fs::read_dir(stores).unwrap().map(|it| it.unwrap().path()));
-    assert!(!stores.is_empty());
-    for store in stores {
-        let disk = SimulatedDisk::default();
-        load(&store, &store, &disk);
-        check(disk);
-    }
+    recorded("").into_iter().for_each(check);
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod direct_gets;
 mod disk;
 mod fairness;
 mod format;
+mod format_of_clusters;
 mod histories;
 mod imported_sources;
 mod isolation;
