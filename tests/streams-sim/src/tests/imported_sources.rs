@@ -7,7 +7,7 @@ use super::*;
 const GO_CONSUMER: &str = "JS_SRC_iSAYfije";
 
 /// Returns the configuration of `S`, whose source `O` may be behind the API `far`.
-fn sources(is_far: bool, start: u64) -> Value {
+pub(super) fn sources(is_far: bool, start: u64) -> Value {
     let external = is_far.then(|| json!({"api": "far"}));
     json!([{"name": "O", "external": external, "opt_start_seq": start,
         "opt_start_time": time_text(SECOND)}])
@@ -28,7 +28,7 @@ fn with_doubt_after(
 }
 
 /// Works like [`with_doubt_after`] for a source with an `opt_start_seq`.
-fn with_doubt_and_start(
+pub(super) fn with_doubt_and_start(
     retention: &str,
     is_far: bool,
     start: u64,
@@ -58,7 +58,7 @@ fn with_doubt_and_start(
 }
 
 /// Connects the API `far` for some time. It has only the calls for consumers.
-fn connect(server: &mut Server) {
+pub(super) fn connect(server: &mut Server) {
     connect_through(server, |it| it);
 }
 

@@ -17,6 +17,7 @@ mod disk;
 mod fairness;
 mod format;
 mod format_of_clusters;
+mod format_of_sources;
 mod histories;
 mod imported_sources;
 mod isolation;

@@ -10,14 +10,14 @@ use super::*;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-fn files_of(server: &Server, stream: &str) -> Files {
+pub(super) fn files_of(server: &Server, stream: &str) -> Files {
     let mut files = server.disk().files();
     files.retain(|path, _| path.contains(&format!(".{stream}.")));
     files
 }
 
 /// Kills the server, and starts it a second later with other files for some streams.
-fn start_with(server: &mut Server, streams: &[(&str, &Files)]) {
+pub(super) fn start_with(server: &mut Server, streams: &[(&str, &Files)]) {
     server.kill();
     let mut all = server.disk().files();
     for (stream, files) in streams {

@@ -4,21 +4,34 @@ use super::*;
 use crate::client::parse_time;
 
 /// A server whose stream `M` has the source `S` behind the API `far`.
-struct Site {
-    server: Server,
+pub(super) struct Site {
+    pub(super) server: Server,
     requests: Inbox,
     /// The last request for a consumer.
     request: Message,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut server = Server::default();
         let requests = server.subscribe("far.CONSUMER.CREATE.S");
         server.add_stream(
             "M",
             json!({"sources": [{"name": "S", "external": {"api": "far"}}]}),
         );
+        let request = server.received(requests).remove(0);
+        Self {
+            server,
+            requests,
+            request,
+        }
+    }
+
+    /// Restarts a server that has the stream `M`, and waits for its first request.
+    pub(super) fn restarted(mut server: Server) -> Self {
+        server.stop();
+        let requests = server.subscribe("far.CONSUMER.CREATE.S");
+        server.start();
         let request = server.received(requests).remove(0);
         Self {
             server,
@@ -365,7 +378,7 @@ fn mirror_outlasts_restores_of_an_origin_that_has_removed_its_messages() {
 impl Site {
     /// Plays the stream with this `number` on nats-server 2.15, and delivers up to the sequence
     /// `count`. Its messages have these `times`, and 0 stands for a removed one.
-    fn play_successor(&mut self, number: usize, times: &[i64], count: usize) {
+    pub(super) fn play_successor(&mut self, number: usize, times: &[i64], count: usize) {
         let identity = format!("stream0{number}");
         let first = loop {
             let config = self.config();
@@ -494,7 +507,7 @@ fn work_queue_is_swept_after_a_crash_but_keeps_other_jobs_with_old_sequences() {
 impl Site {
     /// Plays a stream on nats-server 2.12 until the copy has read it. Its messages
     /// have these `times`, 0 stands for a removed one, and its clock is ahead by `lead`.
-    fn play_old_origin(&mut self, times: &[i64], lead: i64) {
+    pub(super) fn play_old_origin(&mut self, times: &[i64], lead: i64) {
         loop {
             let config = self.config();
             let end = times.len() + 1;
