@@ -74,6 +74,16 @@ struct Arrival {
 /// The sid of the previous message in the same input, with its address. That has been checked.
 type Previous<'a> = Option<(&'a [u8], Address)>;
 
+/// Moves the next `bytes` to the start of an operation, which has at least `needed` bytes in all.
+fn extend_partial(partial: &mut Vec<u8>, needed: usize, bytes: &mut &[u8]) {
+    // Each operation ends with a line end, so this never takes too much.
+    let line = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |end| end + 1);
+    let missing = needed - partial.len();
+    let count = missing.clamp(line, bytes.len());
+    partial.reserve(missing.min(RESERVED_BYTES_MAX));
+    partial.extend_from_slice(bytes.split_off(..count).unwrap_or_default());
+}
+
 impl Streams {
     pub(super) fn handle_events(&mut self, mut events: Vec<LinkEvent>, interest_version: u64) {
         let services = self.services.clone();
@@ -135,14 +145,7 @@ impl Streams {
                 }
                 Err(Unread::Malformed) => return Err(Malformed),
                 Err(Unread::Incomplete(_)) if bytes.is_empty() => break,
-                Err(Unread::Incomplete(needed)) => {
-                    // Each operation ends with a line end, so this never takes too much.
-                    let line = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |end| end + 1);
-                    let missing = needed - partial.len();
-                    let count = missing.clamp(line, bytes.len());
-                    partial.reserve(missing.min(RESERVED_BYTES_MAX));
-                    partial.extend_from_slice(bytes.split_off(..count).unwrap_or_default());
-                }
+                Err(Unread::Incomplete(needed)) => extend_partial(&mut partial, needed, &mut bytes),
             }
         }
         let mut previous = None;
@@ -280,4 +283,17 @@ impl Streams {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn announced_size_takes_little_memory() {
+        let mut partial = b"MSG a 1 999999999\r\n".to_vec();
+        let Err(Unread::Incomplete(needed)) = protocol::parse(&partial) else {
+            panic!("the message is not incomplete");
+        };
+        extend_partial(&mut partial, needed, &mut &b"x"[..]);
+        assert!(needed > 999_999_999 && partial.ends_with(b"x"));
+        assert!(partial.capacity() <= 2 * RESERVED_BYTES_MAX);
+    }
+}

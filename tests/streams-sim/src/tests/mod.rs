@@ -24,6 +24,7 @@ mod isolation;
 mod lifetimes;
 mod limits;
 mod losses;
+mod malformed_links;
 mod memory_in_clusters;
 mod mutants;
 mod named_consumers;

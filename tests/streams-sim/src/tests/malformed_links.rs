@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::Streams;
-use crate::api::SECOND;
-use crate::interface::{
-    AccountLimits, Durability, Input, LinkCommand, LinkEvent, LinkId, Nanos, Options, Output,
-    ServerLimits, Setup,
+use gnatsd_streams::Streams;
+use gnatsd_streams::interface::{
+    Input, LinkCommand, LinkEvent, LinkId, Nanos, Output, ReportRequest, Setup,
 };
-use crate::simulated::SimulatedDisk;
+use gnatsd_streams::simulated::SimulatedDisk;
+
+use crate::{SECOND, Settings};
 
 /// Streams whose accounts `A` and `B` each have the stream `S` in memory.
 struct Rig {
@@ -29,22 +29,8 @@ impl Rig {
             size_divisor: 1,
             mutant: None,
         };
-        let accounts = ["A", "B"].map(|name| (name.to_owned(), AccountLimits::default()));
-        let options = Options {
-            system_account: "$SYS".into(),
-            accounts: accounts.into(),
-            max_memory: 1 << 20,
-            max_storage: 1 << 20,
-            durability: Durability::Always,
-            is_strict: true,
-            max_payload: 1 << 20,
-            domain: String::new(),
-            cluster: None,
-            site: crate::interface::Site::default(),
-            limits: ServerLimits::default(),
-        };
         let mut rig = Rig {
-            streams: Streams::new(setup, options),
+            streams: Streams::new(setup, Settings::default().options),
             disk,
             now: SECOND,
             commands: Vec::new(),
@@ -95,8 +81,12 @@ impl Rig {
 
     /// Returns the number of messages in the stream of an account.
     fn stored(&self, account: &str) -> u64 {
-        let account = self.streams.accounts.find(account).expect("an account");
-        account.streams()["S"].summary.borrow().state.messages
+        let report = self.streams.report(&ReportRequest {
+            with_streams: true,
+            ..ReportRequest::default()
+        });
+        let account = report.accounts.iter().find(|it| it.name == account);
+        account.expect("an account").streams[0].messages
     }
 }
 
@@ -127,13 +117,4 @@ fn link_with_foreign_or_malformed_input_is_replaced_and_changes_nothing() {
         rig.receive(new_link, &format!("MSG toB {sid} 0\r\n\r\n"));
         assert_eq!([rig.stored("A"), rig.stored("B")], [0, 1], "{input:?}");
     }
-}
-
-#[test]
-fn announced_size_takes_little_memory() {
-    let mut rig = Rig::new();
-    let (link, sid) = rig.subscription("toA");
-    rig.receive(link, &format!("MSG toA {sid} 999999999\r\n"));
-    rig.receive(link, "x");
-    assert!(rig.streams.partial[&link].capacity() <= 2 * super::RESERVED_BYTES_MAX);
 }
