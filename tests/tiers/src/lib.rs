@@ -4,7 +4,7 @@
 //! searches short. `GNATSD_TEST_ALL=1` selects the second tier, which runs all combinations and
 //! the full searches.
 //!
-//! The gate repeats only what depends on the tier.
+//! The gate repeats only what depends on the tier, and shortens the searches that use [`seeds`].
 //! With `GNATSD_TEST_LIST=FILE`, the first tier appends the names of the tests that ask for the
 //! tier to that file. Only these run again, with `GNATSD_TEST_ALL=rest`. A test must therefore ask
 //! on its own thread, and in each of its combinations.
@@ -35,7 +35,8 @@ pub enum Tier {
     First,
     /// All combinations, and the full searches.
     Second,
-    /// The second tier without the runs that are the same as in the first.
+    /// The gate's form of the second tier. It omits the runs that are the same as in the first, and
+    /// has fewer [`seeds`].
     Rest,
 }
 
@@ -82,6 +83,16 @@ pub fn is_sized_by_tier() -> bool {
 /// Selects a test parameter: `first` in the first tier and `second` in the second.
 pub fn by_tier<T>(first: T, second: T) -> T {
     if is_second_tier() { second } else { first }
+}
+
+/// Returns the number of fixed seeds for a long search: `first` in the first tier, and `all` in the
+/// second.
+///
+/// The gate runs a quarter of `all`, which must reach each rule. It runs for every change, and the
+/// further seeds pay only after a change of their subject. CONTRIBUTING.md lists these subjects.
+pub fn seeds(first: u64, all: u64) -> u64 {
+    let gate = (all / 4).max(first);
+    by_tier(first, if tier() == Tier::Rest { gate } else { all })
 }
 
 /// Returns the number of cases for a random search: `all` in the second tier, and a tenth of it in

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use gnatsd_tiers::by_tier;
-
 use super::*;
 use crate::services::test_support::{account_on, run};
 use crate::simulated::{Random, SimulatedDisk};
@@ -78,7 +76,7 @@ async fn compare_with_list(store: &mut Store, random: &mut Random) {
 
 #[test]
 fn searches_agree_with_a_list_while_subjects_come_and_go() {
-    for seed in 1..=by_tier(4, 200) {
+    for seed in 1..=gnatsd_tiers::seeds(4, 200) {
         let account = account_on("test", 1);
         let mut store = Store::new(account.services(), None);
         store.configure(false, seed % 2 == 0);

@@ -13,7 +13,10 @@ fn accounts() -> Options {
 
 #[test]
 fn deliveries_follow_the_model_of_the_accounts() {
-    for (split, seeds) in [(false, by_tier(40, 1_000)), (true, by_tier(10, 200))] {
+    for (split, seeds) in [
+        (false, gnatsd_tiers::seeds(40, 1_000)),
+        (true, gnatsd_tiers::seeds(10, 200)),
+    ] {
         let options = Options {
             split,
             ..accounts()
@@ -49,7 +52,7 @@ fn slow_requester_gets_all_replies_within_the_bounds() {
         pressure: true,
         ..Options::default()
     };
-    let summary = run_many(1, by_tier(6, 150), 2, 3, &options);
+    let summary = run_many(1, gnatsd_tiers::seeds(6, 150), 2, 3, &options);
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     let tally = summary.tally;

@@ -20,12 +20,12 @@ fn leaves() -> Options {
 
 #[test]
 fn promises_of_clusters_hold() {
-    check_seeds(by_tier(40, 500), &clusters());
+    check_seeds(gnatsd_tiers::seeds(40, 500), &clusters());
 }
 
 #[test]
 fn promises_of_trees_of_leaves_hold() {
-    let seeds = by_tier(30, 400);
+    let seeds = gnatsd_tiers::seeds(30, 400);
     let tally = check_seeds(seeds, &leaves());
     assert!(tally.checked_interest > 50 * seeds, "{tally:?}");
 }
@@ -85,7 +85,7 @@ fn slow_line_loses_nothing_and_stuck_line_shows_its_drops() {
         slow_lines: true,
         ..Options::default()
     };
-    let summary = crate::run_many(1, by_tier(20, 300), 2, 3, &options);
+    let summary = crate::run_many(1, gnatsd_tiers::seeds(20, 300), 2, 3, &options);
     let failures = Vec::from_iter(summary.failures.iter().map(ToString::to_string));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(

@@ -1,7 +1,5 @@
 //! Tests of servers whose connections move between the shards. No client may notice that.
 
-use gnatsd_tiers::by_tier;
-
 use crate::{Moment, Options, run_many};
 
 #[track_caller]
@@ -10,7 +8,7 @@ fn assert_unnoticed(options: Options) {
         moves: true,
         ..options
     };
-    let summary = run_many(1, by_tier(60, 1_000), 2, 3, &moving);
+    let summary = run_many(1, gnatsd_tiers::seeds(60, 1_000), 2, 3, &moving);
     let failures: Vec<String> = summary.failures.iter().map(ToString::to_string).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(summary.tally.moved > summary.seeds, "{:?}", summary.tally);

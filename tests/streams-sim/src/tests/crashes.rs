@@ -9,7 +9,7 @@ use super::*;
 
 /// Runs `prepare`, crashes at each file operation of the next ten seconds, and runs `check`.
 pub(super) fn crash_everywhere(prepare: impl Fn(&mut Server), check: impl Fn(&mut Server)) {
-    for seed in 0..by_tier(4, 60) {
+    for seed in 0..gnatsd_tiers::seeds(4, 60) {
         for operations in 0.. {
             println!("seed {seed}, crash after {operations} operations");
             let size_divisor = if seed % 2 == 0 { 16_384 } else { 256 };

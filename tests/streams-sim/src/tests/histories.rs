@@ -12,7 +12,7 @@ fn histories_keep_all_promises() {
     // end of one. In 7356, both copies of a dictionary are damaged in turn. In 19076, a
     // source copies a run of a schedule that its origin loses. In 29774, an origin fails to purge.
     let rare = [704, 1646, 5218, 6292, 7356, 15230, 19076, 29774];
-    let seeds = (1..=by_tier(50, 1000)).chain(rare);
+    let seeds = (1..=gnatsd_tiers::seeds(50, 1000)).chain(rare);
     let Summary {
         tally, failures, ..
     } = run_many(Shape::Single, seeds, None, false, 3);
@@ -48,7 +48,13 @@ fn histories_keep_all_promises() {
 
 #[test]
 fn histories_of_groups_keep_all_promises() {
-    let summary = run_many(Shape::Group, 1..=by_tier(60, 2000), None, false, 3);
+    let summary = run_many(
+        Shape::Group,
+        1..=gnatsd_tiers::seeds(60, 2000),
+        None,
+        false,
+        3,
+    );
     assert_eq!(summary.failures, []);
     let unreached = unreached_rules(&summary.tally);
     assert!(unreached.len() <= by_tier(12, 0), "{unreached:?}");
@@ -64,7 +70,7 @@ fn histories_of_clusters_keep_all_promises() {
     let rare = [
         1148, 1935, 2013, 7298, 22_542, 411_052, 415_734, 505_238, 512_036,
     ];
-    let seeds = (1..=by_tier(40, 1000)).chain(rare);
+    let seeds = (1..=gnatsd_tiers::seeds(40, 1000)).chain(rare);
     let summary = run_many(Shape::Cluster, seeds, None, false, 3);
     assert_eq!(summary.failures, []);
     assert!(
@@ -83,7 +89,7 @@ fn catch_up_follows_a_leadership_that_moves_all_the_time() {
 
 #[test]
 fn seed_repeats_its_history() {
-    for seed in 1..=by_tier(3, 50) {
+    for seed in 1..=gnatsd_tiers::seeds(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
             for shape in [Shape::Single, Shape::Group, Shape::Cluster] {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gnatsd_streams::simulated::{Random, SimulatedDisk};
-use gnatsd_tiers::by_tier;
 
 use super::rollbacks::{add_copies, back_up, expect_copies, mirror_error, put_in_turn};
 use super::*;
@@ -143,7 +142,7 @@ fn check_history(seed: u64) {
 
 #[test]
 fn source_gets_each_message_once_from_volumes_and_backups_in_any_order() {
-    (0..by_tier(32, 1100)).for_each(check_history);
+    (0..gnatsd_tiers::seeds(32, 1100)).for_each(check_history);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use gnatsd_streams::simulated::Random;
-use gnatsd_tiers::by_tier;
 
 use super::rollbacks::back_up;
 use super::*;
@@ -152,7 +151,7 @@ impl History {
 #[test]
 fn copies_skip_and_double_nothing_whichever_backup_is_restored() {
     // In the last history, a crash comes before the first copy, and a delivery before its answer.
-    for seed in (0..by_tier(40, 1000)).chain([4648]) {
+    for seed in (0..gnatsd_tiers::seeds(40, 1000)).chain([4648]) {
         println!("seed {seed}");
         let mut history = History::new(seed);
         (0..30).for_each(|_| history.step());
