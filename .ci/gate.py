@@ -1,7 +1,7 @@
 """Usage: scripts/check [NAME...]
 
 Runs all checks that a change must pass, or only the named jobs with those that they need. The jobs install their tools.
-Their logs are in target/gate.
+Their logs are in target/gate. The job rolling-upgrade runs only if it is named.
 """
 
 import os
@@ -24,6 +24,8 @@ INSTALL = "PYTHONPATH=scripts python3 -B -c 'import installs, sys; installs.debi
 SUITES = "../shared"
 # Each driver runs once, one of them with a single shard.
 BOTH = ("--driver uring --cores 4", "--driver epoll --cores 1")
+# The last released commit. Its clusters must be able to upgrade member by member.
+RELEASED = "76a216fd"
 # Commands that end a job unless the machine can give a server a network with a filter, and a disk of its own.
 NEEDS_ROOT = f"""
     truncate -s 8M {LOGS}/probe.img
@@ -78,14 +80,15 @@ JOBS = [
         for tool in natscli/nats@v0.5.0 nats-server/v2@v2.15.3; do
             GOBIN="$PWD/target/tools" go install "github.com/nats-io/$tool" || echo "$tool cannot be installed"
         done"""),
+    # The release comes first, so that the jobs which test it can wait for their timers during this build.
+    Job("tests-build", COMPUTES, "cargo test --workspace --locked --no-run", after=("release",)),
     # This is the command of the README. Its tests put load on the machine, so no other waiting job runs beside it.
     Job("tests", WAITS, f"""
-        cargo tree --locked --depth 0  # fails if the next command would change Cargo.lock
         {INSTALL} openssl
         {INSTALL} faketime
         export GNATSD_TEST_LIST={TIERED}
         rm -f {TIERED}
-        cargo test --workspace""", places=PLACES),
+        cargo test --workspace""", ("tests-build",), PLACES, after=("tools",)),
     Job("combinations", WAITS, second_tier("~ /^(it|process)-/", "--test it --test process"), ("tests",), PLACES),
     Job("many-streams", WAITS,
         f"GNATSD_UNDER_TEST={SERVER} cargo test --workspace --locked --test it -- --ignored thousand_streams",
@@ -104,7 +107,7 @@ JOBS = [
     Job("async-failover", WAITS, f"cargo test {ASYNC_NATS} failover", ("async-nats-build",)),
     Job("instructions", COMPUTES, "scripts/instructions", ("release", "tools")),
     Job("loom", COMPUTES, """
-        export RUSTFLAGS="--cfg loom" CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=false
+        export RUSTFLAGS="--cfg loom" CARGO_PROFILE_RELEASE_LTO=off
         cargo test -p gnatsd-shards --lib --release --locked --target-dir target/loom models"""),
     Job("python", COMPUTES, "scripts/lint-python\npython3 -B .ci/test_jobs.py"),
     # These two hold Cargo's lock on target/debug for minutes, and each `cargo test` needs it to start.
@@ -121,21 +124,29 @@ JOBS = [
         f"conformance/conform.py --extra '{extra}' --only '^(?!reload/(unsupported|syntax-error)$)' "
         "--area protocol,limits,auth,config,cli,logging,tls,reload,cluster,monitor"
         for extra in BOTH), places=PLACES),
-    suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
-    # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
-    suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
-    suite("replicas", *(f"scenarios/cluster/run.py --jobs 12 -- {extra}" for extra in BOTH)),
-    suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
-          before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
+    # The two longest jobs come early, because the tests can start only when both places are free.
     suite("faults", "scenarios/faults/run.py --seconds 10 --mode kill --mode power-all --mode partition --mode wipe "
           "--mode replicas -- --cores 2", before=NEEDS_ROOT),
-    script("failover", "failover"),
     Job("restored-origins", WAITS, f"""
         source target/tools/peers
         export PATH="$PWD/target/tools:$PATH"
         for origin in ${{NATS_DEBIAN:-}} ${{NATS_2_12:-}} nats-server {SERVER}; do
             python3 -B scripts/restored-origins {SERVER} "$origin"
         done""", ("release", "tools")),
+    Job("released-volumes", WAITS, f"python3 -B {SUITES}/released/cluster_store.py {SERVER}", ("release",),
+        only_with=f"{SUITES}/released/cluster_store.py"),
+    Job("rolling-upgrade", WAITS, f"""
+        CARGO_PROFILE_RELEASE_DEBUG=false \\
+            cargo install --locked --git "file://$PWD" --rev {RELEASED} --root target/{RELEASED} gnatsd
+        python3 -B {SUITES}/released/rolling.py "$PWD/target/{RELEASED}/bin/gnatsd" {SERVER}""", ("release",), PLACES,
+        only_with=f"{SUITES}/released/rolling.py", only_by_name=True),
+    suite("replicas", *(f"scenarios/cluster/run.py --jobs 12 -- {extra}" for extra in BOTH)),
+    suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
+    # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
+    suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
+    suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
+          before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
+    script("failover", "failover"),
     script("browsers", "check-page", "websocket-browser"),
     # The pages need the newest nats-server, and not that of Debian.
     Job("pages", WAITS, f'PATH="$PWD/target/tools:$PATH" scripts/pages {SERVER}', ("release", "tools")),
@@ -162,7 +173,7 @@ JOBS = [
 
 def main() -> None:
     names = [job.name for job in JOBS]
-    wanted = set(sys.argv[1:] or names)
+    wanted = set(sys.argv[1:]) or {job.name for job in JOBS if not job.only_by_name}
     if not wanted <= set(names):
         sys.exit(f"{__doc__}\nThe jobs are: {', '.join(names)}")
     os.chdir(pathlib.Path(__file__).resolve().parent.parent)

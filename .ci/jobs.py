@@ -40,6 +40,8 @@ class Job:
     only_with: str = "."
     # Jobs that must have ended before, if they run at all.
     after: tuple[str, ...] = ()
+    # Whether a run of all jobs leaves this one out.
+    only_by_name: bool = False
 
 
 @dataclasses.dataclass
@@ -102,7 +104,7 @@ class Runner:
     def _niceness(self, job: Job) -> int:
         if job.queue is Queue.WAITS:
             return 0
-        return 5 if any(job.name in other.needs for other in self._jobs) else 19
+        return 10 if any(job.name in other.needs for other in self._jobs) else 19
 
     def _log(self, job: Job) -> pathlib.Path:
         return self._logs / f"{job.name}.log"
