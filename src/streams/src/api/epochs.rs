@@ -120,6 +120,77 @@ impl ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::ConsumerConfig;
+
+    /// Released servers read these keys and values, and would ignore changed ones in silence.
+    #[test]
+    fn copy_and_origin_send_the_released_metadata() {
+        let mut config = ConsumerConfig::default();
+        config.set_origin_seen(1, false);
+        config.set_origin_seen(2, true);
+        config.set_copied_time(3);
+        config.set_copied_epochs(&Epochs(vec![(4, 5), (6, 7)]));
+        config.set_copied_end(&CopiedEnd {
+            sequence: 11,
+            spans: vec![Span {
+                start: 8,
+                end: 9,
+                last: 10,
+            }],
+        });
+        config.set_start_stale();
+        config.set_doubt_end(12);
+        config.set_origin_history(&Epochs(vec![(13, 0), (14, 15)]), 16);
+        config.set_copy_place("place".to_owned(), true);
+        config.set_copy_entry(17, "COPY");
+        let released = serde_json::json!({
+            "_nats.src.seen": "1",
+            "_nats.mirror.seen": "2",
+            "_nats.origin.copied": "3",
+            "_nats.copy.epochs": "4:5 6:7",
+            "_nats.copy.end": r#"{"sequence":11,"spans":[{"end":9,"last":10,"start":8}]}"#,
+            "_nats.copy.stale": "true",
+            "_nats.copy.doubt": "12",
+            "_nats.origin.epochs": "13:0 14:15",
+            "_nats.origin.created": "14",
+            "_nats.origin.base": "16",
+            "_nats.copy.place": "place-memory",
+            "_nats.copy.entry": "17 COPY",
+        });
+        for (key, value) in released.as_object().unwrap() {
+            let sent = config.metadata.get(key).map(String::as_str);
+            assert_eq!(sent, value.as_str(), "{key}");
+        }
+    }
+
+    /// A copy tells these refusals apart by their texts.
+    #[test]
+    fn origin_sends_the_released_refusals() {
+        for (error, released) in [
+            (
+                ApiError::ORIGIN_CREATED_ANEW,
+                "the origin was created anew, and uses the sequences of the copies again",
+            ),
+            (
+                ApiError::ORIGIN_REPLACED,
+                "the origin was replaced by a stream that continues its sequences",
+            ),
+            (
+                ApiError::origin_rolled_back(1),
+                "the origin has lost copied messages, and uses their sequences again after 1",
+            ),
+            (
+                ApiError::origin_changed(1, "2:3"),
+                "the origin has changed, so the copy must go on after 1 in the epochs 2:3",
+            ),
+            (
+                ApiError::jobs_in_doubt(1),
+                "the origin may have finished its jobs up to 1",
+            ),
+        ] {
+            assert_eq!(error.description, released);
+        }
+    }
 
     #[test]
     fn error_carries_a_position_and_a_history() {

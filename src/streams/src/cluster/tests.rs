@@ -1,7 +1,7 @@
 //! The JSON that released versions send and store, which every later version must understand.
 //!
 //! Each line of a file in `texts/` has a kind, a blank, and a text from the serializer of that
-//! release. No field has its default value, so a field that the decoder ignores changes the text.
+//! release. Each field has a value other than its default somewhere, so no decoder can ignore it.
 //! **Never change these files.** A new variant or field gets its text in a new file.
 
 use serde::Serialize;

@@ -310,3 +310,21 @@ impl ArchiveWriter {
         &self.encoder.get_ref()[start..self.taken]
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// nats-server lacks these fields, and a backup with other names would lose them in silence.
+    #[test]
+    fn own_fields_of_released_backups_are_read() {
+        let state = r#"{"next_runs":{"1":2},"source_positions":{"O":3},"rollbacks":[[4,5]]}"#;
+        let bounds: Bounds = serde_json::from_str(state).unwrap();
+        assert_eq!(bounds.next_runs, [(1, 2)].into());
+        assert_eq!(bounds.source_positions, [("O".to_owned(), 3)].into());
+        assert_eq!(bounds.rollbacks.last_time(), Some(4));
+        let consumer = r#"{"config":null,"state":{},"skipped":{"start":6,"end":7}}"#;
+        let consumer: ConsumerEntry<()> = serde_json::from_str(consumer).unwrap();
+        assert_eq!(consumer.skipped, 6..7);
+    }
+}
