@@ -163,7 +163,7 @@ mod tests {
         }
     }
 
-    /// A copy tells these refusals apart by their texts.
+    /// A copy tells these refusals apart by their codes and texts.
     #[test]
     fn origin_sends_the_released_refusals() {
         for (error, released) in [
@@ -189,6 +189,7 @@ mod tests {
             ),
         ] {
             assert_eq!(error.description, released);
+            assert_eq!([error.code, error.err_code], [500, 10029], "{released}");
         }
     }
 

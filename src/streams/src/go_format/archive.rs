@@ -323,8 +323,11 @@ mod tests {
         assert_eq!(bounds.next_runs, [(1, 2)].into());
         assert_eq!(bounds.source_positions, [("O".to_owned(), 3)].into());
         assert_eq!(bounds.rollbacks.last_time(), Some(4));
-        let consumer = r#"{"config":null,"state":{},"skipped":{"start":6,"end":7}}"#;
+        let consumer = r#"{"config":null,"skipped":{"start":6,"end":7},
+            "state":{"deaths":{"8":{"series":9,"number":10,"termination":"why"}}}}"#;
         let consumer: ConsumerEntry<()> = serde_json::from_str(consumer).unwrap();
         assert_eq!(consumer.skipped, 6..7);
+        let state = serde_json::json!(consumer.state);
+        assert_eq!(state["deaths"]["8"]["termination"], "why");
     }
 }
