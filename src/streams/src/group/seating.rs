@@ -37,10 +37,10 @@ impl Seating {
 
     /// Returns whether a follower keeps up with the leader.
     pub(super) fn is_current(&self, seat: &Seat, node: &Node) -> bool {
-        node.matched(seat.replica)
-            >= Some(self.recent[0])
-                .filter(|it| *it > 0)
-                .unwrap_or(node.settled())
+        // A new leader has fewer ticks. Under load, the follower that a commit has not waited for
+        // is always behind the present index, and a stepdown would pass it over.
+        let oldest = self.recent.into_iter().find(|it| *it > 0);
+        node.matched(seat.replica) >= oldest.unwrap_or(node.settled())
     }
 
     /// Returns the next membership, if the present one should change.

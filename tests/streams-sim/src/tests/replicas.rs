@@ -431,3 +431,16 @@ fn single_server_refuses_replicas() {
     let config = json!({"subjects": ["t"], "num_replicas": 3});
     assert_eq!(with_stream(json!({})).stream_code("T", config), 10074);
 }
+
+#[test]
+fn new_leader_steps_down_to_a_preferred_member_that_is_still_writing() {
+    let mut cluster = trio(json!({}));
+    cluster.step_down(1);
+    cluster.advance(300 * MILLISECOND);
+    assert_eq!(cluster.leader(), Some(1));
+    cluster.machines[2].disk_busy_until = cluster.now() + 100 * MILLISECOND;
+    cluster.put("1");
+    cluster.step_down(2);
+    cluster.advance(SECOND);
+    assert_eq!(cluster.leader(), Some(2));
+}
