@@ -37,11 +37,11 @@ struct Case {
     name: &'static str,
     /// The stream with the source.
     stream: &'static str,
-    /// Returns a server with that state.
+    /// Function that returns a server whose source is in the state to record.
     record: fn() -> Server,
-    /// Gives the origin more messages, and lets the source read it.
+    /// Function that adds messages to the origin of the recorded source, and lets it copy them.
     go_on: fn(Server) -> Server,
-    /// The payloads of the stream after that.
+    /// Expected payloads of the stream after `go_on`, separated by blanks.
     copies: &'static str,
 }
 
