@@ -6,25 +6,25 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   fuzzing, server > agent > tasks > cluster > replica, restore > stream > replicator >
-//!   contents > consumer, go_format > commit, group, store > services > files > api >
+//!   fuzzing, server > member > tasks > catalogue > replica, restore > stream > replicator >
+//!   contents > consumer, go_format > commit, consensus, store > services > files > api >
 //!   links, subjects > format, runtime, simulated > interface
 //! ```
 #![forbid(unsafe_code)]
 
-mod agent;
 pub mod api;
-mod cluster;
+mod catalogue;
 mod commit;
+mod consensus;
 mod consumer;
 mod contents;
 mod files;
 mod format;
 pub mod fuzzing;
 mod go_format;
-mod group;
 pub mod interface;
 mod links;
+mod member;
 mod replica;
 mod replicator;
 mod restore;
@@ -37,7 +37,7 @@ mod stream;
 mod subjects;
 mod tasks;
 
+pub use consensus::pledge_in;
 pub use files::rescue::request_rescue;
 pub use files::{Check, check, rename_account};
-pub use group::pledge_in;
 pub use server::Streams;

@@ -6,8 +6,8 @@
 use super::home::Home;
 use super::mail::{Fetch, Label, Purpose, Supply};
 use crate::api::SECOND;
+use crate::consensus::TICK;
 use crate::format::Runs;
-use crate::group::TICK;
 use crate::interface::{Member, Nanos};
 use crate::runtime::Share;
 

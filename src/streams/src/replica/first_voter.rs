@@ -7,13 +7,13 @@ use std::rc::Rc;
 
 use super::home::Home;
 use super::supplier;
+use crate::consensus::{Dismissal, Log, LogFile};
 use crate::contents::Contents;
 use crate::files::staging::{self, Staged};
 use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
 use crate::format::{
     Checkpoint, Journal, Membership, Runs, SEGMENT_BYTES, Version, decode_messages,
 };
-use crate::group::{Dismissal, Log, LogFile};
 use crate::interface::Seat;
 use crate::replicator::{Replicator, Setback};
 use crate::runtime::{Runtime, until};

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::mail::Mail;
+use crate::consensus::Group;
 use crate::contents::Contents;
 use crate::files::{Directory, StreamDefinition};
 use crate::format::{Effects, Flags, Journal, Reader, Record, Salt};
-use crate::group::Group;
 use crate::replicator::Replicator;
 use crate::services::test_support::{account_on, run};
 use crate::simulated::SimulatedDisk;

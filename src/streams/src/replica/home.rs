@@ -3,8 +3,8 @@
 use std::io;
 use std::rc::Rc;
 
+use crate::consensus::SharedGroup;
 use crate::files::Directory;
-use crate::group::SharedGroup;
 use crate::interface::{Disk, Nanos};
 use crate::runtime::{Runtime, until};
 use crate::services::Account;

@@ -2,10 +2,10 @@
 
 use super::home::Home;
 use crate::api::{MILLISECOND, SECOND};
+use crate::consensus::LogFile;
 use crate::contents::Contents;
 use crate::files;
 use crate::format::Runs;
-use crate::group::LogFile;
 use crate::interface::Nanos;
 use crate::replicator::{Replicator, Setback};
 use crate::store::Fault;

@@ -36,9 +36,9 @@ use self::loading::Loading;
 use self::mail::{Fetch, Mail, Purpose};
 use self::threshold::Threshold;
 use crate::api::SECOND;
+use crate::consensus::SharedGroup;
 use crate::files::{Directory, staging};
 use crate::format::Journal;
-use crate::group::SharedGroup;
 use crate::interface::{Member, Nanos, Rule};
 use crate::replicator::{Replicator, Setback};
 use crate::runtime::{NEVER, catch_panic, until};
@@ -63,7 +63,7 @@ enum State {
     Failed,
 }
 
-/// The owner of a [`Group`](crate::group::Group).
+/// The owner of a [`Group`](crate::consensus::Group).
 pub(crate) struct Replica {
     home: Home,
     state: State,

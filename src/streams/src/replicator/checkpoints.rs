@@ -7,10 +7,10 @@ use std::rc::Rc;
 
 use crate::api::SECOND;
 use crate::commit::{JOURNAL_BYTES_MIN, Tail};
+use crate::consensus::SharedGroup;
 use crate::contents::Contents;
 use crate::files::{Commit, CommitError};
 use crate::format::{Checkpoint, Ledger, PAGE_BYTES, Version};
-use crate::group::SharedGroup;
 use crate::interface::{Mutant, Nanos, Rule};
 use crate::runtime::{Job, NEVER};
 use crate::services::Services;

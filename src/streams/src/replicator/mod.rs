@@ -14,9 +14,9 @@ use std::rc::Rc;
 
 use self::checkpoints::Checkpoints;
 use self::rounds::Reign;
+use crate::consensus::{Committed, SharedGroup};
 use crate::contents::{Applied, Contents};
 use crate::format::{Effects, Journal, Ledger, Runs, Salt, decode_messages};
-use crate::group::{Committed, SharedGroup};
 use crate::interface::{Nanos, Rule};
 use crate::runtime::{NEVER, until};
 use crate::services::Services;

@@ -15,14 +15,14 @@ use self::deferred::Deferred;
 use self::input::Refusals;
 use self::scanner::Scanner;
 use self::start::Start;
-use crate::agent::Agent;
 use crate::api::{ApiError, MILLISECOND, SECOND, subjects};
+use crate::consensus::Group;
 use crate::files::{self, RESERVE_BYTES};
-use crate::group::Group;
 use crate::interface::{
     Input, LinkCommand, LinkId, Nanos, Narrowing, Options, Output, Pacing, Phase, Setup,
 };
 use crate::links::Address;
+use crate::member::Agent;
 use crate::runtime::{IdMap, Job, NEVER};
 use crate::services::{Account, Accounts, Services};
 use crate::stream::{Command, Item};

@@ -4,8 +4,8 @@ use gnatsd_core::quote::Printable;
 
 use super::Streams;
 use crate::api::StreamConfig;
+use crate::consensus::group_of;
 use crate::files::Directory;
-use crate::group::group_of;
 use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, RouteEvent, Rule};
 use crate::stream::Stream;
 use crate::tasks::Driver;

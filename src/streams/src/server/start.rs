@@ -7,12 +7,12 @@ use std::rc::Rc;
 use gnatsd_core::quote::Printable;
 
 use super::Streams;
-use crate::agent::Agent;
 use crate::api::{SECOND, StreamConfig};
-use crate::cluster;
+use crate::catalogue;
 use crate::files::{self, Directory, RESERVE_BYTES, Trust};
 use crate::go_format::{self, GoStream};
 use crate::interface::{Disk, Mutant, Nanos, Phase, Usage};
+use crate::member::Agent;
 use crate::runtime::Job;
 use crate::services::Services;
 use crate::stream::Command;
@@ -30,7 +30,7 @@ pub(super) enum Start {
     /// A job lists the directories, imports streams, and finds out whether the disk has space.
     Finding(Job<(io::Result<Inventory>, bool)>),
     /// A job lists the store of a member, and finds out whether the disk has space.
-    Joining(Job<(io::Result<cluster::Inventory>, bool)>),
+    Joining(Job<(io::Result<catalogue::Inventory>, bool)>),
     Loading {
         waiting: Vec<Directory>,
         running: Rc<Cell<usize>>,
@@ -81,13 +81,13 @@ impl Start {
     }
 }
 
-fn find_as_member(disk: &dyn Disk, member: &str, system: &str) -> io::Result<cluster::Inventory> {
+fn find_as_member(disk: &dyn Disk, member: &str, system: &str) -> io::Result<catalogue::Inventory> {
     let mut streams = files::find_streams(disk, Trust::AfterSync)?;
     // Once there is a catalogue, it tells which directory is the right one.
     if files::replica::check_single(disk).is_ok() {
         set_duplicates_aside(disk, &mut streams);
     }
-    cluster::Inventory::take(disk, member, system, streams)
+    catalogue::Inventory::take(disk, member, system, streams)
 }
 
 /// Leaves one directory for each stream. The others are renamed before any client is served, so

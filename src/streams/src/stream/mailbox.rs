@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use crate::api::{Request, StreamConfig};
-use crate::group::Dismissal;
+use crate::consensus::Dismissal;
 use crate::interface::Narrowing;
 use crate::links::Address;
 use crate::links::protocol::Message;

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use super::logs::{LogWriter, Logs};
 use super::table::Tasks;
 use crate::api::SECOND;
+use crate::consensus::{Group, Memory, SharedGroup, TICK};
 use crate::files::Directory;
-use crate::group::{Group, Memory, SharedGroup, TICK};
 use crate::interface::{Nanos, RouteCommand, Rule};
 use crate::runtime::{Job, NEVER, Runtime, TaskId};
 use crate::services::Services;
@@ -74,7 +74,7 @@ pub(crate) struct Groups {
     tick_at: Nanos,
     space_job: Option<Job<io::Result<u64>>>,
     space_check_at: Nanos,
-    /// See [`Condition::missing_bytes`](crate::group::Condition::missing_bytes).
+    /// See [`Condition::missing_bytes`](crate::consensus::Condition::missing_bytes).
     missing_bytes: u64,
     /// That number as the groups know it. It is at least 1 after a write has found the disk full.
     told_bytes: u64,

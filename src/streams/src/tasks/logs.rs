@@ -8,8 +8,8 @@ use std::rc::Rc;
 use gnatsd_core::quote::Printable;
 
 use crate::api::SECOND;
+use crate::consensus::{Lease, Log, LogFile, SharedLog};
 use crate::files::{self, Directory};
-use crate::group::{Lease, Log, LogFile, SharedLog};
 use crate::interface::{Nanos, Rule};
 use crate::runtime::{Job, Panic, Runtime};
 

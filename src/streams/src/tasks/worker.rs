@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use crate::cluster::Keeper;
+use crate::catalogue::Keeper;
 use crate::interface::Nanos;
 use crate::replica::{Conversion, Replica};
 use crate::restore::Restore;

@@ -3,10 +3,10 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-use super::catalogue::Catalogue;
 use super::messages::Message;
 use super::proposals::Proposals;
 use super::roster::Roster;
+use super::state::Catalogue;
 use crate::interface::{Frame, Member, Nanos};
 use crate::runtime::Runtime;
 use crate::services::Services;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::api::{ApiError, SECOND};
-use crate::cluster::entry::{Entry, Item};
-use crate::cluster::messages::{Findings, Message, Survey};
-use crate::cluster::shared::Cluster;
+use crate::catalogue::entry::{Entry, Item};
+use crate::catalogue::messages::{Findings, Message, Survey};
+use crate::catalogue::shared::Cluster;
 use crate::interface::{Member, Nanos};
 use crate::runtime::until;
 use crate::services::Account;

@@ -10,9 +10,9 @@ use crate::api::{
     Advisory, ApiError, RestoreRequest, SECOND, StreamConfig, StreamEvent, StreamInfo,
     StreamRequest,
 };
-use crate::cluster::entry::{Entry, RestoreCall, Stage};
-use crate::cluster::messages::{Progress, Survey};
-use crate::cluster::placement::Placer;
+use crate::catalogue::entry::{Entry, RestoreCall, Stage};
+use crate::catalogue::messages::{Progress, Survey};
+use crate::catalogue::placement::Placer;
 use crate::files::CATALOGUE_ACCOUNT;
 use crate::interface::{Member, Nanos};
 use crate::services::Caller;

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Profile};
 use crate::api::{ApiError, StreamConfig, StreamInfo};
+use crate::consensus::Position;
 use crate::go_format::{Comparison, Sequels, Volume};
-use crate::group::Position;
 use crate::interface::Member;
 use crate::services::{DepositBatch, Letters, Outcome};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::entry::{Item, Key};
-use crate::cluster::messages::Message;
-use crate::cluster::shared::Cluster;
+use crate::catalogue::entry::{Item, Key};
+use crate::catalogue::messages::Message;
+use crate::catalogue::shared::Cluster;
 use crate::interface::Member;
 use crate::services::DepositBatch;
 

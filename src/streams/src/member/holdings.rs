@@ -8,7 +8,7 @@ use super::advisories;
 use super::held::Held;
 use super::seat::Seat;
 use crate::api::SECOND;
-use crate::cluster::{Cluster, Depositor, Entry, Holding, Progress};
+use crate::catalogue::{Cluster, Depositor, Entry, Holding, Progress};
 use crate::files::Directory;
 use crate::interface::Nanos;
 use crate::runtime::TaskId;

@@ -11,7 +11,7 @@ use super::advisories;
 use super::rescue::{Rescue, era_of};
 use super::takeover::Takeover;
 use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
-use crate::cluster::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
+use crate::catalogue::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
 use crate::go_format::GoStore;
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};

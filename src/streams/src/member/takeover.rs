@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::exchange::{Exchange, Process, RETRY_DELAY};
 use crate::api::SECOND;
-use crate::cluster::{Cluster, Founding, Inventory, Message};
+use crate::catalogue::{Cluster, Founding, Inventory, Message};
 use crate::files::{self, Trust};
 use crate::go_format::{self, Comparison, GoStore, ImportProgress, Sequels, Terms, Volume};
 use crate::interface::{Disk, Member, Nanos};

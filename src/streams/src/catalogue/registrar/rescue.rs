@@ -9,11 +9,11 @@ use gnatsd_core::quote::Printable;
 
 use super::last_voter::{self, Step};
 use super::removals::propose_removal;
-use crate::cluster::entry::{Entry, Item, Stage};
-use crate::cluster::messages::{Plan, Progress};
-use crate::cluster::roster::Roster;
-use crate::cluster::shared::Cluster;
-use crate::group::Position;
+use crate::catalogue::entry::{Entry, Item, Stage};
+use crate::catalogue::messages::{Plan, Progress};
+use crate::catalogue::roster::Roster;
+use crate::catalogue::shared::Cluster;
+use crate::consensus::Position;
 use crate::interface::Member;
 use crate::services::{Account, StreamName};
 

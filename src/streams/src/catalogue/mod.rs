@@ -3,7 +3,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `entry.rs`, `catalogue.rs` | the committed streams and members |
+//! | `entry.rs`, `state.rs` | the committed streams and members |
 //! | `proposals.rs`, `keeper.rs` | the way of changes into the hidden stream, and out of it |
 //! | `messages.rs`, `roster.rs` | what members say, and what each has said last |
 //! | `inventory.rs`, `founding.rs` | the store at a start, and the first catalogue |
@@ -11,7 +11,6 @@
 //! | `depositor.rs` | the consumers of streams in memory, on their way to the catalogue |
 //! | `courier.rs` | dead letters between members |
 
-mod catalogue;
 mod courier;
 mod depositor;
 mod entry;
@@ -24,6 +23,7 @@ mod proposals;
 mod registrar;
 mod roster;
 mod shared;
+mod state;
 #[cfg(test)]
 mod tests;
 

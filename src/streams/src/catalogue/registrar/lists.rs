@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::desk::Desk;
 use crate::api::{LIST_PAGE, ListRequest, Page, Storage, StreamInfo};
-use crate::cluster::entry::Entry;
-use crate::cluster::messages::{Holding, Survey};
+use crate::catalogue::entry::Entry;
+use crate::catalogue::messages::{Holding, Survey};
 use crate::interface::Usage;
 
 pub(super) fn names(desk: &Desk, request: &ListRequest) -> Value {

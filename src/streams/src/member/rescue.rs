@@ -13,10 +13,10 @@ use std::rc::Rc;
 use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
 
-use crate::cluster::{Cluster, Consent, Plan};
+use crate::catalogue::{Cluster, Consent, Plan};
+use crate::consensus::Dismissal;
 use crate::files::rescue::{self, CONSENT, REQUEST};
 use crate::files::{self, CATALOGUE_ACCOUNT, Directory};
-use crate::group::Dismissal;
 use crate::interface::{Disk, Member};
 use crate::runtime::Job;
 use crate::tasks::{Groups, Local};

@@ -5,8 +5,8 @@ use serde_json::json;
 
 use super::Agent;
 use crate::api::short_hash;
-use crate::cluster::{Entry, Founding, Progress, Roster, Stage};
-use crate::group::group_name;
+use crate::catalogue::{Entry, Founding, Progress, Roster, Stage};
+use crate::consensus::group_name;
 use crate::interface::{ClusterReport, GroupReport, Member, ReplicaReport, StreamReport};
 use crate::tasks::Groups;
 

@@ -5,7 +5,7 @@
 //! learner is therefore *barred* first: it retires, unless it has learned of its vote. Each entry
 //! that could be committed with its help tells it of that vote.
 
-use crate::group::Position;
+use crate::consensus::Position;
 use crate::interface::Member;
 
 /// What the catalogue must say next.

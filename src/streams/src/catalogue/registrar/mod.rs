@@ -33,7 +33,7 @@ use self::stages::Stages;
 use super::messages::Findings;
 use super::shared::Cluster;
 use crate::api::{ApiError, Request};
-use crate::group::TICK;
+use crate::consensus::TICK;
 use crate::interface::{Member, Nanos};
 use crate::services::{Account, Caller, DepositBatch};
 

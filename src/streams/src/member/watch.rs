@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::advisories;
 use crate::api::ApiError;
-use crate::cluster::{Cluster, Entry, Stage};
+use crate::catalogue::{Cluster, Entry, Stage};
 use crate::services::RemoteBytes;
 use crate::tasks::Local;
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::holdings::Holdings;
 use super::watch::Watch;
 use crate::api::{ApiError, Request, SECOND, subjects};
-use crate::cluster::{Cluster, Stage};
+use crate::catalogue::{Cluster, Stage};
 use crate::interface::Nanos;
 use crate::services::{Account, Caller, Unparsed};
 use crate::tasks::Groups;

@@ -2,7 +2,7 @@
 
 use super::holdings::Holdings;
 use crate::api::{ApiError, StepDown, StreamConfig, StreamInfo};
-use crate::cluster::{Cluster, Findings, Survey, placement};
+use crate::catalogue::{Cluster, Findings, Survey, placement};
 use crate::interface::Usage;
 use crate::links::Ping;
 use crate::services::Account;

@@ -10,10 +10,10 @@ use std::rc::{Rc, Weak};
 
 use super::seat::Seat;
 use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
-use crate::cluster::{Cluster, Depositor, Entry, Holding, Progress, Stage};
+use crate::catalogue::{Cluster, Depositor, Entry, Holding, Progress, Stage};
+use crate::consensus::{Dismissal, Group};
 use crate::files::{Builder, Directory};
 use crate::format::Version;
-use crate::group::{Dismissal, Group};
 use crate::interface::{Disk, Mutant, Nanos};
 use crate::links::Barrier;
 use crate::replica::Conversion;

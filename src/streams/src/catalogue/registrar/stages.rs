@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use super::desk::PATIENCE;
 use crate::api::SECOND;
-use crate::cluster::entry::{Entry, Item, Key, Stage};
-use crate::cluster::messages::{Holding, Progress};
-use crate::cluster::placement::Placer;
-use crate::cluster::shared::Cluster;
+use crate::catalogue::entry::{Entry, Item, Key, Stage};
+use crate::catalogue::messages::{Holding, Progress};
+use crate::catalogue::placement::Placer;
+use crate::catalogue::shared::Cluster;
 use crate::interface::{Member, Mutant, Nanos};
 use crate::links::Barrier;
 use crate::services::Account;

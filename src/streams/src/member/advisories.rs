@@ -1,7 +1,7 @@
 //! The advisories about new and missing leaders.
 
 use crate::api::{Advisory, ClusterInfo};
-use crate::cluster::Cluster;
+use crate::catalogue::Cluster;
 use crate::services::Account;
 use crate::tasks::{Tasks, consumer_infos};
 
