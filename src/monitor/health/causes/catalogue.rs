@@ -151,6 +151,38 @@ pub(super) const CATALOGUE_UNAVAILABLE: Kind = Kind {
     },
 };
 
+pub(super) const MEMBER_ILL: Kind = Kind {
+    name: "member_ill",
+    gravity: Gravity::Critical,
+    title: "the disk or the clock of this member is not in order",
+    remedy: "Repair the disk, free space or set the clock. Healthy members lead its replicated \
+             streams meanwhile, and it returns without a restart.",
+    section: "routes",
+    log_after: Duration::ZERO,
+    alert: Some(("GnatsdMemberIll", "1m")),
+    find: |facts, found| {
+        for member in facts.cluster.ill_members.iter().filter(|it| it.is_own) {
+            found.add("", sentence("This member is ill", member.reason));
+        }
+    },
+};
+
+pub(super) const OTHER_MEMBER_ILL: Kind = Kind {
+    name: "other_member_ill",
+    gravity: Gravity::Warning,
+    title: "the disk or the clock of another member is not in order",
+    remedy: "Repair that member before you stop another one.",
+    section: "routes",
+    log_after: A_WHILE,
+    alert: None,
+    find: |facts, found| {
+        for member in facts.cluster.ill_members.iter().filter(|it| !it.is_own) {
+            let reason = format!("on {}, {}", member.name, member.reason);
+            found.add(&member.name, sentence("Another member is ill", &reason));
+        }
+    },
+};
+
 pub(super) const CLUSTER_SETTINGS: Kind = Kind {
     name: "cluster_settings",
     title: "a setting keeps clients from their streams",

@@ -10,8 +10,8 @@ use super::entry::{Entry, Profile};
 use crate::api::{ApiError, StreamConfig, StreamInfo};
 use crate::consensus::Position;
 use crate::go_format::{Comparison, Sequels, Volume};
-use crate::interface::Member;
-use crate::services::{DepositBatch, Letters, Outcome};
+use crate::interface::{Member, Nanos};
+use crate::services::{DepositBatch, HealthReport, Letters, Outcome};
 
 /// A message between members. A number tells its answer from others.
 #[derive(Serialize, Deserialize)]
@@ -75,8 +75,12 @@ pub(crate) struct Pulse {
     pub(crate) accounts: u32,
     /// Whether it answers requests at all.
     pub(crate) is_listening: bool,
-    /// Whether it stops, or has a full disk.
+    /// Whether it stops, or cannot write.
     pub(crate) refuses_streams: bool,
+    #[serde(default)]
+    pub(crate) health: HealthReport,
+    /// Its clock when it has sent this.
+    pub(crate) time_of_day: Option<Nanos>,
     /// Whether its catalogue has all that was committed before its start.
     pub(crate) is_fresh: bool,
     /// Whether its replica of the catalogue is on its disk. Only then do others join.

@@ -8,6 +8,7 @@ use super::messages::Progress;
 use super::shared::Cluster;
 use crate::api::{ApiError, Placement, StreamConfig};
 use crate::interface::Member;
+use crate::services::Handicap;
 use crate::stream::refuse_if;
 
 /// The tag of a member that gets no new streams.
@@ -110,6 +111,29 @@ impl<'a> Placer<'a> {
             .any(|it| it.profile.name == *member && !it.refuses_streams)
     }
 
+    /// Returns how much speaks against a further stream on a member.
+    fn drawback(&self, member: &Member) -> (bool, Option<Handicap>) {
+        let roster = self.cluster.roster();
+        (
+            self.is_away(member),
+            roster.pulse(member).map(|it| it.health.handicap()),
+        )
+    }
+
+    fn put_leader_first(&self, holders: &mut [Member]) {
+        holders.sort_by_key(|it| (self.drawback(it), self.load(it).leaderships));
+    }
+
+    /// Returns other holders for a stream that has never served, if their first one is healthier.
+    pub(super) fn replace_first(&self, entry: &Entry) -> Option<Vec<Member>> {
+        // The reservation of the entry itself can stand in the way of a new placement.
+        let mut holders = self
+            .place(&entry.config, 0)
+            .unwrap_or_else(|_| entry.holders.clone());
+        self.put_leader_first(&mut holders);
+        (self.drawback(&holders[0]) < self.drawback(&entry.holders[0])).then_some(holders)
+    }
+
     /// Returns the holders for a new stream of this size. The first one is present, and will lead
     /// it.
     pub(super) fn place(&self, config: &StreamConfig, bytes: u64) -> Result<Vec<Member>, ApiError> {
@@ -118,7 +142,7 @@ impl<'a> Placer<'a> {
             2 * holders.iter().filter(|it| !self.is_away(it)).count() <= holders.len(),
             ApiError::no_peers("peer offline, stopping or full"),
         )?;
-        holders.sort_by_key(|it| (self.is_away(it), self.load(it).leaderships));
+        self.put_leader_first(&mut holders);
         Ok(holders)
     }
 
@@ -243,7 +267,7 @@ impl<'a> Placer<'a> {
         let most = others.iter().map(|it| free(it)).max().unwrap_or(0);
         others.sort_by_key(|it| {
             (
-                self.is_away(&it.name),
+                self.drawback(&it.name),
                 if count > 1 { load(it).groups } else { 0 },
                 free(it) < most / 2,
                 load(it).streams,

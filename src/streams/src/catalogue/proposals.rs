@@ -37,7 +37,7 @@ impl Proposals {
         self.reign
     }
 
-    pub(super) fn set_reign(&mut self, reign: u64) {
+    pub(crate) fn set_reign(&mut self, reign: u64) {
         if self.reign != reign {
             *self = Self {
                 reign,

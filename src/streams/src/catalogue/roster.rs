@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::entry::Entry;
 use super::messages::{Holding, Progress, Pulse};
 use crate::interface::{Member, RouteView};
+use crate::services::Handicap;
 
 /// Ticks for which a pulse holds. They span two further ones.
 const PULSE_TICKS: u32 = 25;
@@ -57,14 +58,14 @@ impl Roster {
         all
     }
 
-    pub(crate) fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.words.retain(|_, word| {
             word.ticks += 1;
             word.ticks < PULSE_TICKS
         });
     }
 
-    pub(crate) fn note_pulse(&mut self, member: Member, pulse: Pulse) {
+    pub(super) fn note_pulse(&mut self, member: Member, pulse: Pulse) {
         let holdings = self
             .words
             .remove(&member)
@@ -94,6 +95,12 @@ impl Roster {
 
     pub(crate) fn is_present(&self, member: &str) -> bool {
         self.words.contains_key(member)
+    }
+
+    /// Returns whether a member is present, and its disk will probably not make others wait.
+    pub(super) fn is_prompt(&self, member: &str) -> bool {
+        self.pulse(member)
+            .is_some_and(|it| it.health.handicap() < Handicap::Stalled)
     }
 
     /// Returns the pulses in the order of the names.

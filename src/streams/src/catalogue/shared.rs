@@ -3,7 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-use super::messages::Message;
+use super::messages::{Message, Pulse};
 use super::proposals::Proposals;
 use super::roster::Roster;
 use super::state::Catalogue;
@@ -79,6 +79,28 @@ impl Cluster {
 
     pub(crate) fn roster_mut(&self) -> RefMut<'_, Roster> {
         self.roster.borrow_mut()
+    }
+
+    /// Notes the pulse of a member, which may be this one.
+    pub(crate) fn note_pulse(&self, member: Member, pulse: Pulse) {
+        if member != self.own {
+            let own_lead = pulse
+                .time_of_day
+                .map(|it| self.runtime().time_of_day().saturating_sub(it));
+            self.services
+                .health_mut()
+                .note_peer(member.clone(), pulse.health, own_lead);
+        }
+        self.roster_mut().note_pulse(member, pulse);
+    }
+
+    /// Forgets what silent members have said.
+    pub(crate) fn tick(&self) {
+        let mut roster = self.roster_mut();
+        roster.tick();
+        self.services
+            .health_mut()
+            .keep_peers(|it| roster.is_present(it));
     }
 
     /// Returns whether this member answers for the catalogue, which lists the streams of all

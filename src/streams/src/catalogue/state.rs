@@ -16,7 +16,9 @@ pub(crate) struct Catalogue {
     streams: BTreeMap<u64, Rc<Entry>>,
     /// The streams that hold their names, by account and name.
     names: BTreeMap<String, BTreeMap<String, Rc<Entry>>>,
-    /// The streams that are not [settled](Entry::is_settled).
+    /// The deleted streams whose files may still exist.
+    deleted: BTreeMap<u64, Rc<Entry>>,
+    /// The other streams that are not [settled](Entry::is_settled).
     unsettled: BTreeSet<u64>,
     /// The deposited consumers by the ids of their streams.
     consumers: BTreeMap<u64, Deposited>,
@@ -96,6 +98,10 @@ impl Catalogue {
             .iter()
             .filter_map(|id| self.get(*id))
             .collect()
+    }
+
+    pub(super) fn deleted(&self) -> impl Iterator<Item = &Rc<Entry>> {
+        self.deleted.values()
     }
 
     /// Returns whether each member can read deposited consumers, or must do so already.
@@ -183,14 +189,16 @@ impl Catalogue {
     }
 
     fn insert(&mut self, entry: Rc<Entry>) {
-        if entry.stage != Stage::Deleted {
+        if entry.stage == Stage::Deleted {
+            self.deleted.insert(entry.id, entry.clone());
+        } else {
+            self.unsettled
+                .extend((!entry.is_settled()).then_some(entry.id));
             self.names
                 .entry(entry.account.clone())
                 .or_default()
                 .insert(entry.config.name.clone(), entry.clone());
         }
-        self.unsettled
-            .extend((!entry.is_settled()).then_some(entry.id));
         self.changes.insert(entry.id, entry.clone());
         self.streams.insert(entry.id, entry);
     }
@@ -207,6 +215,7 @@ impl Catalogue {
             names.remove(&entry.config.name);
         }
         self.unsettled.remove(&id);
+        self.deleted.remove(&id);
         self.changes.insert(id, entry);
     }
 }

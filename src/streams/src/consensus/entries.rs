@@ -11,7 +11,7 @@ use std::rc::Rc;
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::log::{Log, Place};
+use super::log::{Log, LogPosition};
 use super::shared_log::SharedLog;
 use crate::format::Membership;
 use crate::runtime::Share;
@@ -36,7 +36,7 @@ impl Memory {
 pub(super) struct Entries {
     initial: RaftState,
     /// The entry before the first one in `list`.
-    start: Place,
+    start: LogPosition,
     /// The entries, each with the bytes of all earlier ones.
     list: VecDeque<(u64, Entry)>,
     /// Bytes of all entries so far.
@@ -71,7 +71,7 @@ impl Entries {
         entries
     }
 
-    pub(super) fn start(&self) -> Place {
+    pub(super) fn start(&self) -> LogPosition {
         self.start
     }
 
@@ -105,6 +105,10 @@ impl Entries {
     /// Adds entries, which replace those from their first index on.
     pub(super) fn append(&mut self, entries: Vec<Entry>) {
         for entry in entries {
+            assert!(
+                (self.start.index..=self.last()).contains(&(entry.index - 1)),
+                "a log has no gap"
+            );
             self.total_bytes -= self.bytes_after(entry.index - 1);
             self.list
                 .truncate((entry.index - 1 - self.start.index) as usize);
@@ -120,7 +124,7 @@ impl Entries {
         while self.all_bytes() > bytes_max
             && let Some((_, first)) = self.list.pop_front_if(|it| it.1.index <= index)
         {
-            self.start = Place {
+            self.start = LogPosition {
                 index: first.index,
                 term: first.term,
             };

@@ -38,17 +38,23 @@ pub(super) fn first_checkpoint(replica: u64) -> Checkpoint {
 impl Puppet {
     /// Creates a closed replica with an empty log.
     fn new(place: usize) -> Self {
-        let runtime = account_on(MEMBERS[place], 64).runtime().clone();
+        let services = account_on(MEMBERS[place], 64).services().clone();
         let write = (
-            LogFile::new(Salt(0), &runtime),
+            LogFile::new(Salt(0), services.runtime()),
             Log {
                 replica: place as u64 + 1,
                 ..Log::default()
             },
         );
-        let mut group = Group::new(runtime, 0, Default::default());
-        group.assign(MEMBERS.map(Into::into).into());
-        group.condition().is_ready = true;
+        let mut group = Group::new(services, 0, Default::default());
+        group.assign(super::Assignment {
+            members: MEMBERS.map(Into::into).into(),
+            ..Default::default()
+        });
+        group.report(super::OwnerState {
+            is_ready: true,
+            ..Default::default()
+        });
         let mut puppet = Self {
             group,
             file: Vec::new(),

@@ -1,10 +1,13 @@
 //! What a replica does only while it leads: rounds, changes of the membership, and its stepdown.
 
+use std::cmp::Reverse;
+
 use super::node::Node;
 use super::peers::Peers;
+pub(super) use super::seating::Facts;
 use super::seating::{Seating, all_vote};
 use crate::api::SECOND;
-use crate::interface::{Member, Mutant, Nanos, Rule, Seat};
+use crate::interface::{Mutant, Nanos, Rule, Seat};
 use crate::runtime::Runtime;
 
 /// Longest time for each of the two steps of a stepdown.
@@ -164,6 +167,8 @@ impl Leader {
         node: &mut Node,
         runtime: &Runtime,
     ) {
+        // The output of this round could otherwise leave with the confirmation of the last one.
+        assert!(self.is_round_over(), "one round is in flight");
         self.previous_round_at = std::mem::replace(&mut self.round_started_at, runtime.now());
         self.round = effects.map_or_else(|| Round::Read(node.read()), Round::Queued);
     }
@@ -173,41 +178,45 @@ impl Leader {
         &mut self,
         preferred: Option<&str>,
         node: &Node,
-        peers: &Peers,
-        wanted: &[Member],
-        now: Nanos,
+        facts: &Facts,
     ) -> bool {
+        let Facts {
+            peers,
+            wanted,
+            health,
+            ..
+        } = facts;
         let members = node.members();
         let is_able = |it: &&Seat| {
             it.replica != node.id()
                 && wanted.contains(&it.member)
                 && peers.is_fit(it, members)
                 && self.seating.is_current(it, node)
+                && (preferred.is_some() || health.is_relieved_by(&it.member))
         };
-        let best = members
-            .voters()
-            .filter(is_able)
-            .max_by_key(|it| (preferred == Some(&it.member), node.matched(it.replica)));
+        let best = members.voters().filter(is_able).max_by_key(|it| {
+            let handicap = health.of(&it.member).handicap();
+            (
+                preferred == Some(&it.member),
+                Reverse(handicap),
+                node.matched(it.replica),
+            )
+        });
         let Some(best) = best.filter(|_| matches!(self.phase, Phase::New(_) | Phase::Serving))
         else {
             return false;
         };
         self.phase = Phase::Leaving {
             successor: best.replica,
-            until: now + STEP_TIME,
+            until: facts.runtime.now() + STEP_TIME,
         };
         true
     }
 
     /// Does what follows from the state of the node.
-    pub(super) fn advance(
-        &mut self,
-        node: &mut Node,
-        peers: &Peers,
-        wanted: &[Member],
-        runtime: &Runtime,
-    ) {
-        self.advance_phase(node, peers, wanted, runtime);
+    pub(super) fn advance(&mut self, node: &mut Node, facts: &Facts) {
+        let Facts { peers, runtime, .. } = facts;
+        self.advance_phase(node, facts);
         self.end_round(node, runtime);
         if self.is_stalled(runtime.now()) && needs_catch_up(node, peers) {
             // The stream cannot supply a committed state while its contents have the changes of the
@@ -219,7 +228,7 @@ impl Leader {
         let is_quiet = |node: &Node| node.settled() == node.last();
         if self.may_serve()
             && is_quiet(node)
-            && let Some((rule, members)) = self.seating.next(node, peers, wanted, runtime)
+            && let Some((rule, members)) = self.seating.next(node, facts)
         {
             runtime.reach(rule);
             node.propose_members(&members);
@@ -251,13 +260,13 @@ impl Leader {
         self.round = Round::Over;
     }
 
-    fn advance_phase(
-        &mut self,
-        node: &mut Node,
-        peers: &Peers,
-        wanted: &[Member],
-        runtime: &Runtime,
-    ) {
+    fn advance_phase(&mut self, node: &mut Node, facts: &Facts) {
+        let Facts {
+            peers,
+            wanted,
+            runtime,
+            ..
+        } = facts;
         let now = runtime.now();
         let members = node.members();
         let own = members.seat(node.id()).expect("a leader votes");
@@ -269,7 +278,7 @@ impl Leader {
         let is_replaced = !wanted.contains(&own.member) && all_vote(wanted, members);
         if (is_replaced || !peers.is_fit(own, members))
             && self.stays_until <= now
-            && self.step_down(None, node, peers, wanted, now)
+            && self.step_down(None, node, facts)
         {
             runtime.reach(if peers.has_wrong_clock(own, members) {
                 Rule::WrongClock

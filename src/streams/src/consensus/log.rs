@@ -25,11 +25,11 @@ const SEAL_HEAD_BYTES: usize = 128;
 /// Most zeros by which the file grows ahead of small writes, whose syncs then change no length.
 const ZEROS_MAX: usize = 256 << 10;
 
-/// The index and the term of an entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) index: u64,
-    pub(super) term: u64,
+/// The term and the index of an entry. The later one of two logs has the greater position.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogPosition {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
 }
 
 /// The content of a log, or a part that is written to it.
@@ -37,7 +37,7 @@ pub(super) struct Place {
 pub(crate) struct Log {
     pub(super) replica: u64,
     /// The entry before the first one of the file.
-    pub(super) start: Place,
+    pub(super) start: LogPosition,
     pub(super) state: HardState,
     pub(super) entries: Vec<Entry>,
     pub(super) lease: Option<Lease>,
@@ -69,7 +69,7 @@ struct Seal<'a> {
     /// Number of the sealed write.
     number: u64,
     replica: u64,
-    start: Place,
+    start: LogPosition,
     /// The sealed write, unless it is large.
     copy: &'a [u8],
 }
@@ -166,7 +166,7 @@ impl LogFile {
         Some(Seal {
             number: record.sequence,
             replica: fields.number().filter(|it| *it > 0)?,
-            start: Place {
+            start: LogPosition {
                 index: fields.count()?,
                 term: fields.count()?,
             },
@@ -305,7 +305,7 @@ impl Log {
     pub(super) fn go_back_to(&mut self, checkpoint: &Checkpoint) {
         self.state.commit = 0;
         if checkpoint.replica == self.replica && checkpoint.index < self.start.index {
-            self.start = Place::default();
+            self.start = LogPosition::default();
             self.entries.clear();
         }
     }
@@ -315,13 +315,14 @@ impl Log {
     pub(super) fn behind(mut self, checkpoint: &Checkpoint, runtime: &Runtime) -> Option<Self> {
         if checkpoint.replica != self.replica {
             // A new replica gets no entry before its first snapshot.
-            return (self.start == Place::default() && self.entries.is_empty()).then_some(self);
+            return (self.start == LogPosition::default() && self.entries.is_empty())
+                .then_some(self);
         } else if checkpoint.index < self.start.index
             && !runtime.has_mutant(Mutant::OlderCheckpointBelieved)
         {
             return None;
         }
-        let place = Place {
+        let place = LogPosition {
             index: checkpoint.index,
             term: checkpoint.term,
         };

@@ -8,7 +8,7 @@ use raft::{Config, ProgressState, Raft, RawNode, StateRole, Storage};
 
 use super::entries::{Entries, Memory};
 use super::frames::Body;
-use super::log::{Log, LogFile, Place};
+use super::log::{Log, LogFile, LogPosition};
 use super::writes::{Write, Writes};
 use crate::format::{Membership, Reader, SEGMENT_BYTES};
 use crate::interface::{Mutant, Rule};
@@ -230,7 +230,7 @@ impl Node {
     }
 
     /// Notes that the files of the stream have all entries up to a place.
-    pub(super) fn note_checkpoint(&mut self, place: Place) {
+    pub(super) fn note_checkpoint(&mut self, place: LogPosition) {
         if place.index > self.writes.checkpoint() {
             self.writes.start_at(place);
         }
@@ -288,6 +288,7 @@ impl Node {
         } else if (1..ELECTION_TICKS).contains(&self.campaign_ticks) {
             raft.election_elapsed += HURRY - 1;
         }
+        // The library draws a new timeout after each election, which no seed would repeat.
         raft.set_randomized_election_timeout(self.timeout);
         raft.tick();
     }
@@ -384,6 +385,7 @@ impl Node {
         let is_synced = self.raft().raft_log.persisted == self.last();
         match message.msg_type {
             _ if message.term < self.raft().term => {}
+            // A leader announces only commits that this replica has confirmed.
             MessageType::MsgHeartbeat if message.commit > self.last() => {
                 return Err(Contradiction::Forgotten);
             }
@@ -400,6 +402,7 @@ impl Node {
                 self.runtime.reach(Rule::Crowded);
                 message.entries.clear();
             }
+            // The library would commit entries that it does not have.
             MessageType::MsgAppendResponse
                 if message.term == self.raft().term && message.index > self.last() =>
             {
@@ -414,6 +417,7 @@ impl Node {
             MessageType::MsgRequestPreVote if message.term > self.raft().term + 1 => {
                 message.commit = 0
             }
+            // The library demands that a new leader has synced its whole log.
             MessageType::MsgTimeoutNow | MessageType::MsgRequestVoteResponse if !is_synced => {
                 return Ok(());
             }
@@ -467,6 +471,10 @@ impl Node {
 
     /// Proposes members that differ from the present ones in one seat.
     pub(super) fn propose_members(&mut self, members: &Membership) {
+        assert!(
+            members.voters().any(|it| it.replica == self.id()),
+            "a leader hands over before its removal"
+        );
         let mut context = Vec::new();
         members.encode(&mut context);
         if let Some(change) = change_between(&self.members, members) {
@@ -507,7 +515,12 @@ impl Node {
             if first.is_some_and(|it| it <= self.entries().last()) {
                 self.runtime.reach(Rule::ReplacedEntries);
             }
+            assert!(
+                first.is_none_or(|it| it > self.settled()),
+                "a committed entry is never replaced"
+            );
             self.has_appended |= first.is_some();
+            // The library expects its storage to have the entries when it advances.
             self.raw.mut_store().append(entries);
             if must_sync {
                 self.writes.demand(first);
@@ -525,6 +538,7 @@ impl Node {
             }
             early.extend(held.extract_if(.., |it| self.may_overtake(it, must_sync)));
             self.send(early);
+            // A vote or confirmation that left before its sync could be forgotten in a crash.
             let done = self.writes.hold(number, held);
             self.complete(done);
             committed

@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Group;
+use super::{Group, LogPosition};
 use crate::api::{ClusterInfo, PeerInfo, Time, short_hash};
 use crate::interface::Member;
+use crate::services::Ailment;
 
 /// Ticks without a leader after which a replica is *stranded*. No report of a member is that old.
 const STRANDED_TICKS: u32 = 30;
@@ -27,7 +28,11 @@ impl Group {
     /// Returns the position, unless the replica is loading or writing.
     pub(crate) fn position(&self) -> Option<Position> {
         let node = self.node.as_ref().filter(|it| it.writes().is_idle())?;
-        let (term, index) = self.condition.place?.max((node.last_term(), node.last()));
+        let end = LogPosition {
+            term: node.last_term(),
+            index: node.last(),
+        };
+        let LogPosition { term, index } = self.owner.position?.max(end);
         Some(Position {
             term,
             index,
@@ -48,10 +53,10 @@ impl Group {
 
     /// Returns whether the replica is from an earlier era, or stands in the way of the next one.
     pub(super) fn must_retire(&self) -> bool {
-        let condition = &self.condition;
+        let assignment = &self.assignment;
         self.node.as_ref().is_some_and(|node| {
-            (!condition.is_rescuer && (1..condition.era).contains(&node.last_term()))
-                || (condition.barred == Some(node.id())
+            (!assignment.is_rescuer && (1..assignment.era).contains(&node.last_term()))
+                || (assignment.barred == Some(node.id())
                     && self.position().is_some_and(|it| !it.is_voter))
         })
     }
@@ -69,7 +74,12 @@ impl Group {
     }
 
     pub(crate) fn staged_bytes(&self) -> Option<u64> {
-        self.condition.staged_bytes
+        Some(self.owner.catch_up?.staged_bytes)
+    }
+
+    /// Returns whether the state of the owner belongs to an era, or to a later one.
+    pub(crate) fn has_reached(&self, era: u64) -> bool {
+        self.owner.position.is_some_and(|it| it.term >= era)
     }
 
     pub(crate) fn is_stranded(&self) -> bool {
@@ -114,10 +124,15 @@ impl Group {
         };
         let is_current = self
             .announced
-            .is_some_and(|it| it[0] <= self.condition.applied);
+            .is_some_and(|it| it[0] <= self.owner.applied.unwrap_or(0));
+        // A follower does not use its clock.
+        let ailment = self.services.health().own().ailment();
+        if let Some(ailment) = ailment.filter(|it| *it != Ailment::Clock) {
+            return Some(ailment.describe());
+        }
         Some(match node.members().seat(node.id()) {
-            _ if self.condition.missing_bytes > 0 => "its disk is nearly full",
-            _ if node.writes().has_failed() || self.is_disk_slow() => "it cannot write its files",
+            _ if self.lacks_room() => "its disk has no room for a catch-up",
+            _ if node.writes().has_failed() => "it cannot write its files",
             None => "it has not joined its group yet",
             Some(seat) if !seat.is_voter => "it has no vote yet",
             _ if self.heard_leader().is_none() => "it hears no leader",

@@ -7,6 +7,7 @@ use crate::api::MILLISECOND;
 use crate::format::Membership;
 use crate::interface::{CLOCK_STEP_MIN, Member, Nanos, Seat};
 use crate::runtime::Runtime;
+use crate::services::is_clock_wrong;
 
 /// Time for which the word of a member holds. It spans two heartbeats.
 const HEARD_FOR: Nanos = 1200 * MILLISECOND;
@@ -83,24 +84,32 @@ impl Peers {
         self.is_heard(seat) && !self.has_room(seat)
     }
 
+    /// Returns whether a majority has not said that its disks are full.
+    pub(super) fn has_majority_with_room(&self, members: &Membership) -> bool {
+        self.heard.values().all(|it| it.sender.has_room)
+            || members.has_majority(|it| !self.is_full(it))
+    }
+
     /// Returns by how much the clock of a replica is ahead of those of the other voters that are
     /// heard.
-    fn clock_leads(&self, seat: &Seat, members: &Membership) -> impl Iterator<Item = Nanos> {
+    fn clock_leads(
+        &self,
+        seat: &Seat,
+        members: &Membership,
+    ) -> impl Iterator<Item = Nanos> + Clone {
         let own = self.at(seat).map_or(0, |it| it.clock_lead);
         let others = members
-            .voters()
-            .filter(|it| it.replica != seat.replica)
+            .0
+            .iter()
+            .filter(|it| it.is_voter && it.replica != seat.replica)
             .filter_map(|it| self.at(it));
         others.map(move |it| own.saturating_sub(it.clock_lead))
     }
 
-    /// Returns whether the clock of a replica differs from most others. Of only two, the one that
-    /// is ahead counts as wrong, because it would let messages expire.
+    /// Returns whether the clock of a replica differs from most others. The health of its member
+    /// would say that too late: a leader must know it before its reign lets messages expire.
     pub(super) fn has_wrong_clock(&self, seat: &Seat, members: &Membership) -> bool {
-        let count = self.clock_leads(seat, members).count();
-        let is_wrong =
-            |lead: &Nanos| *lead > CLOCK_STEP_MIN || (*lead < -CLOCK_STEP_MIN && count > 1);
-        2 * self.clock_leads(seat, members).filter(is_wrong).count() > count
+        is_clock_wrong(self.clock_leads(seat, members))
     }
 
     /// Returns whether no further voter must be heard before the clock of a replica can be judged.

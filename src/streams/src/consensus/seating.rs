@@ -7,6 +7,18 @@ use super::peers::Peers;
 use crate::format::Membership;
 use crate::interface::{Member, Mutant, Rule, Seat};
 use crate::runtime::Runtime;
+use crate::services::MemberHealth;
+
+/// What the decisions of a leader depend on, apart from its log.
+pub(super) struct Facts<'a> {
+    pub(super) peers: &'a Peers,
+    /// The members that should have replicas.
+    pub(super) wanted: &'a [Member],
+    /// Whether the stream waits for its voters before it serves for the first time.
+    pub(super) is_held: bool,
+    pub(super) health: &'a MemberHealth,
+    pub(super) runtime: &'a Runtime,
+}
 
 /// What a leader has learned about the seats of its group.
 #[derive(Default)]
@@ -15,6 +27,8 @@ pub(super) struct Seating {
     retired: BTreeSet<u64>,
     /// A replica that has asked for its removal.
     leaving: u64,
+    /// Ill members whose catch-up loses ground, so that no promotion waits for them.
+    given_up: BTreeSet<Member>,
     /// The committed indexes at the ticks of the last second, the oldest first.
     recent: [u64; 10],
 }
@@ -30,6 +44,10 @@ impl Seating {
         self.leaving = replica;
     }
 
+    pub(super) fn give_up_on(&mut self, member: &Member) {
+        self.given_up.insert(member.clone());
+    }
+
     pub(super) fn tick(&mut self, node: &Node) {
         self.recent[0] = node.settled();
         self.recent.rotate_left(1);
@@ -43,14 +61,34 @@ impl Seating {
         node.matched(seat.replica) >= oldest.unwrap_or(node.settled())
     }
 
+    /// Returns whether the only voter of a growing stream waits for a second current learner. With
+    /// two voters, the stream would need both during the whole catch-up of the third.
+    fn awaits_learner(&self, node: &Node, facts: &Facts) -> bool {
+        let members = node.members();
+        if facts.is_held || members.voters().count() > 1 {
+            return false;
+        }
+        let coming = facts.wanted.iter().filter(|member| {
+            members.seat_of(member).is_none_or(|it| !it.is_voter)
+                && facts.peers.of_member(member).is_some_and(|it| it.has_room)
+                && facts.health.of(member).can_write()
+                && !self.given_up.contains(*member)
+        });
+        let current = coming
+            .clone()
+            .filter_map(|it| members.seat_of(it))
+            .filter(|it| self.is_current(it, node));
+        current.count() < coming.count().min(2)
+    }
+
     /// Returns the next membership, if the present one should change.
-    pub(super) fn next(
-        &mut self,
-        node: &Node,
-        peers: &Peers,
-        wanted: &[Member],
-        runtime: &Runtime,
-    ) -> Option<(Rule, Membership)> {
+    pub(super) fn next(&mut self, node: &Node, facts: &Facts) -> Option<(Rule, Membership)> {
+        let Facts {
+            peers,
+            wanted,
+            runtime,
+            ..
+        } = *facts;
         let members = node.members();
         let others = || members.0.iter().filter(|it| it.replica != node.id());
         let is_retired = |seat: &Seat| self.retired.contains(&seat.replica);
@@ -80,7 +118,12 @@ impl Seating {
                 None if members.seat(sender.replica).is_none() => {
                     return Some((Rule::AddLearner, seat(false)));
                 }
-                Some(it) if !it.is_voter && peers.is_heard(it) && self.is_current(it, node) => {
+                Some(it)
+                    if !it.is_voter
+                        && peers.is_heard(it)
+                        && self.is_current(it, node)
+                        && !self.awaits_learner(node, facts) =>
+                {
                     return Some((Rule::Promote, seat(true)));
                 }
                 _ => {}

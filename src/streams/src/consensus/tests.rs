@@ -6,6 +6,8 @@ use raft::eraftpb::{Entry, Message};
 use super::fuzzing::{Puppet, Trio, first_checkpoint};
 use super::node::ELECTION_TICKS;
 use super::*;
+use crate::api::SECOND;
+use crate::format::Checkpoint;
 use crate::format::PAGE_BYTES;
 
 /// Returns a message of the first replica to the second one, behind the log of [`Trio::led`].
@@ -203,7 +205,7 @@ fn contradiction_ends_in_a_new_id_or_in_a_catch_up() {
         log_term: 1,
         ..append(3)
     });
-    assert!(follower.group.is_behind());
+    assert!(follower.group.view().is_behind);
     follower.get(Message {
         commit: 3,
         ..message(MsgHeartbeat)
@@ -250,7 +252,7 @@ fn follower_gets_entries_again_after_its_snapshot() {
         trio.0[2].restart(&checkpoint);
         trio.pass_ticks(12);
         assert_eq!(
-            (trio.0[2].group.is_behind(), trio.0[2].group.last()),
+            (trio.0[2].group.view().is_behind, trio.0[2].group.last()),
             expected
         );
     }
@@ -261,7 +263,10 @@ fn membership_changes_by_one_seat_while_nothing_else_is_in_flight() {
     let mut trio = Trio::led();
     let leader = &mut trio.0[0];
     let reign = leader.group.begin_reign(2).unwrap();
-    leader.group.assign(vec!["a".into(), "b".into()]);
+    leader.group.assign(Assignment {
+        members: vec!["a".into(), "b".into()],
+        ..Default::default()
+    });
     leader.group.begin_round(reign, Some(b"waits".into()));
     assert_eq!(leader.group.last(), 3);
     trio.settle();
@@ -270,9 +275,12 @@ fn membership_changes_by_one_seat_while_nothing_else_is_in_flight() {
         2
     );
     assert_eq!(trio.0[0].group.entry(4).unwrap().effects, "waits");
-    trio.0
-        .iter_mut()
-        .for_each(|it| it.group.assign(vec!["b".into()]));
+    trio.0.iter_mut().for_each(|it| {
+        it.group.assign(Assignment {
+            members: vec!["b".into()],
+            ..Default::default()
+        })
+    });
     trio.pass_ticks(20);
     assert!(trio.0[1].group.is_leader() && trio.0[1].group.status().seats.len() == 1);
 }
@@ -284,7 +292,7 @@ fn read_needs_its_own_answers_and_repeats_no_probe() {
     for _ in 0..2 {
         leader.begin_round(None);
         answers.iter().cloned().for_each(|it| leader.get(it));
-        assert!(!leader.group.is_round_over());
+        assert!(!leader.group.view().is_round_over);
         answers.push(Message {
             from: 2,
             to: 1,
@@ -292,7 +300,7 @@ fn read_needs_its_own_answers_and_repeats_no_probe() {
             ..message(MsgHeartbeatResponse)
         });
         leader.get(answers[answers.len() - 1].clone());
-        assert!(leader.group.is_round_over());
+        assert!(leader.group.view().is_round_over);
     }
     leader.begin_round(Some(b"lost"));
     leader.output();
@@ -403,10 +411,10 @@ fn reserve_takes_the_place_of_a_follower_that_stalls() {
     assert_eq!(lost.len(), 1);
     trio.settle();
     let leader = &trio.0[0].group;
-    assert!(!leader.is_round_over());
+    assert!(!leader.view().is_round_over);
     leader.runtime.set_now(leader.next_output());
     trio.settle();
-    assert!(trio.0[0].group.is_round_over());
+    assert!(trio.0[0].group.view().is_round_over);
     trio.0[0].group.begin_round(reign, Some(b"third".into()));
     assert_ne!(trio.0[0].output()[0].member, lost[0].member);
 }

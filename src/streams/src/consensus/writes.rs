@@ -3,7 +3,7 @@
 use raft::eraftpb::{HardState, Message};
 
 use super::entries::Entries;
-use super::log::{Log, LogFile, Place};
+use super::log::{Log, LogFile, LogPosition};
 use crate::api::MILLISECOND;
 use crate::interface::Nanos;
 
@@ -32,19 +32,18 @@ pub(super) struct Write {
 pub(super) struct Writes {
     file: LogFile,
     /// The last checkpoint of the stream.
-    checkpoint: Place,
+    checkpoint: LogPosition,
     next: Option<Write>,
-    /// The running write, with the time of its start.
-    running: Option<(Nanos, Write)>,
+    running: Option<Write>,
     /// Time of the next attempt, if the last write has failed.
     retry_at: Option<Nanos>,
     /// The term and the start of the file on the disk, once a write has succeeded.
-    synced: Option<Place>,
+    synced: Option<LogPosition>,
 }
 
 impl Writes {
     /// Starts with a write of the whole log, which mends what recovery has tolerated.
-    pub(super) fn new(file: LogFile, checkpoint: Place) -> Self {
+    pub(super) fn new(file: LogFile, checkpoint: LogPosition) -> Self {
         let mut writes = Self {
             file,
             checkpoint,
@@ -78,12 +77,8 @@ impl Writes {
         self.retry_at.is_some()
     }
 
-    pub(super) fn running_since(&self) -> Option<Nanos> {
-        self.running.as_ref().map(|it| it.0)
-    }
-
     /// Lets the next write replace the file by the entries after a checkpoint.
-    pub(super) fn start_at(&mut self, checkpoint: Place) {
+    pub(super) fn start_at(&mut self, checkpoint: LogPosition) {
         self.checkpoint = checkpoint;
         self.next.get_or_insert_default().is_whole = true;
     }
@@ -96,17 +91,14 @@ impl Writes {
 
     /// Lets a `Ready` and its messages wait for all writes so far. Returns them if there is none.
     pub(super) fn hold(&mut self, ready: u64, messages: Vec<Message>) -> Option<Write> {
-        let Some(last) = self
-            .next
-            .as_mut()
-            .or(self.running.as_mut().map(|it| &mut it.1))
-        else {
+        let Some(last) = self.next.as_mut().or(self.running.as_mut()) else {
             return Some(Write {
                 ready,
                 messages,
                 ..Write::default()
             });
         };
+        // A message may confirm any earlier write, so it waits for the last one.
         last.ready = last.ready.max(ready);
         last.messages.extend(messages);
         last.messages
@@ -129,12 +121,25 @@ impl Writes {
             self.file.restart();
             write.first = Some(self.checkpoint.index + 1);
         }
+        // Others rely on the vote of a term, and a restart on the entries up to the commit index.
+        assert!(
+            self.synced_term() <= Some(state.term),
+            "the term never goes back"
+        );
+        assert!(
+            state.commit <= entries.last(),
+            "a log has its committed entries"
+        );
+        assert!(
+            entries.start().index <= self.checkpoint.index,
+            "memory has all entries after the checkpoint"
+        );
         write.term = state.term;
         write.start = self.checkpoint.index;
         let entries = entries
             .range(write.first.unwrap_or(u64::MAX)..entries.last() + 1)
             .collect();
-        self.running = Some((now, write));
+        self.running = Some(write);
         Some((
             self.file,
             Log {
@@ -149,7 +154,7 @@ impl Writes {
 
     /// Ends the running write, and returns it if it is synced. `None` stands for a failure.
     pub(super) fn end(&mut self, file: Option<LogFile>, now: Nanos) -> Option<Write> {
-        let (_, write) = self.running.take()?;
+        let write = self.running.take()?;
         let Some(file) = file else {
             // The content of the file is unknown now, but memory has all of it.
             self.retry_at = Some(now + RETRY_DELAY);
@@ -158,7 +163,7 @@ impl Writes {
         };
         self.file = file;
         self.retry_at = None;
-        self.synced = Some(Place {
+        self.synced = Some(LogPosition {
             index: write.start,
             term: write.term,
         });

@@ -87,6 +87,22 @@ pub(super) fn segments(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec
         .collect())
 }
 
+/// Removes the segments up to the `last` one, with their indexes. Returns whether there were any.
+pub(crate) fn remove_segments(
+    disk: &dyn Disk,
+    directory: &Directory,
+    last: SegmentName,
+) -> io::Result<bool> {
+    let mut present = segments(disk, directory)?;
+    present.retain(|it| it.first <= last.first);
+    for name in &present {
+        remove_if_present(disk, &directory.index(*name))?;
+        disk.remove(&directory.segment(*name))?;
+    }
+    disk.sync_directory(directory.path())?;
+    Ok(!present.is_empty())
+}
+
 /// Returns the number for a further segment.
 pub(super) fn next_number(segments: &[SegmentName]) -> u64 {
     segments.iter().map(|it| it.number).max().unwrap_or(0) + 1

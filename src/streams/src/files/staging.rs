@@ -11,7 +11,7 @@ use super::replica::{
     has_journal, is_journal_damaged, next_number, remove_if_present, replace_via, segments,
     write_journal,
 };
-use crate::format::{FileKind, Journal, Revision, Runs, SegmentIndex, Version};
+use crate::format::{FileKind, Journal, Packer, Revision, Runs, Salt, SegmentIndex, Version};
 use crate::interface::Disk;
 
 /// Ending of a staged segment.
@@ -58,6 +58,16 @@ impl Staged {
         [&FileKind::Segment.head(Version::One), records].concat()
     }
 
+    /// Returns the packed form of a segment, or its `plain` one if that saves less than `gain_min`
+    /// bytes.
+    pub(crate) fn pack(plain: Vec<u8>, salt: Salt, gain_min: usize) -> Vec<u8> {
+        let packed = Packer::new(&plain, salt).ok().and_then(|mut packer| {
+            packer.estimate(gain_min)?;
+            packer.pack(|| false)
+        });
+        packed.unwrap_or(plain)
+    }
+
     /// Writes the segment durably.
     pub(crate) fn write(
         &self,
@@ -88,7 +98,12 @@ pub(crate) fn find(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<Sta
 
 /// Removes all staged segments.
 pub(crate) fn discard(disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
-    list(disk, directory)?
+    remove(disk, directory, &list(disk, directory)?)
+}
+
+/// Removes some staged segments.
+pub(crate) fn remove(disk: &dyn Disk, directory: &Directory, staged: &[Staged]) -> io::Result<()> {
+    staged
         .iter()
         .try_for_each(|it| disk.remove(&it.path(directory)))?;
     disk.sync_directory(directory.path())

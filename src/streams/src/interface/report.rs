@@ -108,6 +108,8 @@ pub struct ClusterReport {
     pub is_superseded: bool,
     /// Mistakes in the configuration or the stores of this member or of others.
     pub conflicts: Vec<String>,
+    /// The present members that are ill, which can include this one.
+    pub ill_members: Vec<IllMember>,
     /// A setting that keeps some clients from their streams.
     pub obstacle: Option<String>,
     /// Why this member is no current voter in a catalogue that has a leader.
@@ -125,6 +127,17 @@ pub struct ClusterReport {
     /// If streams are listed: the catalogue, and then up to 1000 streams of the whole cluster.
     /// Those with a fault are first, and then those on this member.
     pub overview: Vec<GroupReport>,
+}
+
+/// A member that passes its leaderships on, and gets new streams last.
+#[derive(Clone, Debug)]
+pub struct IllMember {
+    /// Name of the member.
+    pub name: String,
+    /// Whether it is the member that reports.
+    pub is_own: bool,
+    /// What is wrong with its disk or its clock.
+    pub reason: &'static str,
 }
 
 /// The catalogue or a stream, as its holders have reported it within the last seconds.

@@ -33,8 +33,8 @@ rules! {
     Unfit,
     /// The clock of a leader differs from most others.
     WrongClock,
-    /// A write of a replica takes too long.
-    SlowDisk,
+    /// The disk of a member hangs or fails.
+    CannotWrite,
     /// A round takes so long that the stream refuses a backlog.
     Stalled,
     /// A leader gives up its round, because a majority needs a voter that is behind.
@@ -49,6 +49,8 @@ rules! {
     RemoveUnwanted,
     /// A replica leaves so that it can free its disk.
     RemoveFull,
+    /// A follower without room deletes the segments whose messages its leader has removed.
+    DeletedRemoved,
     /// A removed replica deletes its files to make room.
     Emptied,
     /// A follower without room gets no entries.

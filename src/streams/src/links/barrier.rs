@@ -25,10 +25,10 @@ impl Barrier {
             .map(|fence| Self { fence, ping: None })
     }
 
-    /// Returns whether a route can still bring older messages after the wait. They are marked as
-    /// late.
-    pub(crate) fn is_leaky(&self, links: &Links) -> bool {
-        links.has_late_route(self.fence)
+    /// Returns the number of the fence, if a route can still bring older messages after the wait.
+    /// They are marked as late.
+    pub(crate) fn late_fence(&self, links: &Links) -> Option<u64> {
+        links.has_late_route(self.fence).then_some(self.fence)
     }
 
     pub(crate) fn has_passed(&mut self, links: &Links, api: LinkId) -> bool {

@@ -11,7 +11,7 @@ use std::rc::{Rc, Weak};
 use super::seat::Seat;
 use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
 use crate::catalogue::{Cluster, Depositor, Entry, Holding, Progress, Stage};
-use crate::consensus::{Dismissal, Group};
+use crate::consensus::{Assignment, Dismissal, Group};
 use crate::files::{Builder, Directory};
 use crate::format::Version;
 use crate::interface::{Disk, Mutant, Nanos};
@@ -48,8 +48,8 @@ pub(super) struct Held {
     /// Holds back the start of a stream without a group, so that it gets no request to an earlier
     /// one with its name. Also holds back the end of a stream that [is parting](Self::is_parting).
     barrier: Option<Barrier>,
-    /// See [`Barrier::is_leaky`].
-    was_leaky: bool,
+    /// See [`Barrier::late_fence`].
+    late_fence: Option<u64>,
     /// Whether the next start of the stream is its first one.
     is_unused: bool,
     retry_at: Nanos,
@@ -77,7 +77,7 @@ impl Held {
             entry,
             files,
             state: State::Idle,
-            was_leaky: false,
+            late_fence: None,
             is_unused: false,
             retry_at: 0,
             revising: Weak::new(),
@@ -245,22 +245,16 @@ impl Held {
                 local.tasks.send(task, Command::Attach)
             }
             State::Idle | State::Gone if !is_listed => return false,
-            State::Idle if !is_holder && seat.is_fresh() => {
-                self.delete_files();
-            }
+            State::Idle if !is_holder && seat.is_fresh() => self.delete_files(seat),
             _ => {}
         }
         if let State::Running(task) = self.state {
-            if let Some(mailbox) = local
-                .tasks
-                .mailbox(task)
-                .filter(|_| self.was_leaky && !self.entry.has_group)
-            {
-                mailbox.set_refuses_late(true);
+            if let Some(mailbox) = local.tasks.mailbox(task).filter(|_| !self.entry.has_group) {
+                mailbox.set_late_fence(self.late_fence);
             }
             local
                 .groups
-                .change(self.entry.id, |group| self.steer(group, seat, is_hurried));
+                .change(self.entry.id, |group| self.steer(group, is_hurried));
             if is_hurried {
                 self.revise(task, local);
             }
@@ -269,7 +263,13 @@ impl Held {
         true
     }
 
-    fn delete_files(&mut self) {
+    fn delete_files(&mut self, seat: &Seat) {
+        // An old entry may lack a later move back to this member, and these may be the last files.
+        debug_assert!(seat.is_fresh(), "only a fresh catalogue deletes files");
+        debug_assert!(
+            self.entry.stage > Stage::Live || self.entry.dropped.contains(self.cluster.own()),
+            "only a committed deletion or move deletes files"
+        );
         let all = [
             self.files.clone(),
             self.entry.plain_directory(),
@@ -292,7 +292,7 @@ impl Held {
             .barrier
             .take_if(|it| it.has_passed(links, local.services.api_link()))
         {
-            self.was_leaky = barrier.is_leaky(links);
+            self.late_fence = barrier.late_fence(links);
         }
         match &self.state {
             State::Working(job) => match job.take() {
@@ -366,6 +366,7 @@ impl Held {
         let last = entry.config.first_seq.saturating_sub(1);
         let task = match self.files.clone().or(entry.plain_directory()) {
             _ if replica.is_some() || (entry.has_group && !entry.is_converting) => {
+                // In any later stage, an emptied disk would start the stream a second time.
                 let is_founder = is_planned
                     || (is_first && account.runtime().has_mutant(Mutant::SecondFirstVoter));
                 let directory = self
@@ -488,22 +489,23 @@ impl Held {
         }
     }
 
-    fn steer(&self, group: &mut Group, seat: &Seat, is_hurried: bool) {
+    fn steer(&self, group: &mut Group, is_hurried: bool) {
         let entry = &self.entry;
-        // A first voter is joined only once the catalogue allows no second one.
-        group.assign(if entry.is_starting() {
-            entry.holders[..1].to_vec()
-        } else {
-            entry.wanted()
-        });
         let lacks_majority = entry.is_importing && 2 * group.voters().len() <= entry.wanted().len();
-        let condition = group.condition();
-        condition.assigned_revision = Some(entry.revision);
-        condition.is_held = entry.stage < Stage::Live || lacks_majority;
-        condition.is_draining = seat.is_leaving();
-        condition.era = entry.era;
-        condition.barred = entry.barred.as_ref().map(|it| it.1);
-        condition.is_rescuer = entry.rescuer.as_ref() == Some(self.cluster.own());
+        group.assign(Assignment {
+            // A first voter is joined only once the catalogue allows no second one.
+            members: if entry.is_starting() {
+                entry.holders[..1].to_vec()
+            } else {
+                entry.wanted()
+            },
+            revision: Some(entry.revision),
+            era: entry.era,
+            is_rescuer: entry.rescuer.as_ref() == Some(self.cluster.own()),
+            barred: entry.barred.as_ref().map(|it| it.1),
+            is_held: entry.stage < Stage::Live || lacks_majority,
+            announces_commits: false,
+        });
         if is_hurried && (entry.stage < Stage::Live || entry.is_converting || lacks_majority) {
             group.hurry();
         }

@@ -174,7 +174,7 @@ impl Agent {
         let cluster = &self.cluster;
         self.has_news = true;
         match Message::decode(&bytes) {
-            Some(Message::Pulse(pulse)) => cluster.roster_mut().note_pulse(member, *pulse),
+            Some(Message::Pulse(pulse)) => cluster.note_pulse(member, *pulse),
             Some(Message::Holdings(all)) => cluster.roster_mut().note_holdings(&member, all, true),
             Some(Message::Changes(some)) => {
                 cluster.roster_mut().note_holdings(&member, some, false)
@@ -240,7 +240,7 @@ impl Agent {
             let ticks = 1 + ((now - self.tick_at) / TICK).cast_unsigned();
             self.report_in = self.report_in.saturating_sub(ticks);
             self.tick_at = now + TICK;
-            cluster.roster_mut().tick();
+            cluster.tick();
             if let Some(directories) = self.seat.take_over() {
                 self.holdings = Holdings::new(cluster.clone(), directories.into_iter());
             }

@@ -7,7 +7,9 @@ use super::Agent;
 use crate::api::short_hash;
 use crate::catalogue::{Entry, Founding, Progress, Roster, Stage};
 use crate::consensus::group_name;
-use crate::interface::{ClusterReport, GroupReport, Member, ReplicaReport, StreamReport};
+use crate::interface::{
+    ClusterReport, GroupReport, IllMember, Member, ReplicaReport, StreamReport,
+};
 use crate::tasks::Groups;
 
 /// Most streams in the overview.
@@ -179,6 +181,7 @@ impl Agent {
             rescue: self.seat.rescue().wait(self.seat.id(), groups),
             is_removed: self.seat.is_removed(),
             obstacle: self.obstacle(),
+            ill_members: self.ill_members(),
             is_superseded: self.seat.is_superseded(),
             strays: self
                 .holdings
@@ -189,6 +192,18 @@ impl Agent {
                 .collect(),
             ..ClusterReport::default()
         }
+    }
+
+    fn ill_members(&self) -> Vec<IllMember> {
+        let roster = self.cluster.roster();
+        let ill = roster.fellows().filter_map(|it| {
+            Some(IllMember {
+                name: it.profile.name.to_string(),
+                is_own: it.profile.name == *self.cluster.own(),
+                reason: it.health.ailment()?.describe(),
+            })
+        });
+        ill.collect()
     }
 
     fn obstacle(&self) -> Option<String> {

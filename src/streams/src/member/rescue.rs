@@ -46,6 +46,8 @@ pub(super) struct Rescue {
     /// The plan that this member follows.
     plan: Option<Plan>,
     consent: Option<Consent>,
+    /// The era that the own replica of the old catalogue must begin as its first voter.
+    own_era: Option<u64>,
     job: Option<Job<io::Result<Done>>>,
     /// The error of the last job.
     error: Option<String>,
@@ -60,6 +62,7 @@ impl Rescue {
             request_ticks: 0,
             plan: consent.as_ref().map(|it| it.plan.clone()),
             consent,
+            own_era: None,
             job: None,
             error: None,
         }
@@ -71,6 +74,10 @@ impl Rescue {
 
     pub(super) fn consent(&self) -> Option<&Consent> {
         self.consent.as_ref()
+    }
+
+    pub(super) fn own_era(&self) -> Option<u64> {
+        self.own_era
     }
 
     /// Returns the plan if this member is leaving the catalogue with this id.
@@ -158,7 +165,7 @@ impl Rescue {
             return None;
         };
         if plan.cluster > id {
-            if self.may_switch(consent, id, local.groups) {
+            if self.may_switch(&consent.clone(), id, local.groups) {
                 self.switch(id, plan.cluster, local);
             }
         } else if self.cluster.catalogue().rescued() >= plan.cluster {
@@ -252,7 +259,7 @@ impl Rescue {
 
     /// Returns whether the new catalogue has its first voter, and lets this replica become that if
     /// it must.
-    fn may_switch(&self, own: &Consent, id: u64, groups: &mut Groups) -> bool {
+    fn may_switch(&mut self, own: &Consent, id: u64, groups: &Groups) -> bool {
         let roster = self.cluster.roster();
         let era = era_of(own.plan.cluster);
         let is_behind = |member: &Member| {
@@ -263,15 +270,10 @@ impl Rescue {
         };
         let is_first = own.plan.survivors.iter().all(is_behind);
         if is_first {
-            groups.change(id, |it| {
-                it.condition().era = era;
-                it.condition().is_rescuer = true;
-            });
+            self.own_era = Some(era);
         }
-        let has_begun = groups.find(id).is_none_or(|(_, group)| {
-            let mut group = group.borrow_mut();
-            group.condition().dismissal.is_some()
-                || (is_first && group.condition().place >= Some((era, 0)))
+        let has_begun = groups.get(id).is_none_or(|group| {
+            group.view().dismissal.is_some() || (is_first && group.has_reached(era))
         });
         has_begun || roster.pulses().any(|it| it.cluster == own.plan.cluster)
     }
@@ -288,6 +290,7 @@ impl Rescue {
                 .change(old, |it| it.dismiss(Dismissal::Unassigned));
         }
         local.groups.remove(old);
+        self.own_era = None;
         let [from, to] =
             [old, new].map(|id| Directory::of_replica(CATALOGUE_ACCOUNT, self.cluster.own(), id));
         self.spawn(move |disk| {

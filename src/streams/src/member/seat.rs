@@ -12,6 +12,7 @@ use super::rescue::{Rescue, era_of};
 use super::takeover::Takeover;
 use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
 use crate::catalogue::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
+use crate::consensus::Assignment;
 use crate::files::{CATALOGUE_ACCOUNT, Directory};
 use crate::go_format::GoStore;
 use crate::interface::{LinkId, Member, Mutant, RouteCommand, Standing};
@@ -164,10 +165,6 @@ impl Seat {
             .is_none_or(|it| group != self.id && it.survivors.contains(member))
     }
 
-    pub(super) fn is_leaving(&self) -> bool {
-        self.is_leaving
-    }
-
     pub(super) fn leave(&mut self) {
         self.is_leaving = true;
     }
@@ -212,9 +209,7 @@ impl Seat {
                 Driver::Catalogue(Keeper::new(self.cluster.clone(), group, replica).into())
             },
         );
-        local
-            .groups
-            .change(id, |it| it.condition().era = era_of(id));
+
         self.steer(local.groups);
     }
 
@@ -300,11 +295,18 @@ impl Seat {
                     wanted.insert(pulse.profile.name.clone());
                 }
             }
-            group.assign(Vec::from_iter(wanted));
             let founders = catalogue.founders();
-            group.condition().is_held = era_of(self.id) == 0
-                && (founders.is_empty() || founders.iter().any(|it| !voters.contains(it)));
-            group.condition().announces_commits = true;
+            let lacks_founder =
+                founders.is_empty() || founders.iter().any(|it| !voters.contains(it));
+            group.assign(Assignment {
+                members: Vec::from_iter(wanted),
+                era: self.rescue.own_era().unwrap_or(era_of(self.id)),
+                is_rescuer: self.rescue.own_era().is_some(),
+                // Two catalogues with a common founder could otherwise both serve.
+                is_held: era_of(self.id) == 0 && lacks_founder,
+                announces_commits: true,
+                ..Assignment::default()
+            });
         });
     }
 
@@ -354,13 +356,20 @@ impl Seat {
         self.steer(local.groups);
         self.listen();
 
-        let pulse = self.pulse(offers, local.groups);
+        let health = cluster.services().health().own();
+        if health.is_ill() && local.groups.get(self.id).is_some_and(|it| it.reign() == 0) {
+            // The keeper may wait for the disk, and cannot say that its reign has ended.
+            cluster.proposals().set_reign(0);
+        }
+        let mut pulse = self.pulse(offers, local.groups);
         let last = cluster.roster().pulse(cluster.own()).cloned();
+        pulse.time_of_day = last.as_ref().and_then(|it| it.time_of_day);
         if cluster.is_leader() && last.as_ref().is_none_or(|it| it.leader != pulse.leader) {
             log::info!("JetStream leads the catalogue of its cluster");
             advisories::advise_of_catalogue(&cluster, &self.describe(local.groups));
         }
         if is_due || last.as_ref() != Some(&pulse) {
+            pulse.time_of_day = Some(cluster.runtime().time_of_day());
             cluster.broadcast(&Message::Pulse(pulse.into()));
         }
         command
@@ -396,6 +405,7 @@ impl Seat {
         let cluster = &self.cluster;
         let options = cluster.services().options();
         let own = options.cluster.clone().unwrap_or_default();
+        let health = cluster.services().health().own();
         let heard = groups
             .get(self.id)
             .and_then(|it| it.heard_leader().cloned())
@@ -435,7 +445,10 @@ impl Seat {
             is_listening: self.listening_on.is_some() && !self.is_removed(),
             refuses_streams: self.is_leaving
                 || self.is_removed()
-                || cluster.services().is_disk_full(),
+                || cluster.services().is_disk_full()
+                || !health.can_write(),
+            health,
+            time_of_day: None,
             offers,
             is_fresh: self.is_fresh,
             has_files: groups.get(self.id).is_some_and(|it| !it.is_closed()),

@@ -17,7 +17,6 @@ use crate::files::{self, Trust};
 use crate::go_format::{self, Comparison, GoStore, ImportProgress, Sequels, Terms, Volume};
 use crate::interface::{Disk, Member, Nanos};
 use crate::runtime::{Job, Panic};
-use crate::tasks::headroom_bytes;
 
 /// Time for which an import waits for servers that no route names.
 const PATIENCE: Nanos = 60 * SECOND;
@@ -323,7 +322,7 @@ impl Takeover {
         let system = self.cluster.services().options().system_account.clone();
         let terms = Terms {
             domain: self.cluster.services().options().domain.clone(),
-            spare_bytes: headroom_bytes(self.cluster.services()),
+            spare_bytes: self.cluster.services().headroom_bytes(),
             max_storage: self.cluster.services().options().max_storage,
             are_others_overdue: self.last_arrival + PATIENCE <= self.cluster.now(),
             time_of_day: self.cluster.runtime().time_of_day(),

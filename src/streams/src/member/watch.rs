@@ -82,19 +82,21 @@ impl Watch {
     }
 
     /// Returns the error with which this member answers in place of the missing leader of a stream,
-    /// or else of the catalogue. Only the listening member with the lowest name does that.
+    /// or else of the catalogue. Only one member does that: the first listening one that is healthy
+    /// and has a current catalogue. An old catalogue may miss a stream that no longer exists.
     pub(super) fn refusal(&self, cluster: &Cluster, stream: Option<&Entry>) -> Option<ApiError> {
         let roster = cluster.roster();
         let (ticks, is_led) = match stream {
             Some(entry) => (self.streams.get(&entry.id)?.ticks, roster.is_led(entry)),
             None => (self.catalogue_ticks, roster.is_catalogue_led()),
         };
-        let is_lowest = roster
+        let is_chosen = roster
             .pulses()
-            .find(|it| it.is_listening)
+            .filter(|it| it.is_listening)
+            .min_by_key(|it| (!it.is_current, it.health.is_ill()))
             .is_some_and(|it| it.profile.name == *cluster.own());
         let is_down = stream.is_some_and(|it| roster.absent(it).len() == it.holders.len());
-        (ticks >= LEADERLESS_TICKS && !is_led && is_lowest && roster.view()?.connecting.is_empty())
+        (ticks >= LEADERLESS_TICKS && !is_led && is_chosen && roster.view()?.connecting.is_empty())
             .then_some(if is_down {
                 ApiError::STREAM_DOWN
             } else {

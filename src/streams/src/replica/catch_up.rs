@@ -7,11 +7,14 @@
 use super::fetcher::Fetcher;
 use super::home::Home;
 use super::mail::{Purpose, Supply};
+use super::room::{self, Room};
+use crate::consensus::CatchUpState;
 use crate::contents::Contents;
 use crate::files::staging::{self, Staged};
-use crate::format::{Journal, Runs, SEGMENT_BYTES, decode_messages};
+use crate::format::{GAIN_BYTES_MIN, Journal, Reader, Runs, SEGMENT_BYTES, decode_messages};
 use crate::interface::{Member, Mutant, Nanos, Rule};
 use crate::replicator::{Replicator, Setback};
+use crate::runtime::Interruption;
 
 /// Multiple of the size of the stream from which the staged segments are dropped. The records of a
 /// stream in memory are up to twice as long as its messages count.
@@ -31,6 +34,7 @@ pub(super) struct CatchUp {
     is_losing: bool,
     /// Whether the open request asks only for the state of the leader, because the disk is full.
     is_waiting_for_room: bool,
+    room: Room,
 }
 
 impl CatchUp {
@@ -48,6 +52,7 @@ impl CatchUp {
             distance_min: u64::MAX,
             is_losing: false,
             is_waiting_for_room: false,
+            room: Room::new(home),
         })
     }
 
@@ -59,13 +64,20 @@ impl CatchUp {
             .max(self.base + 1)
     }
 
-    pub(super) fn staged_bytes(&self) -> u64 {
+    pub(super) fn state(&self, home: &Home) -> CatchUpState {
+        CatchUpState {
+            staged_bytes: self.staged_bytes(),
+            lacks_room: self.room.missing_bytes(home) > 0,
+        }
+    }
+
+    fn staged_bytes(&self) -> u64 {
         self.staged.iter().map(|it| it.bytes).sum()
     }
 
     /// Asks the leader if that is due, and returns the time of the next call.
     pub(super) fn advance(&mut self, home: &Home) -> Nanos {
-        let is_full = home.group.borrow_mut().condition().missing_bytes > 0;
+        let is_full = self.room.missing_bytes(home) > 0;
         let leader = home.group.borrow().leading_member();
         if self.is_waiting_for_room != is_full || self.leader != leader {
             self.is_waiting_for_room = is_full;
@@ -84,7 +96,8 @@ impl CatchUp {
         self.fetcher.due()
     }
 
-    /// Handles an answer. After the last one, the contents must be loaded again.
+    /// Handles an answer. After the last one, the contents must be loaded again. That also holds if
+    /// it returns a sequence, before which it has deleted the own records.
     pub(super) async fn receive(
         &mut self,
         member: Member,
@@ -92,24 +105,68 @@ impl CatchUp {
         contents: &mut Contents,
         replicator: &mut Replicator,
         home: &Home,
-    ) -> Result<(), Setback> {
+    ) -> Result<Option<u64>, Setback> {
         if !self.fetcher.accept(&member, supply) {
-            return Ok(());
+            return Ok(None);
         }
         self.fetcher.go_on(home);
-        let staged_bytes = self.staged_bytes();
         let slack = if self.is_waiting_for_room {
             0
         } else {
             home.runtime().scaled(SEGMENT_BYTES) as u64
         };
-        if staged_bytes > WASTE_FACTOR * supply.bytes + slack {
+        if self.staged_bytes() > WASTE_FACTOR * supply.bytes + slack {
             // The leader has removed most of these messages meanwhile.
-            return self.discard(home).await;
+            self.discard(home).await?;
         } else if self.is_waiting_for_room {
             self.fetcher.pause(home);
-            return make_room(supply, staged_bytes, contents, replicator, home).await;
+            return self.make_room(supply, contents, replicator, home).await;
+        } else {
+            self.take_records(supply, contents, replicator, home)
+                .await?;
         }
+        Ok(None)
+    }
+
+    /// Frees what the leader has removed. The result is that of [`receive`](Self::receive).
+    async fn make_room(
+        &mut self,
+        supply: &Supply<'_>,
+        contents: &mut Contents,
+        replicator: &mut Replicator,
+        home: &Home,
+    ) -> Result<Option<u64>, Setback> {
+        let own = replicator.ledger().lineage().revision();
+        let first = Reader(supply.snapshot).number().unwrap_or(0);
+        // In another history, the same sequences have other messages.
+        if supply.lineage.includes(own)
+            && room::delete_removed(first, contents, replicator, home).await?
+        {
+            return Ok(Some(first));
+        }
+        let removed = Vec::from_iter(self.staged.extract_if(.., |it| it.sequences.end() <= first));
+        let has_freed = !removed.is_empty();
+        if has_freed {
+            home.on_disk(move |disk, directory| staging::remove(disk, directory, &removed))
+                .await?;
+        }
+        self.room.measure(false, home).await;
+        if !has_freed {
+            self.room
+                .start_anew(supply, self.staged_bytes(), contents, replicator, home)
+                .await?;
+        }
+        Ok(None)
+    }
+
+    /// Stages the records of an answer, and installs its snapshot if it has one.
+    async fn take_records(
+        &mut self,
+        supply: &Supply<'_>,
+        contents: &mut Contents,
+        replicator: &mut Replicator,
+        home: &Home,
+    ) -> Result<(), Setback> {
         let own = replicator.ledger().lineage().revision();
         if is_early(supply, replicator, home) {
             match supply.is_serving {
@@ -138,7 +195,8 @@ impl CatchUp {
         if asked != self.next() {
             return Ok(());
         }
-        self.stage(supply, home).await?;
+        self.stage(supply, self.room.needs_packing(supply, contents), home)
+            .await?;
         if supply.is_complete {
             return self.install(supply, contents, replicator, home).await;
         }
@@ -151,7 +209,12 @@ impl CatchUp {
         Ok(home.on_disk(staging::discard).await?)
     }
 
-    async fn stage(&mut self, supply: &Supply<'_>, home: &Home) -> Result<(), Setback> {
+    async fn stage(
+        &mut self,
+        supply: &Supply<'_>,
+        packs: bool,
+        home: &Home,
+    ) -> Result<(), Setback> {
         let records = decode_messages(supply.records, home.directory.salt(), self.next() - 1)
             .unwrap_or_default();
         let Some(first) = records.first() else {
@@ -176,10 +239,21 @@ impl CatchUp {
             self.advance(home);
         }
         if !(supply.is_complete && home.runtime().has_mutant(Mutant::SnapshotBeforeRecords)) {
-            let bytes = Staged::file_with(supply.records);
+            let mut bytes = Staged::file_with(supply.records);
+            if packs {
+                let salt = home.directory.salt();
+                let gain_min = home.runtime().scaled(GAIN_BYTES_MIN);
+                let job = home
+                    .runtime()
+                    .spawn_long(Interruption::default(), move |_| {
+                        Staged::pack(bytes, salt, gain_min)
+                    });
+                bytes = job.wait().await;
+            }
             home.on_disk(move |disk, directory| staged.write(disk, directory, &bytes))
                 .await?;
         }
+        self.room.measure(!supply.is_complete, home).await;
         Ok(())
     }
 
@@ -235,6 +309,7 @@ impl CatchUp {
                 contents.name()
             );
         }
+        // The log must not confirm further entries while the files change under it.
         home.close_log().await;
         home.on_disk(move |disk, directory| staging::install(disk, directory, &journal, keeps_old))
             .await?;
@@ -255,39 +330,4 @@ fn is_early(supply: &Supply<'_>, replicator: &Replicator, home: &Home) -> bool {
             .group
             .borrow()
             .may_install(supply.term, supply.place.index, applied)
-}
-
-/// Empties a replica on a full disk if only the leader's state fits there, and not both. The group
-/// must have committed its removal first.
-async fn make_room(
-    supply: &Supply<'_>,
-    staged_bytes: u64,
-    contents: &mut Contents,
-    replicator: &mut Replicator,
-    home: &Home,
-) -> Result<(), Setback> {
-    let missing = home.group.borrow_mut().condition().missing_bytes;
-    // Indexes and the journal need room, too.
-    let needed = supply.bytes + supply.bytes / 4 + missing;
-    if !supply.is_serving || missing == 0 || needed >= contents.store().bytes() + staged_bytes {
-        return Ok(());
-    }
-    replicator.await_disk(contents).await?;
-    let replica = home.group.borrow().replica();
-    if supply.place.members.seat(replica).is_some()
-        || supply.place.index < home.group.borrow().last()
-        || replica == 0
-    {
-        home.group.borrow_mut().ask_to_leave();
-        return Ok(());
-    }
-    log::warn!(
-        "{} has left its group, and deletes its files to catch up on a full disk",
-        contents.name()
-    );
-    home.close_log().await;
-    home.on_disk(|disk, directory| directory.delete(disk))
-        .await?;
-    home.runtime().reach(Rule::Emptied);
-    Err(Setback::Outdated)
 }

@@ -97,6 +97,7 @@ fn roll_back(journal: &mut Journal, runtime: &Runtime) -> io::Result<()> {
 /// Applies the whole log, and starts the era of a rescue with one write. The contents must then be
 /// loaded again.
 pub(super) async fn rescue(
+    era: u64,
     contents: &mut Contents,
     replicator: &mut Replicator,
     home: &Home,
@@ -110,12 +111,7 @@ pub(super) async fn rescue(
     }
     let mut journal = replicator.settled().clone();
     roll_back(&mut journal, home.runtime()).map_err(Fault::Disk)?;
-    seat_alone(
-        &mut journal,
-        replica,
-        home.group.borrow_mut().condition().era,
-        home.runtime(),
-    );
+    seat_alone(&mut journal, replica, era, home.runtime());
     home.close_log().await;
     home.on_disk(move |disk, directory| files::replica::write_journal(disk, directory, &journal))
         .await?;

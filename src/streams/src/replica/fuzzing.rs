@@ -53,7 +53,7 @@ pub fn replica_entries(input: &[u8]) {
         Some(Directory::of_replica("A", "S", 0)),
     );
     let group = Rc::new(RefCell::new(Group::new(
-        runtime.clone(),
+        account.services().clone(),
         0,
         Default::default(),
     )));

@@ -3,7 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
-use crate::consensus::SharedGroup;
+use crate::consensus::{OwnerView, SharedGroup};
 use crate::files::Directory;
 use crate::interface::{Disk, Nanos};
 use crate::runtime::{Runtime, until};
@@ -19,6 +19,10 @@ pub(super) struct Home {
 impl Home {
     pub(super) fn runtime(&self) -> &Runtime {
         self.account.runtime()
+    }
+
+    pub(super) fn view(&self) -> OwnerView {
+        self.group.borrow().view()
     }
 
     pub(super) fn now(&self) -> Nanos {
@@ -40,6 +44,6 @@ impl Home {
     /// Closes the log, and waits for the end of its last write.
     pub(super) async fn close_log(&self) {
         self.group.borrow_mut().close();
-        until(|| (!self.group.borrow().is_writing()).then_some(())).await;
+        until(|| (!self.view().is_closing).then_some(())).await;
     }
 }

@@ -45,7 +45,8 @@ pub(super) struct Supply<'a> {
     pub(super) has_unapplied: bool,
     /// Whether it has none of the wanted records beyond these.
     pub(super) is_complete: bool,
-    /// For a complete catch-up: a journal with the whole state.
+    /// For a complete catch-up: a journal with the whole state. For a request without records: the
+    /// first sequence, which members of commit 76a216fd leave out.
     pub(super) snapshot: &'a [u8],
     pub(super) records: &'a [u8],
 }

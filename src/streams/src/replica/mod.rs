@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | `first_voter.rs`, `loading.rs` | the start of a group, and recovery |
 //! | `catch_up.rs`, `healing.rs` | getting a snapshot, and getting single records |
+//! | `room.rs` | the space for a catch-up |
 //! | `fetcher.rs`, `supplier.rs`, `mail.rs` | the requests and answers for both |
 //! | `threshold.rs` | the waits for the routes before and after a reign |
 //! | `listing.rs` | a follower in its account |
@@ -21,6 +22,7 @@ mod home;
 mod listing;
 mod loading;
 mod mail;
+mod room;
 mod supplier;
 mod threshold;
 
@@ -36,9 +38,9 @@ use self::loading::Loading;
 use self::mail::{Fetch, Mail, Purpose};
 use self::threshold::Threshold;
 use crate::api::SECOND;
-use crate::consensus::SharedGroup;
+use crate::consensus::{LogPosition, OwnerState, SharedGroup};
 use crate::files::{Directory, staging};
-use crate::format::Journal;
+use crate::format::{Journal, Runs};
 use crate::interface::{Member, Nanos, Rule};
 use crate::replicator::{Replicator, Setback};
 use crate::runtime::{NEVER, catch_panic, until};
@@ -47,7 +49,7 @@ use crate::stream::{Command, Item, Stream, Timers};
 /// Longest time for which a leader takes no input while it waits for a catch-up that loses ground.
 const DELAY_MAX: Nanos = SECOND / 4;
 
-/// Shortest time between two such delays, so that one slow replica cannot stall a majority.
+/// Shortest time between two such delays.
 const DELAY_PERIOD: Nanos = 4 * DELAY_MAX;
 
 /// How far the contents of a replica can be used.
@@ -72,6 +74,8 @@ pub(crate) struct Replica {
     threshold: Threshold,
     healing: Option<Healing>,
     catch_up: Option<CatchUp>,
+    /// The first sequence of the leader, if a catch-up has deleted the records before it.
+    deleted_before: u64,
     /// Whether the directory may have staged segments.
     may_have_staged: bool,
     /// Time until which a leader takes no input, or 0.
@@ -113,6 +117,7 @@ impl Replica {
             loading: Loading::new(is_founder),
             healing: None,
             catch_up: None,
+            deleted_before: 0,
             may_have_staged: true,
             delayed_until: 0,
             next_delay_at: 0,
@@ -138,8 +143,9 @@ impl Replica {
             self.home.group.borrow_mut().fail(panic.to_string());
             stream.contain(panic);
         }
-        self.tell_group(stream);
+        let state = self.owner_state(stream);
         let mut group = self.home.group.borrow_mut();
+        group.report(state);
         let failure = group.failure().map(str::to_owned);
         if stream.has_ended() {
             group.close();
@@ -156,41 +162,44 @@ impl Replica {
             .min(self.threshold.say_farewell(stream, &self.home));
     }
 
-    /// Tells the group how far the contents have come.
-    fn tell_group(&self, stream: &mut Stream) {
+    /// Returns how far the contents have come.
+    fn owner_state(&self, stream: &mut Stream) -> OwnerState {
         let (contents, replicator) = stream.replica_parts();
         let is_loaded = self.state == State::Loaded;
         let is_whole = is_loaded && replicator.holes().is_empty();
-        let applied = replicator.applied().filter(|_| is_whole);
         let place = replicator.ledger().place();
-        let mut group = self.home.group.borrow_mut();
-        let condition = group.condition();
-        condition.is_ready =
-            is_whole && (self.home.account.is_enabled() || self.home.directory.is_catalogue());
-        condition.applied = applied.unwrap_or(0);
-        condition.applied_revision = contents.revision();
-        condition.place = is_loaded.then_some((place.term, place.index));
+        OwnerState {
+            is_ready: is_whole
+                && (self.home.account.is_enabled() || self.home.directory.is_catalogue()),
+            applied: replicator.applied().filter(|_| is_whole),
+            revision: contents.revision(),
+            position: is_loaded.then_some(LogPosition {
+                term: place.term,
+                index: place.index,
+            }),
+            catch_up: self.catch_up.as_ref().map(|it| it.state(&self.home)),
+        }
     }
 
     async fn work(&mut self, stream: &mut Stream) -> Result<(), Setback> {
-        let dismissal = self.home.group.borrow_mut().condition().dismissal;
-        if let Some(dismissal) = dismissal {
+        let view = self.home.view();
+        if let Some(dismissal) = view.dismissal {
             stream.gate().give_up_answers();
             stream.dismiss(dismissal).await;
             self.home.close_log().await;
             until(|| (!self.home.runtime().has_running_jobs()).then_some(())).await;
             return Ok(());
         } else if stream.replicator().leads() {
-            if self.home.group.borrow().must_rescue() {
+            if view.rescue.is_some() {
                 return Err(Setback::Outdated);
             }
-            return self.lead(stream).await;
+            return self.lead(view.may_serve, stream).await;
         }
         if !drop_input(stream) || self.home.group.borrow().failure().is_some() {
             return Ok(());
         }
         if self.state == State::Unloaded {
-            if !self.home.group.borrow().may_open() {
+            if !view.may_open {
                 return Ok(());
             } else if self.home.now() < self.loading.due() {
                 self.timer = self.loading.due();
@@ -201,10 +210,13 @@ impl Replica {
             self.state = State::Loaded;
         }
         self.follow(stream).await?;
-        self.tell_group(stream);
-        if self.home.group.borrow().must_rescue() {
+        self.home
+            .group
+            .borrow_mut()
+            .report(self.owner_state(stream));
+        if let Some(era) = self.home.view().rescue {
             let (contents, replicator) = stream.replica_parts();
-            return first_voter::rescue(contents, replicator, &self.home).await;
+            return first_voter::rescue(era, contents, replicator, &self.home).await;
         }
         self.handle_mail(stream).await?;
         self.try_to_lead(stream).await?;
@@ -215,8 +227,7 @@ impl Replica {
     }
 
     /// Runs one turn of the stream as the leader, and stops serving if the leadership ends.
-    async fn lead(&mut self, stream: &mut Stream) -> Result<(), Setback> {
-        let may_serve = self.home.group.borrow().may_serve();
+    async fn lead(&mut self, may_serve: bool, stream: &mut Stream) -> Result<(), Setback> {
         if self.delayed_until <= self.home.now() || !may_serve {
             self.delayed_until = 0;
             stream.turn().await;
@@ -248,9 +259,10 @@ impl Replica {
 
     /// Applies the committed entries.
     async fn follow(&mut self, stream: &mut Stream) -> Result<(), Setback> {
-        if self.home.group.borrow().is_closed() || self.loading.has_old_clock(&self.home) {
+        let view = self.home.view();
+        if view.is_closed || self.loading.has_old_clock(&self.home) {
             return Err(Setback::Outdated);
-        } else if self.state == State::Mismatched && self.home.group.borrow().is_leader() {
+        } else if self.state == State::Mismatched && view.is_leader {
             return Err(std::io::Error::other("it is elected before its catch-up").into());
         }
         let (contents, replicator) = stream.replica_parts();
@@ -275,10 +287,7 @@ impl Replica {
             .next_checkpoint(contents)
             .min(contents.next_id_timer())
             .min(self.timers.rest_at());
-        if self.may_have_staged
-            && self.catch_up.is_none()
-            && self.home.group.borrow().has_appended()
-        {
+        if self.may_have_staged && self.catch_up.is_none() && view.has_appended {
             // Entries have ended the need for them, and no erasure would find them.
             self.home.on_disk(staging::discard).await?;
             self.may_have_staged = false;
@@ -309,7 +318,7 @@ impl Replica {
             stream.gate().send_farewells();
             stream
                 .mailbox()
-                .set_refuses_late(self.threshold.is_leaky(&self.home));
+                .set_late_fence(self.threshold.late_fence(&self.home));
             stream.lead();
             self.timer = 0;
         }
@@ -320,7 +329,13 @@ impl Replica {
     async fn fetch(&mut self, stream: &mut Stream) -> Result<(), Setback> {
         let home = &self.home;
         let (contents, replicator) = stream.replica_parts();
-        let holes = replicator.holes();
+        let view = home.view();
+        if replicator.holes().is_empty() || view.is_leader {
+            self.deleted_before = 0;
+        }
+        let holes = &replicator
+            .holes()
+            .without(&Runs::from(0..self.deleted_before));
         if holes.is_empty() {
             self.healing = None;
         } else {
@@ -335,10 +350,8 @@ impl Replica {
             });
             self.timer = self.timer.min(healing.advance(holes, home));
         }
-        let is_full = home.group.borrow_mut().condition().missing_bytes > 0;
-        let needs_snapshot =
-            self.state == State::Mismatched || is_full || home.group.borrow().is_behind();
-        if !needs_snapshot || home.group.borrow().leading_member().is_none() {
+        let needs_snapshot = self.state == State::Mismatched || view.is_full || view.is_behind;
+        if !needs_snapshot || !view.knows_leader {
             self.catch_up = None;
         } else if self.catch_up.is_none() {
             self.may_have_staged = true;
@@ -347,8 +360,6 @@ impl Replica {
         if let Some(catch_up) = &mut self.catch_up {
             self.timer = self.timer.min(catch_up.advance(home));
         }
-        home.group.borrow_mut().condition().staged_bytes =
-            self.catch_up.as_ref().map(CatchUp::staged_bytes);
         Ok(())
     }
 
@@ -370,8 +381,13 @@ impl Replica {
                         .await?
                 }
                 (Purpose::CatchUp, _, Some(it)) => {
-                    it.receive(member, &supply, contents, replicator, &self.home)
+                    if let Some(first) = it
+                        .receive(member, &supply, contents, replicator, &self.home)
                         .await?
+                    {
+                        self.deleted_before = first;
+                        return Err(Setback::Outdated);
+                    }
                 }
                 _ => {}
             }
@@ -392,12 +408,16 @@ impl Replica {
         }
         let (contents, replicator) = stream.replica_parts();
         if let Some(answer) = supplier::answer(fetch, contents, replicator, &self.home).await? {
-            self.home.group.borrow_mut().send_mail(member, answer);
+            self.home
+                .group
+                .borrow_mut()
+                .send_mail(member.clone(), answer);
         }
         if fetch.is_losing
             && fetch.label.is_large
             && self.next_delay_at <= self.home.now()
             && replicator.leads()
+            && self.home.group.borrow_mut().note_losing_follower(&member)
         {
             self.home.runtime().reach(Rule::DelayedRounds);
             self.delayed_until = self.home.now() + DELAY_MAX;
@@ -409,7 +429,11 @@ impl Replica {
     /// Drops the contents in memory, and chooses between a reload from the files and a catch-up.
     pub(crate) async fn fall_back(&mut self, setback: Setback, stream: &mut Stream) {
         stream.resign(None);
-        self.home.group.borrow_mut().condition().is_ready = false;
+        let state = OwnerState {
+            is_ready: false,
+            ..self.owner_state(stream)
+        };
+        self.home.group.borrow_mut().report(state);
         let (contents, replicator) = stream.replica_parts();
         replicator.take_setback();
         if self.state == State::Loaded {

@@ -3,7 +3,7 @@
 use super::home::Home;
 use super::mail::{Fetch, Purpose, Supply};
 use crate::contents::Contents;
-use crate::format::{FileKind, Record, Runs, SEGMENT_BYTES, Salt, Version};
+use crate::format::{FileKind, Record, Runs, SEGMENT_BYTES, Salt, Version, put};
 use crate::replicator::Replicator;
 use crate::runtime::Runtime;
 use crate::store::Fault;
@@ -43,7 +43,12 @@ pub(super) async fn answer(
     )
     .await?;
     let mut snapshot = Vec::new();
-    if is_complete && is_catch_up && !fetch.wanted.is_empty() {
+    if fetch.wanted.is_empty() {
+        // The contents may have removals that are not committed.
+        let journal = replicator.settled();
+        let first = journal.expected.iter().next();
+        put(&mut snapshot, first.map_or(journal.mark + 1, |it| it.start));
+    } else if is_complete && is_catch_up {
         snapshot = FileKind::Journal.head(Version::Three);
         snapshot.extend(
             replicator

@@ -48,11 +48,11 @@ impl Threshold {
         has_passed || home.runtime().has_mutant(Mutant::LateRequestRepeated)
     }
 
-    /// See [`Barrier::is_leaky`].
-    pub(super) fn is_leaky(&self, home: &Home) -> bool {
+    /// See [`Barrier::late_fence`].
+    pub(super) fn late_fence(&self, home: &Home) -> Option<u64> {
         self.entry
-            .as_ref()
-            .is_some_and(|it| it.is_leaky(home.account.services().links()))
+            .as_ref()?
+            .late_fence(home.account.services().links())
     }
 
     /// Ends the pulls of a past reign as soon as the next one has begun, because clients pull again

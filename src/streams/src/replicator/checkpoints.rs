@@ -77,7 +77,7 @@ impl Checkpoints {
 
     /// Returns when the next checkpoint is due.
     pub(super) fn due(&self, contents: &Contents) -> Nanos {
-        let is_long = self.group.borrow().is_long();
+        let is_long = self.group.borrow().view().is_long;
         if self.is_running() {
             NEVER
         } else if contents.store().wants_space() || (is_long && self.has_changes()) {
@@ -90,8 +90,7 @@ impl Checkpoints {
     /// Collects the unwritten records and the jobs that free space for a checkpoint, if any.
     pub(super) fn plan(&self, contents: &mut Contents) -> Option<Commit> {
         let mut commit = contents.take_records(false)?;
-        let has_room =
-            !self.services.is_disk_full() && self.group.borrow_mut().condition().missing_bytes == 0;
+        let has_room = !self.services.is_disk_full() && !self.group.borrow().view().is_full;
         (contents.plan_space(&mut commit, has_room) || self.has_changes()).then_some(commit)
     }
 
@@ -118,7 +117,13 @@ impl Checkpoints {
         if runtime.has_mutant(Mutant::LogBeforeJournal) {
             group.note_checkpoint(&place);
         }
-        group.condition().writing_since = Some(runtime.now());
+        // Recovery treats a checkpoint as committed, and the log drops its entries.
+        assert!(
+            place.index <= group.committed()
+                || place.replica != group.replica()
+                || runtime.mutant().is_some(),
+            "a checkpoint has only committed entries"
+        );
         self.due = NEVER;
         self.job = Some(runtime.spawn(move |disk| {
             let (result, was_full) = commit.run(disk);
@@ -138,7 +143,7 @@ impl Checkpoints {
         if let Some(outcome) = self.job.as_ref().and_then(Job::take) {
             self.job = None;
             let mut group = self.group.borrow_mut();
-            group.condition().writing_since = None;
+
             if outcome.was_full {
                 self.services.set_disk_full(true, &contents.config().name);
             }

@@ -126,7 +126,7 @@ impl Replicator {
     /// is due.
     pub(crate) async fn follow(&mut self, contents: &mut Contents) -> Result<(), Setback> {
         self.checkpoints.poll(contents)?;
-        let end = self.group.borrow().committed();
+        let end = self.group.borrow().view().committed;
         let mut is_whole = true;
         while let Some(entry) = self
             .next_entry()
@@ -170,7 +170,9 @@ impl Replicator {
             // A rewrite would keep a copy of the message.
             self.await_disk(contents).await?;
             contents.runtime().reach(Rule::Erasure);
-            self.group.borrow_mut().condition().erasure = self.ledger.place().index + 1;
+            self.group
+                .borrow_mut()
+                .note_erasure(self.ledger.place().index + 1);
         }
         let removed = self.ledger.apply(&effects).ok_or(Setback::UnknownEntry)?;
         let journal = self.ledger.journal();

@@ -37,7 +37,9 @@ impl Replicator {
     /// checkpoint.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_in_flight()
-            || (self.leads() && self.checkpoints.is_running() && self.group.borrow().is_crowded())
+            || (self.leads()
+                && self.checkpoints.is_running()
+                && self.group.borrow().view().is_crowded)
     }
 
     /// Starts a reign if the group allows it, and returns whether it does. All holes count as lost.
@@ -129,15 +131,15 @@ impl Replicator {
         let Some(reign) = &self.reign else {
             return Ok(true);
         };
-        if reign.id != self.group.borrow().reign() {
+        let view = self.group.borrow().view();
+        if reign.id != view.reign {
             contents.runtime().reach(Rule::Deposed);
             return Err(Fault::commit(ApiError::TEMPORARILY_UNAVAILABLE));
         }
-        let has_room = self.group.borrow().has_room();
-        if !has_room {
+        if !view.has_room {
             contents.runtime().reach(Rule::NoRoom);
         }
-        committer.set_room(has_room);
+        committer.set_room(view.has_room);
         while let Some(entry) = self.next_entry() {
             if let Some(effects) = Effects::decode(&entry.effects) {
                 assert_eq!(
@@ -150,26 +152,28 @@ impl Replicator {
             self.pass(entry);
         }
         let is_idle = self.checkpoints.poll(contents)?;
-        self.end_round(contents, committer);
+        self.end_round(view.is_round_over, contents, committer);
         Ok(is_idle && !self.checkpoints.is_running() && !self.is_in_flight())
     }
 
-    fn end_round(&mut self, contents: &Contents, committer: &mut Committer) {
+    fn end_round(&mut self, is_over: bool, contents: &Contents, committer: &mut Committer) {
         let Some(reign) = &mut self.reign else { return };
         let Some(flight) = &mut reign.flight else {
             return;
         };
-        let is_over = self.group.borrow().is_round_over();
+
         if let Some(commit) = flight
             .checkpoint
             .take_if(|_| is_over || contents.runtime().has_mutant(Mutant::UncommittedCheckpoint))
         {
             if flight.erases {
-                self.group.borrow_mut().condition().erasure = self.ledger.place().index;
+                self.group
+                    .borrow_mut()
+                    .note_erasure(self.ledger.place().index);
             }
             self.checkpoints.start(commit, &mut self.ledger);
         }
-        if is_over && (!flight.erases || self.group.borrow_mut().condition().erasure == 0) {
+        if is_over && (!flight.erases || !self.group.borrow().view().is_erasing) {
             reign.flight = None;
             self.forwarded = None;
             committer.end_round();

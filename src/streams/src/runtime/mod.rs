@@ -8,9 +8,10 @@ mod panics;
 mod schedule;
 mod share;
 mod sort;
+mod watch;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::panic::resume_unwind;
@@ -22,6 +23,8 @@ use self::long_jobs::LongJobs;
 pub(crate) use self::panics::{Guarded, Panic, catch_panic};
 pub(crate) use self::schedule::{Place, Schedule};
 pub(crate) use self::share::Share;
+pub(crate) use self::watch::DiskSample;
+use self::watch::DiskWatch;
 use crate::interface::{
     Disk, DiskJob, DiskResult, JobOutput, JobValue, Mutant, Nanos, Rule, Setup,
 };
@@ -67,6 +70,8 @@ struct Jobs {
     long: LongJobs,
     /// All jobs by their ids, with the tasks that have started them.
     running: BTreeMap<u64, (TaskId, Outcome)>,
+    /// Only a member watches its jobs. Long ones are left out, because they mostly compute.
+    watch: Option<Box<DiskWatch>>,
 }
 
 /// Services that all tasks share.
@@ -81,6 +86,8 @@ pub(crate) struct Runtime {
     work: Cell<usize>,
     counter: Cell<u64>,
     jobs: Guarded<Jobs>,
+    /// The tasks that still serve a stream whose reign has ended.
+    deposed: RefCell<BTreeSet<TaskId>>,
     reached: [Cell<u64>; Rule::ALL.len()],
 }
 
@@ -131,6 +138,7 @@ impl Runtime {
             work: Cell::new(0),
             counter: Cell::new(0),
             jobs: Guarded::default(),
+            deposed: RefCell::default(),
             reached: std::array::from_fn(|_| Cell::new(0)),
         }
     }
@@ -305,22 +313,55 @@ impl Runtime {
     /// Moves the jobs that have been started to `jobs`.
     pub(crate) fn take_jobs(&self, jobs: &mut Vec<DiskJob>) {
         self.jobs.change(|own| {
-            jobs.append(&mut own.new);
+            match &mut own.watch {
+                None => jobs.append(&mut own.new),
+                Some(watch) => jobs.extend(own.new.drain(..).map(|it| watch.add(it))),
+            }
             own.long.admit(|id| own.running.contains_key(&id), jobs);
         });
     }
 
+    /// Returns what the disk has done since the last call. The first call starts to watch it.
+    pub(crate) fn sample_disk(&self) -> DiskSample {
+        self.jobs
+            .change(|jobs| jobs.watch.get_or_insert_default().tick())
+    }
+
+    /// Sets whether the reign of a task has ended before the task has noticed that.
+    pub(crate) fn set_deposed(&self, task: TaskId, is_deposed: bool) {
+        let mut all = self.deposed.borrow_mut();
+        if is_deposed {
+            all.insert(task)
+        } else {
+            all.remove(&task)
+        };
+    }
+
+    /// Waits for a job that only reads. Returns `None` if the task is deposed first, so that a
+    /// hanging disk does not keep it subscribed beside its successor.
+    pub(crate) async fn await_read<T: 'static>(&self, job: Job<T>) -> Option<T> {
+        until(|| match job.take() {
+            None if !self.deposed.borrow().contains(&self.task()) => None,
+            result => Some(result),
+        })
+        .await
+    }
+
     /// Drops the jobs that the current task has started during this step.
     pub(crate) fn cancel_new_jobs(&self) {
-        self.jobs.change(|Jobs { new, long, running }| {
-            long.interrupt(|id| running[&id].0 == self.task());
-            for job in new
-                .extract_if(.., |job| running[&job.id].0 == self.task())
-                .collect::<Vec<_>>()
-            {
-                running.remove(&job.id);
-            }
-        });
+        self.jobs.change(
+            |Jobs {
+                 new, long, running, ..
+             }| {
+                long.interrupt(|id| running[&id].0 == self.task());
+                for job in new
+                    .extract_if(.., |job| running[&job.id].0 == self.task())
+                    .collect::<Vec<_>>()
+                {
+                    running.remove(&job.id);
+                }
+            },
+        );
     }
 
     /// Returns whether any job of the current task runs, even one whose result nobody awaits.
@@ -339,7 +380,12 @@ impl Runtime {
 
     /// Stores the result of a job, and returns the task to wake.
     pub(crate) fn finish_job(&self, result: DiskResult) -> Option<TaskId> {
-        let (task, outcome) = self.jobs.change(|jobs| jobs.running.remove(&result.id))?;
+        let (task, outcome) = self.jobs.change(|jobs| {
+            if let Some(watch) = &mut jobs.watch {
+                watch.remove(result.id);
+            }
+            jobs.running.remove(&result.id)
+        })?;
         outcome.set(Some(result.value));
         Some(task)
     }

@@ -4,7 +4,7 @@ use gnatsd_core::quote::Printable;
 
 use super::Streams;
 use crate::api::StreamConfig;
-use crate::consensus::group_of;
+use crate::consensus::{self, group_of};
 use crate::files::Directory;
 use crate::interface::{Assignment, GroupInput, Phase, ReplicaStatus, RouteEvent, Rule};
 use crate::stream::Stream;
@@ -23,8 +23,13 @@ impl Streams {
                         Printable(reason.as_bytes())
                     );
                 }
-                self.groups
-                    .change(assignment.group, |it| it.assign(assignment.members));
+                let members = assignment.members;
+                self.groups.change(assignment.group, |it| {
+                    it.assign(consensus::Assignment {
+                        members,
+                        ..Default::default()
+                    })
+                });
             }
             GroupInput::StepDown(id, preferred) => self
                 .groups

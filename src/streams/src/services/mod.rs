@@ -5,6 +5,7 @@ mod allowance;
 mod caller;
 mod definitions;
 mod deposit;
+mod health;
 mod name;
 mod post;
 mod quotas;
@@ -12,13 +13,14 @@ mod receipts;
 pub(crate) mod test_support;
 mod tiers;
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 
 pub(crate) use self::account::{Account, Accounts, Listed, Summary};
 pub(crate) use self::allowance::{Allowance, Demand};
 pub(crate) use self::caller::{Answer, Caller, Unparsed};
 pub(crate) use self::deposit::{Deposit, DepositAnswer, DepositBatch, Deposited, SharedDeposit};
+pub(crate) use self::health::{Ailment, Handicap, HealthReport, MemberHealth, is_clock_wrong};
 pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
 use self::quotas::Quotas;
@@ -29,6 +31,12 @@ use crate::interface::{LinkId, Options, Quota, Setup};
 use crate::links::Links;
 use crate::links::protocol;
 use crate::runtime::{Runtime, Share};
+
+/// Most bytes of the disk that messages leave free for votes, purges and checkpoints.
+const HEADROOM_BYTES_MAX: usize = 256 << 20;
+
+/// Divisor of `max_storage` that gives the headroom of a small disk.
+const HEADROOM_DIVISOR: u64 = 20;
 
 /// Bytes that the streams of one kind of storage use and reserve.
 #[derive(Default)]
@@ -66,9 +74,11 @@ pub(crate) struct Services {
     window_bytes: Rc<Cell<u64>>,
     unpacking: Rc<Cell<u64>>,
     large_fetches: Rc<Cell<u64>>,
+    wasted_bytes: Rc<Cell<u64>>,
     open_batches: Rc<Cell<u64>>,
     batch_bytes: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
+    health: RefCell<MemberHealth>,
     lost_messages: Cell<u64>,
     connections: Cell<u64>,
 }
@@ -89,9 +99,11 @@ impl Services {
             window_bytes: Rc::default(),
             unpacking: Rc::default(),
             large_fetches: Rc::default(),
+            wasted_bytes: Rc::default(),
             open_batches: Rc::default(),
             batch_bytes: Rc::default(),
             is_disk_full: Cell::new(false),
+            health: RefCell::default(),
             lost_messages: Cell::new(0),
             connections: Cell::new(0),
         }
@@ -188,6 +200,26 @@ impl Services {
     /// Returns a part of the number of large answers that replicas wait for.
     pub(crate) fn fetch_share(&self) -> Share {
         Share::new(&self.large_fetches)
+    }
+
+    /// Returns a part of the bytes that replicas would free by fetching their streams again.
+    pub(crate) fn waste_share(&self) -> Share {
+        Share::new(&self.wasted_bytes)
+    }
+
+    /// Returns the bytes of the disk that the messages of replicas leave free.
+    pub(crate) fn headroom_bytes(&self) -> u64 {
+        (self.runtime.scaled(HEADROOM_BYTES_MAX) as u64)
+            .min(self.options().max_storage / HEADROOM_DIVISOR)
+    }
+
+    /// Returns the health of this member. The borrow must end before a task waits.
+    pub(crate) fn health(&self) -> Ref<'_, MemberHealth> {
+        self.health.borrow()
+    }
+
+    pub(crate) fn health_mut(&self) -> RefMut<'_, MemberHealth> {
+        self.health.borrow_mut()
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

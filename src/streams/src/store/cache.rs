@@ -32,7 +32,7 @@ impl Store {
         let job = self
             .runtime
             .spawn(move |disk| files::list_segment(disk, &directory, name, Trust::AsTheyAre));
-        let found = job.wait().await.map_err(Fault::Disk)?;
+        let found = self.await_read(job).await?;
         self.set_entries(place, found)
     }
 

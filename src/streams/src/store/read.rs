@@ -4,9 +4,11 @@ use std::io;
 
 use super::segment::Segment;
 use super::{Fault, Store};
+use crate::api::ApiError;
 use crate::files::{self, Directory, SegmentName};
 use crate::format::{Entry, Flags, Packing, Record};
 use crate::interface::Disk;
+use crate::runtime::Job;
 
 /// Most bytes that are read ahead.
 pub(super) const WINDOW_BYTES_MAX: usize = 128 << 10;
@@ -171,6 +173,14 @@ impl Store {
         true
     }
 
+    /// Waits for a job that reads, unless the reign of the stream ends first.
+    pub(super) async fn await_read<T: 'static>(&self, job: Job<io::Result<T>>) -> Result<T, Fault> {
+        match self.runtime.await_read(job).await {
+            Some(result) => result.map_err(Fault::Disk),
+            None => Err(Fault::commit(ApiError::TEMPORARILY_UNAVAILABLE)),
+        }
+    }
+
     /// Lets a job read the window that [`fill_window`](Self::fill_window) has placed.
     async fn fill_window_from_disk(&mut self, place: usize) -> Result<(), Fault> {
         let directory = self.directory.clone().expect("only files are read");
@@ -180,7 +190,7 @@ impl Store {
         let job = self
             .runtime
             .spawn(move |disk| window.fill(disk, &directory, &path).map(|()| window));
-        self.window = job.wait().await.map_err(Fault::Disk)?;
+        self.window = self.await_read(job).await?;
         Ok(())
     }
 }

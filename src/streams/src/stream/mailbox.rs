@@ -96,9 +96,9 @@ pub(crate) struct Mailbox {
     taken: Cell<usize>,
     /// Whether publishers get no answers.
     is_silent: Cell<bool>,
-    /// Whether the stream has begun to serve while a route was late. Its predecessor may have
-    /// handled what that route brings.
-    refuses_late: Cell<bool>,
+    /// The fence for which a route was late when the stream began to serve. Its predecessor may
+    /// have handled what that route brings.
+    late_fence: Cell<Option<u64>>,
 }
 
 impl Mailbox {
@@ -109,16 +109,16 @@ impl Mailbox {
             spare: Cell::default(),
             taken: Cell::new(0),
             is_silent: Cell::new(false),
-            refuses_late: Cell::new(false),
+            late_fence: Cell::new(None),
         }
     }
 
     pub(crate) fn refuses_late(&self) -> bool {
-        self.refuses_late.get()
+        self.late_fence.get().is_some()
     }
 
-    pub(crate) fn set_refuses_late(&self, refuses: bool) {
-        self.refuses_late.set(refuses);
+    pub(crate) fn set_late_fence(&self, fence: Option<u64>) {
+        self.late_fence.set(fence);
     }
 
     /// Returns the task of the stream.

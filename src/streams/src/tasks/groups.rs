@@ -15,12 +15,6 @@ use crate::interface::{Nanos, RouteCommand, Rule};
 use crate::runtime::{Job, NEVER, Runtime, TaskId};
 use crate::services::Services;
 
-/// Most bytes of the disk that messages leave free for votes, purges and checkpoints.
-const HEADROOM_BYTES_MAX: usize = 256 << 20;
-
-/// Divisor of `max_storage` that gives the headroom of a small disk.
-const HEADROOM_DIVISOR: u64 = 20;
-
 /// Time between two looks at the free space while no log is written.
 const SPACE_PERIOD: Nanos = SECOND;
 
@@ -28,10 +22,13 @@ const SPACE_PERIOD: Nanos = SECOND;
 /// so it has not seen which streams were down meanwhile.
 const GAP_MIN: Nanos = 3 * SECOND;
 
-/// Returns the bytes of the disk that the messages of replicas leave free.
-pub(crate) fn headroom_bytes(services: &Services) -> u64 {
-    (services.runtime().scaled(HEADROOM_BYTES_MAX) as u64)
-        .min(services.options().max_storage / HEADROOM_DIVISOR)
+/// What the other members are told of a group at once, if it changes.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Headline {
+    term: u64,
+    reign: u64,
+    committed: u64,
+    hears_leader: bool,
 }
 
 /// A group with its log.
@@ -39,18 +36,18 @@ struct Slot {
     id: u64,
     group: SharedGroup,
     log: LogWriter,
-    /// Number of the last tick that the group has got, and of the one at which it needs all that it
-    /// has missed.
-    ticks: (u64, u64),
-    /// The term, the reign, the committed index, and whether a leader is heard.
-    state: (u64, u64, u64, bool),
+    /// Number of the last tick that the group has got.
+    last_tick: u64,
+    /// Number of the tick at which the group needs all that it has missed.
+    due_tick: u64,
+    headline: Headline,
 }
 
 impl Slot {
     /// Returns the group after it has got all ticks up to a number.
     fn at(&mut self, tick: u64) -> RefMut<'_, Group> {
         let mut group = self.group.borrow_mut();
-        for _ in std::mem::replace(&mut self.ticks.0, tick)..tick {
+        for _ in std::mem::replace(&mut self.last_tick, tick)..tick {
             group.tick();
         }
         group
@@ -74,10 +71,10 @@ pub(crate) struct Groups {
     tick_at: Nanos,
     space_job: Option<Job<io::Result<u64>>>,
     space_check_at: Nanos,
-    /// See [`Condition::missing_bytes`](crate::consensus::Condition::missing_bytes).
+    /// Bytes that the disk has lacked for its headroom at the last look.
     missing_bytes: u64,
-    /// That number as the groups know it. It is at least 1 after a write has found the disk full.
-    told_bytes: u64,
+    /// Whether the server is about to stop.
+    is_draining: bool,
 }
 
 impl Groups {
@@ -96,7 +93,7 @@ impl Groups {
             space_job: None,
             space_check_at: 0,
             missing_bytes: 0,
-            told_bytes: 0,
+            is_draining: false,
         }
     }
 
@@ -110,14 +107,16 @@ impl Groups {
         id: u64,
         task: TaskId,
         directory: Directory,
-        runtime: &Rc<Runtime>,
+        services: &Rc<Services>,
     ) -> SharedGroup {
         let group = Rc::new(RefCell::new(Group::new(
-            runtime.clone(),
+            services.clone(),
             id,
             self.memory.clone(),
         )));
-        group.borrow_mut().condition().missing_bytes = self.told_bytes;
+        if self.is_draining {
+            group.borrow_mut().drain();
+        }
         self.tasks.insert(id, task);
         self.slots.insert(
             task,
@@ -125,8 +124,9 @@ impl Groups {
                 group: group.clone(),
                 id,
                 log: LogWriter::new(directory),
-                ticks: (self.tick, 0),
-                state: Default::default(),
+                last_tick: self.tick,
+                due_tick: 0,
+                headline: Headline::default(),
             },
         );
         group
@@ -178,7 +178,8 @@ impl Groups {
     /// Lets all leaders hand over, and all replicas bring their own logs up to date, because the
     /// server stops.
     pub(crate) fn drain(&mut self) {
-        self.change_all(|it| it.condition().is_draining = true);
+        self.is_draining = true;
+        self.change_all(Group::drain);
         let with_lease = self.memory.shared_log.borrow().overdue(NEVER);
         with_lease
             .into_iter()
@@ -250,16 +251,12 @@ impl Groups {
         self.tick_at = services.runtime().now() + TICK;
         self.tick += 1;
         self.check_space(services);
-        let missing_bytes = self.missing_bytes.max(services.is_disk_full().into());
-        let is_new = std::mem::replace(&mut self.told_bytes, missing_bytes) != missing_bytes;
-        for (task, slot) in self
+        let is_new = self.check_health(services);
+        let due = self
             .slots
             .iter()
-            .filter(|it| is_new || it.1.ticks.1 <= self.tick)
-        {
-            slot.group.borrow_mut().condition().missing_bytes = missing_bytes;
-            self.touched.insert(*task);
-        }
+            .filter(|it| is_new || it.1.due_tick <= self.tick);
+        self.touched.extend(due.map(|it| it.0));
         for id in self
             .logs
             .take_overdue(|id| self.tasks.contains_key(id), services.runtime())
@@ -296,16 +293,17 @@ impl Groups {
         }
         self.timers
             .extend(Some((group.next_output(), task)).filter(|it| it.0 != NEVER));
-        slot.ticks.1 = self.tick + group.calm_ticks();
-        let state = (
-            group.term(),
-            group.reign(),
-            group.committed(),
-            group.heard_leader().is_some(),
-        );
-        if std::mem::replace(&mut slot.state, state) != state {
+        slot.due_tick = self.tick + group.calm_ticks();
+        let headline = Headline {
+            term: group.term(),
+            reign: group.reign(),
+            committed: group.committed(),
+            hears_leader: group.heard_leader().is_some(),
+        };
+        if std::mem::replace(&mut slot.headline, headline) != headline {
             self.changed.insert(slot.id);
         }
+        runtime.set_deposed(task, group.is_owner_deposed());
         if group.take_news() {
             tasks.wake(task);
         }
@@ -314,12 +312,26 @@ impl Groups {
         }
     }
 
+    /// Computes the health of the member, and returns whether that concerns each group.
+    fn check_health(&self, services: &Services) -> bool {
+        let runtime = services.runtime();
+        let mut health = services.health_mut();
+        let before = (health.own().ailment(), health.missing_bytes() > 0);
+        // A write can find the disk full before the next look does.
+        let missing_bytes = self.missing_bytes.max(services.is_disk_full().into());
+        health.tick(runtime.sample_disk(), missing_bytes);
+        if !health.own().can_write() {
+            runtime.reach(Rule::CannotWrite);
+        }
+        before != (health.own().ailment(), missing_bytes > 0)
+    }
+
     /// Compares the free space with the headroom, and with what the next checkpoints will need.
     fn check_space(&mut self, services: &Services) {
         let runtime = services.runtime();
         if let Some(free) = self.space_job.as_ref().and_then(Job::take) {
             self.space_job = None;
-            let headroom = headroom_bytes(services);
+            let headroom = services.headroom_bytes();
             let unsaved = self.memory.unsaved_bytes();
             self.missing_bytes = free.map_or(0, |free| (headroom + unsaved).saturating_sub(free));
         }

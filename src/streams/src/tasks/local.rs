@@ -71,7 +71,7 @@ impl Local<'_> {
                     directory.id(),
                     stream.task(),
                     directory.clone(),
-                    stream.account().runtime(),
+                    stream.account().services(),
                 );
                 Some(drive(
                     Replica::new(stream, group.clone(), directory, is_founder),

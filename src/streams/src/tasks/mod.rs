@@ -7,7 +7,7 @@ mod logs;
 mod table;
 mod worker;
 
-pub(crate) use self::groups::{Groups, headroom_bytes};
+pub(crate) use self::groups::Groups;
 pub(crate) use self::local::{LOADING_MAX, Local};
 pub(crate) use self::table::{Tasks, consumer_infos};
 pub(crate) use self::worker::{Driver, Worker};

@@ -10,7 +10,7 @@ use crate::api::{
     Advisory, ApiError, RestoreRequest, SECOND, StreamConfig, StreamEvent, StreamInfo,
     StreamRequest,
 };
-use crate::catalogue::entry::{Entry, RestoreCall, Stage};
+use crate::catalogue::entry::{Entry, Item, RestoreCall, Stage};
 use crate::catalogue::messages::{Progress, Survey};
 use crate::catalogue::placement::Placer;
 use crate::files::CATALOGUE_ACCOUNT;
@@ -20,6 +20,9 @@ use crate::stream::refuse_if;
 
 /// Time in which the catalogue learns that a restore has failed.
 const RESTORE_END_TIME: Nanos = SECOND / 2;
+
+/// Most first holders that one creation replaces.
+const REPLACEMENTS_MAX: usize = 2;
 
 /// Returns whether a deleted stream waits for holders that are present.
 fn is_ending(desk: &Desk, entry: &Entry) -> bool {
@@ -164,6 +167,39 @@ fn plan(desk: &Desk, config: StreamConfig, bytes: u64) -> Result<Entry, ApiError
     ))
 }
 
+/// Commits a new stream, and waits until it serves or fails. If its first holder dies or falls ill
+/// before that, the stream starts again elsewhere. Returns the entry of the last attempt.
+async fn start(desk: &Desk, mut entry: Entry) -> Result<Entry, ApiError> {
+    let cluster = desk.cluster();
+    desk.commit(entry.clone()).await;
+    for _ in 0..REPLACEMENTS_MAX {
+        let replacement = desk.wait(|| {
+            if find_server(desk, &entry).is_some() {
+                return Some(Ok(None));
+            }
+            let old = cluster.catalogue().get(entry.id)?;
+            let is_stuck = old.stage < Stage::Live
+                && !cluster.roster().is_prompt(&old.holders[0])
+                && cluster.proposals().is_quiet();
+            let holders = is_stuck.then(|| Placer::new(cluster).replace_first(&old))??;
+            Some(Ok(Some((old, holders))))
+        });
+        let Some((old, holders)) = replacement.await? else {
+            break;
+        };
+        // The old attempt has served nobody, so its name is free at once. The new one needs another
+        // id, because the old first holder may still create a first voter.
+        cluster.proposals().put(Item::Stream(Entry {
+            stage: Stage::Deleted,
+            ..Entry::clone(&old)
+        }));
+        entry.id = cluster.runtime().random().max(1);
+        entry.holders = holders;
+        desk.commit(entry.clone()).await;
+    }
+    Ok(entry)
+}
+
 pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
     let info = match await_rival(desk, &mut request).await? {
         Some(old) if *old.config != request.config && old.doubt.is_none() => {
@@ -171,8 +207,7 @@ pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Va
         }
         Some(old) => await_info(desk, &old, None).await?,
         None => {
-            let entry = plan(desk, request.config, 0)?;
-            desk.commit(entry.clone()).await;
+            let entry = start(desk, plan(desk, request.config, 0)?).await?;
             await_info(desk, &entry, None)
                 .await
                 .inspect(|_| advise(desk, &entry.config.name, StreamEvent::Created))?

@@ -20,6 +20,9 @@ const GRACE_TIME: Nanos = 2 * SECOND;
 /// Time for which a creation waits for the requests on a slow route.
 const BARRIER_TIME: Nanos = SECOND / 10;
 
+/// Time between two looks at the deleted streams, for which no client waits.
+const SWEEP_PERIOD: Nanos = SECOND / 2;
+
 /// Lists new members behind the streams that they bring, and updates the profiles of the others.
 pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
     let catalogue = cluster.catalogue();
@@ -52,6 +55,8 @@ pub(super) struct Stages {
     /// The time at which this leader has first seen each unsettled stream, by its id.
     seen_at: BTreeMap<u64, Nanos>,
     barriers: BTreeMap<u64, Barrier>,
+    /// Time of the next look at the deleted streams.
+    sweep_at: Nanos,
 }
 
 impl Stages {
@@ -68,11 +73,30 @@ impl Stages {
         barrier.map(|it| self.barriers.insert(id, it)).is_none()
     }
 
+    /// Returns the entries that may have to change. Deleted streams pile up while a member is away,
+    /// so they are left out until a holder has deleted its files.
+    fn due_entries(&mut self, cluster: &Cluster) -> Vec<Rc<Entry>> {
+        let catalogue = cluster.catalogue();
+        let mut due = catalogue.unsettled();
+        if self.sweep_at <= cluster.now() && cluster.proposals().is_quiet() {
+            self.sweep_at = cluster.now() + SWEEP_PERIOD;
+            let has_news = |entry: &&Rc<Entry>| {
+                entry
+                    .holders
+                    .iter()
+                    .chain(&entry.dropped)
+                    .any(|it| has_no_files(cluster, entry, it))
+            };
+            due.extend(catalogue.deleted().filter(has_news).cloned());
+        }
+        due
+    }
+
     pub(super) fn advance(&mut self, cluster: &Cluster) {
         let before = std::mem::take(&mut self.seen_at);
         let mut barriers = std::mem::take(&mut self.barriers);
         let mut placer = None;
-        for old in cluster.catalogue().unsettled() {
+        for old in self.due_entries(cluster) {
             let since = before.get(&old.id).map_or(cluster.now(), |it| *it).max(
                 if is_restoring(cluster, &old) {
                     cluster.now() - PATIENCE / 2
@@ -99,6 +123,15 @@ impl Stages {
                 _ => {}
             }
         }
+    }
+}
+
+/// Returns whether a member has deleted the files of a stream, or will never be asked to.
+fn has_no_files(cluster: &Cluster, entry: &Entry, member: &Member) -> bool {
+    let roster = cluster.roster();
+    match roster.holding(member, entry.id) {
+        Some(holding) => holding.progress == Progress::Gone(entry.revision),
+        None => cluster.catalogue().is_removed(member) && !roster.is_present(member),
     }
 }
 
@@ -131,17 +164,15 @@ fn next<'a>(
         |test: &dyn Fn(&Progress) -> bool| roster.holdings(old).any(|it| test(&it.1.progress));
     let is_grown = |voters: &[Member]| {
         let is_awaited = |it: &Member| {
-            !voters.contains(it) && roster.pulse(it).is_some_and(|it| !it.refuses_streams)
+            !voters.contains(it)
+                && roster.is_prompt(it)
+                && roster.pulse(it).is_some_and(|it| !it.refuses_streams)
         };
         2 * voters.len() > old.holders.len()
             && (time > GRACE_TIME || !old.holders.iter().any(is_awaited))
     };
-    let has_no_files = |it: &Member| match roster.holding(it, old.id) {
-        Some(holding) => holding.progress == Progress::Gone(old.revision),
-        None => cluster.catalogue().is_removed(it) && !roster.is_present(it),
-    };
     let mut new = old.clone();
-    new.dropped.retain(|it| !has_no_files(it));
+    new.dropped.retain(|it| !has_no_files(cluster, old, it));
     match old.stage {
         Stage::Planned if any(&|it| matches!(it, Progress::Prepared(_))) => {
             new.stage = if old.has_group {
@@ -170,9 +201,9 @@ fn next<'a>(
             replace_holders(cluster, &mut new, placer);
         }
         Stage::Deleting | Stage::Deleted => {
-            new.holders.retain(|it| !has_no_files(it));
+            new.holders.retain(|it| !has_no_files(cluster, old, it));
             let is_awaited =
-                time <= GRACE_TIME && new.holders.iter().any(|it| roster.is_present(it));
+                time <= GRACE_TIME && new.holders.iter().any(|it| roster.is_prompt(it));
             if !(is_awaited || old.could_serve_with(new.holders.len()))
                 || cluster.runtime().has_mutant(Mutant::NameFreedEarly)
             {
@@ -182,6 +213,11 @@ fn next<'a>(
         _ => {}
     }
     new.restore.take_if(|_| new.stage >= Stage::Live);
+    // A return to `Planned` would allow a second first voter, and streams ignore lower revisions.
+    debug_assert!(
+        new.stage >= old.stage && new.revision >= old.revision,
+        "an entry never goes back"
+    );
     new
 }
 
