@@ -33,8 +33,8 @@ rules! {
     Unfit,
     /// The clock of a leader differs from most others.
     WrongClock,
-    /// The disk of a member hangs or fails.
-    CannotWrite,
+    /// A member becomes ill.
+    FallIll,
     /// A round takes so long that the stream refuses a backlog.
     Stalled,
     /// A leader gives up its round, because a majority needs a voter that is behind.

@@ -210,10 +210,8 @@ impl Replica {
             self.state = State::Loaded;
         }
         self.follow(stream).await?;
-        self.home
-            .group
-            .borrow_mut()
-            .report(self.owner_state(stream));
+        let state = self.owner_state(stream);
+        self.home.group.borrow_mut().report(state);
         if let Some(era) = self.home.view().rescue {
             let (contents, replicator) = stream.replica_parts();
             return first_voter::rescue(era, contents, replicator, &self.home).await;

@@ -49,6 +49,8 @@ struct State {
     copies_on_write: bool,
     /// Whether all reads fail.
     is_away: bool,
+    /// Whether all writes and syncs fail.
+    is_failing: bool,
     cache_miss_percent: u64,
     /// A part of the paths whose reads and writes panic.
     panicking: Option<String>,
@@ -74,7 +76,7 @@ impl State {
         self.counts.syncs += u64::from(fault == Fault::Sync);
         let error = if self.is_killed {
             Some("killed")
-        } else if self.is_due(fault) {
+        } else if self.is_due(fault) || (self.is_failing && fault != Fault::Read) {
             self.counts.errors += 1;
             Some("input/output error")
         } else {
@@ -196,6 +198,11 @@ impl SimulatedDisk {
     /// Sets whether all reads fail, as during the failover of a network volume.
     pub fn set_away(&self, is_away: bool) {
         self.state().is_away = is_away;
+    }
+
+    /// Lets all writes and syncs fail, or ends that.
+    pub fn set_failing(&self, is_failing: bool) {
+        self.state().is_failing = is_failing;
     }
 
     /// Sets how many of 100 calls of [`Disk::read_if_cached`] return nothing or only a part.

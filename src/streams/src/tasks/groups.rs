@@ -320,8 +320,8 @@ impl Groups {
         // A write can find the disk full before the next look does.
         let missing_bytes = self.missing_bytes.max(services.is_disk_full().into());
         health.tick(runtime.sample_disk(), missing_bytes);
-        if !health.own().can_write() {
-            runtime.reach(Rule::CannotWrite);
+        if before.0.is_none() && health.own().is_ill() {
+            runtime.reach(Rule::FallIll);
         }
         before != (health.own().ailment(), missing_bytes > 0)
     }

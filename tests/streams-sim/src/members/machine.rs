@@ -38,6 +38,8 @@ pub(crate) struct Machine {
     /// Time until which no disk job runs.
     pub(crate) disk_busy_until: Nanos,
     disk_latency: Nanos,
+    /// Time that a slow disk adds to its latency.
+    pub(crate) disk_delay: Nanos,
 }
 
 impl Machine {
@@ -53,6 +55,7 @@ impl Machine {
             is_leaving: false,
             paused_until: 0,
             disk_busy_until: 0,
+            disk_delay: 0,
             disk_latency: random.pick(&[0, 0, 0, 1, 4]) * MILLISECOND,
         }
     }
@@ -193,7 +196,9 @@ impl Machine {
                 process.input.extend(self.view.take());
             }
             if !had_jobs {
-                self.disk_busy_until = self.disk_busy_until.max(now + self.disk_latency);
+                self.disk_busy_until = self
+                    .disk_busy_until
+                    .max(now + self.disk_latency + self.disk_delay);
             }
         }
         if self.disk_busy_until <= now && !process.jobs.is_empty() && random.chance(75) {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::record::{Intent, KEPT, PURGED, Verdict};
 use super::world::{Theme, World};
-use super::{procedures, rescue};
+use super::{illness, procedures, rescue};
 use crate::members::{Loss, duration};
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
@@ -105,6 +105,18 @@ const PLOTS: &[Plot] = &[
         "timed failovers",
         |it| it.theme == Theme::Log && it.replicas[0] > 2,
         failover,
+    ),
+    ("ill members", illness::is_possible, illness::ill_member),
+    ("ill members", illness::is_possible, illness::ill_member),
+    (
+        "slow disks on all members",
+        illness::is_possible,
+        illness::slow_disks,
+    ),
+    (
+        "slow disks on each leader",
+        illness::is_possible,
+        illness::slow_leaders,
     ),
     ("emptied disks", |it| it.fewest_replicas > 2, emptied_disk),
     (

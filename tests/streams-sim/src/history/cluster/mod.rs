@@ -2,6 +2,7 @@
 
 mod episodes;
 mod founding;
+mod illness;
 mod judge;
 mod procedures;
 mod record;

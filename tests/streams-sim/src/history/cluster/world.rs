@@ -152,21 +152,26 @@ impl<'a> World<'a> {
     }
 
     fn holder(&mut self, stream: &str, is_follower: bool) -> usize {
-        let has_role = |member: &usize| {
-            let report = self
-                .members
-                .report(*member, Some(stream))
-                .unwrap_or_default();
-            report
-                .accounts
-                .iter()
-                .flat_map(|it| &it.streams)
-                .any(|it| it.is_follower == is_follower)
-        };
         self.members
             .all()
-            .find(has_role)
+            .find(|it| self.has_role(*it, stream, is_follower))
             .unwrap_or_else(|| self.any())
+    }
+
+    pub(super) fn serves(&self, member: usize, stream: &str) -> bool {
+        self.has_role(member, stream, false)
+    }
+
+    fn has_role(&self, member: usize, stream: &str, is_follower: bool) -> bool {
+        let report = self
+            .members
+            .report(member, Some(stream))
+            .unwrap_or_default();
+        report
+            .accounts
+            .iter()
+            .flat_map(|it| &it.streams)
+            .any(|it| it.is_follower == is_follower)
     }
 
     /// Returns a member that leads the catalogue. Panics if another catalogue has served before.
@@ -236,7 +241,10 @@ impl<'a> World<'a> {
             let machine = &mut self.members.machines[member];
             machine.loss = Loss::None;
             machine.disk_busy_until = 0;
+            machine.disk_delay = 0;
             machine.disk().revive();
+            machine.disk().set_failing(false);
+            machine.disk().set_capacity(None);
             if machine.is_leaving {
                 self.members.kill(member, false);
             }
@@ -255,6 +263,7 @@ impl<'a> World<'a> {
                 it.founding.or(it.catalogue).or(it.rescue).is_none()
                     && it.handovers == 0
                     && it.conflicts.is_empty()
+                    && it.ill_members.is_empty()
                     && !it.is_removed
                     && !it.is_superseded
                     && (it.strays.is_empty() || self.removed.contains(&member))
