@@ -9,6 +9,9 @@ use crate::interface::{Member, Mutant, Rule, Seat};
 use crate::runtime::Runtime;
 use crate::services::MemberHealth;
 
+/// Ticks for which a promotion waits for a wanted member whose replica has not been heard yet.
+const UNHEARD_TICKS: u32 = 100;
+
 /// What the decisions of a leader depend on, apart from its log.
 pub(super) struct Facts<'a> {
     pub(super) peers: &'a Peers,
@@ -29,6 +32,8 @@ pub(super) struct Seating {
     leaving: u64,
     /// Ill members whose catch-up loses ground, so that no promotion waits for them.
     given_up: BTreeSet<Member>,
+    /// Ticks for which the only voter has had a learner.
+    growth_ticks: u32,
     /// The committed indexes at the ticks of the last second, the oldest first.
     recent: [u64; 10],
 }
@@ -51,6 +56,13 @@ impl Seating {
     pub(super) fn tick(&mut self, node: &Node) {
         self.recent[0] = node.settled();
         self.recent.rotate_left(1);
+        let members = node.members();
+        if members.voters().count() == 1 && members.0.len() > 1 {
+            self.growth_ticks = self.growth_ticks.saturating_add(1);
+        } else {
+            self.growth_ticks = 0;
+            self.given_up.clear();
+        }
     }
 
     /// Returns whether a follower keeps up with the leader.
@@ -70,7 +82,10 @@ impl Seating {
         }
         let coming = facts.wanted.iter().filter(|member| {
             members.seat_of(member).is_none_or(|it| !it.is_voter)
-                && facts.peers.of_member(member).is_some_and(|it| it.has_room)
+                && facts
+                    .peers
+                    .of_member(member)
+                    .map_or(self.growth_ticks < UNHEARD_TICKS, |it| it.has_room)
                 && facts.health.of(member).can_write()
                 && !self.given_up.contains(*member)
         });

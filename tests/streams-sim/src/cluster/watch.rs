@@ -20,6 +20,8 @@ pub(crate) struct Watch {
     pub(crate) may_diverge: bool,
     /// Whether all replicas may lack the same record.
     pub(crate) may_lose: bool,
+    /// The members that have deleted segments to make room. A restart forgets why they are gone.
+    with_deleted_segments: BTreeSet<usize>,
     /// The latest pledge of each replica.
     pledges: BTreeMap<u64, Pledge>,
     /// The state that a replica has had at each index.
@@ -48,8 +50,12 @@ impl Watch {
     }
 
     /// Checks that a fault of the history explains an event.
-    pub(super) fn check_rule(&self, member: usize, rule: Rule) {
+    pub(super) fn check_rule(&mut self, member: usize, rule: Rule) {
+        if rule == Rule::DeletedRemoved {
+            self.with_deleted_segments.insert(member);
+        }
         let is_explained = match rule {
+            Rule::Hole if self.with_deleted_segments.contains(&member) => true,
             Rule::RetireForLog | Rule::RetireForCheckpoint | Rule::Hole | Rule::Unrelated => {
                 self.harmed.contains(&member)
             }

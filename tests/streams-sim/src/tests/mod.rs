@@ -19,6 +19,7 @@ mod format;
 mod format_of_clusters;
 mod format_of_sources;
 mod histories;
+mod ill_members;
 mod imported_sources;
 mod isolation;
 mod lifetimes;

@@ -2,7 +2,7 @@
 
 use gnatsd_sim::Damage;
 use gnatsd_streams::interface::Mutant;
-use gnatsd_streams::simulated::Fault;
+use gnatsd_streams::simulated::{Fault, Random};
 use serde_json::{Value, json};
 
 use super::record::{Intent, KEPT, PURGED, Verdict};
@@ -106,18 +106,6 @@ const PLOTS: &[Plot] = &[
         |it| it.theme == Theme::Log && it.replicas[0] > 2,
         failover,
     ),
-    ("ill members", illness::is_possible, illness::ill_member),
-    ("ill members", illness::is_possible, illness::ill_member),
-    (
-        "slow disks on all members",
-        illness::is_possible,
-        illness::slow_disks,
-    ),
-    (
-        "slow disks on each leader",
-        illness::is_possible,
-        illness::slow_leaders,
-    ),
     ("emptied disks", |it| it.fewest_replicas > 2, emptied_disk),
     (
         "emptied disks during a creation",
@@ -171,6 +159,22 @@ const PLOTS: &[Plot] = &[
         procedures::backup_and_restore,
     ),
     ("rescues", rescue::is_possible, rescue::run),
+];
+
+/// Plots that take the place of some strikes, and demand service during their fault.
+const ILLNESSES: &[Plot] = &[
+    ("ill members", illness::is_possible, illness::ill_member),
+    ("ill members", illness::is_possible, illness::ill_member),
+    (
+        "slow disks on all members",
+        illness::is_possible,
+        illness::slow_disks,
+    ),
+    (
+        "slow disks on each leader",
+        illness::is_possible,
+        illness::slow_leaders,
+    ),
 ];
 
 /// Returns the plot that finds a mutant. Its search skips the histories that start otherwise.
@@ -234,7 +238,12 @@ impl World<'_> {
 
     pub(super) fn choose_plot(&mut self) -> Option<Plot> {
         let plots = Vec::from_iter(PLOTS.iter().filter(|it| it.1(self)));
-        self.random.chance(40).then(|| *self.random.pick(&plots))
+        if self.random.chance(40) {
+            return Some(*self.random.pick(&plots));
+        }
+        // These choices leave all others of the history as they are.
+        let mut random = Random::new(!self.random.clone().number());
+        (random.chance(40) && illness::is_possible(self)).then(|| random.pick(ILLNESSES))
     }
 
     /// Runs a plot if the history still allows it, and else a strike.

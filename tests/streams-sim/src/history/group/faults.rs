@@ -3,8 +3,11 @@
 use gnatsd_streams::interface::{Nanos, Rule};
 use gnatsd_streams::simulated::Fault;
 
+use serde_json::json;
+
 use super::world::World;
 use crate::cluster::Ambush;
+use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
 
 /// Longest time without service after the loss of a minority.
@@ -14,7 +17,7 @@ const OUTAGE_MAX: Nanos = 6500 * MILLISECOND;
 pub(super) type Episode = (&'static str, fn(&mut World));
 
 /// The faults that any history can have. Most last until they are mended.
-pub(super) const FAULTS: [Episode; 15] = [
+pub(super) const FAULTS: [Episode; 16] = [
     ("kills", |it| {
         let member = it.victim();
         it.cluster.kill(member)
@@ -60,6 +63,7 @@ pub(super) const FAULTS: [Episode; 15] = [
     }),
     ("errors of disks", World::fail_disk),
     ("full disks", World::fill_disks),
+    ("catch-ups on small disks", World::leave_behind_without_room),
     ("ambushes", World::set_ambush),
     ("paused leaders", World::pause_leader),
     ("members that fall behind", World::leave_behind),
@@ -161,6 +165,32 @@ impl World {
         self.flood(10, 2 * MILLISECOND);
     }
 
+    /// Lets a member miss messages that fit its disk only without those that are removed meanwhile.
+    fn leave_behind_without_room(&mut self) {
+        let member = self
+            .fragile
+            .first()
+            .copied()
+            .unwrap_or_else(|| self.any_member());
+        self.flood(30, 10 * MILLISECOND);
+        let headroom = (256 << 20) / self.cluster.size_divisor() as u64;
+        let disk = self.cluster.server(member).disk();
+        disk.set_capacity(Some(disk.used_bytes() + headroom + 2000));
+        self.cluster.isolate(member);
+        self.flood(25, 10 * MILLISECOND);
+        // The other subjects keep the first segments in use.
+        (1..=self.clients.last() + 200).for_each(|it| self.clients.excuse(it));
+        for leader in self.cluster.leaders() {
+            for filter in ["s.0", "s.1"] {
+                let purge = Message::api("STREAM.PURGE.S", &json!({"filter": filter}));
+                self.cluster.server(leader).ask(purge);
+            }
+        }
+        self.flood(5, 10 * MILLISECOND);
+        self.cluster.network.cuts.clear();
+        self.pass(4 * SECOND);
+    }
+
     /// Makes the leader of a healthy cluster fail, and measures the time until the next
     /// acknowledgement.
     fn time_outage(&mut self) {
@@ -199,6 +229,16 @@ impl World {
                 .members()
                 .filter(|it| *it == kept || self.cluster.random.chance(60)),
         );
+        let grows = members.len() > self.cluster.assigned().len();
+        if grows {
+            self.flood(25, 10 * MILLISECOND);
+        }
         self.cluster.assign(members);
+        if grows {
+            let staged = self.cluster.reached(Rule::Staged);
+            self.cluster
+                .run_until(SECOND, |it| it.reached(Rule::Staged) > staged);
+            self.flood(10, 2 * MILLISECOND);
+        }
     }
 }
