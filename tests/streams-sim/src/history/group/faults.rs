@@ -179,10 +179,11 @@ impl World {
         self.cluster.isolate(member);
         self.flood(25, 10 * MILLISECOND);
         // The other subjects keep the first segments in use.
-        (1..=self.clients.last() + 200).for_each(|it| self.clients.excuse(it));
+        let end = self.clients.last().max(1);
+        (1..end).for_each(|it| self.clients.excuse(it));
         for leader in self.cluster.leaders() {
             for filter in ["s.0", "s.1"] {
-                let purge = Message::api("STREAM.PURGE.S", &json!({"filter": filter}));
+                let purge = Message::api("STREAM.PURGE.S", &json!({"filter": filter, "seq": end}));
                 self.cluster.server(leader).ask(purge);
             }
         }
