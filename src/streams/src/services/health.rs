@@ -79,7 +79,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HealthReport {
     phase: Phase,
-    /// The longest stall of the disk in its last second of work, in ticks. `None` if it is idle.
+    /// The longest recent stall of the disk in ticks, or `None` if the disk is idle.
     stalled_ticks: Option<u32>,
 }
 
@@ -146,8 +146,8 @@ pub(crate) struct MemberHealth {
     own: HealthReport,
     peers: BTreeMap<Member, Peer>,
     missing_bytes: u64,
-    /// The stalls at the last ticks at which the disk has had work, the newest first.
-    stalls: [u32; 10],
+    /// Whether a job was stalled at the last tick.
+    was_stalled: bool,
     /// Ticks until the speed of the disk is unknown.
     measured_for: u32,
     /// Ticks until the last error no longer counts.
@@ -234,20 +234,22 @@ impl MemberHealth {
     fn measure_speed(&mut self, disk: DiskSample) {
         let has_work = disk.stalled_ticks > 0 || disk.has_synced;
         // A stall ends only in the tick after its last one.
-        let is_stalled = disk.stalled_ticks > 0 || self.stalls[0] > 0;
-        if has_work {
-            self.measured_for = IDLE_TICKS;
-            self.stalls.rotate_right(1);
-            self.stalls[0] = disk.stalled_ticks;
+        let is_stalled =
+            std::mem::replace(&mut self.was_stalled, disk.stalled_ticks > 0) || self.was_stalled;
+        self.measured_for = if has_work {
+            IDLE_TICKS
         } else {
-            self.measured_for = self.measured_for.saturating_sub(1);
-            self.stalls[0] = 0;
-        }
-        if self.measured_for == 0 {
-            self.stalls.fill(0);
-        }
-        let longest = self.stalls.iter().max().copied();
-        self.own.stalled_ticks = longest.filter(|_| self.measured_for > 0);
+            self.measured_for.saturating_sub(1)
+        };
+        let longest = self.own.stalled_ticks.unwrap_or(0);
+        self.own.stalled_ticks = (self.measured_for > 0).then(|| match has_work {
+            // A stall fades half as fast as the next one grows, so a disk that is always slow never looks fast.
+            true if is_stalled => {
+                (longest.saturating_sub(disk.stalled_ticks % 2)).max(disk.stalled_ticks)
+            }
+            true => longest / 2,
+            false => longest,
+        });
         self.slow_ticks = match has_work {
             true if is_stalled && self.is_majority_faster() => ILL_TICKS.min(self.slow_ticks + 1),
             true => self.slow_ticks.saturating_sub(QUICK_TICK_WEIGHT),
