@@ -243,7 +243,8 @@ impl MemberHealth {
         };
         let longest = self.own.stalled_ticks.unwrap_or(0);
         self.own.stalled_ticks = (self.measured_for > 0).then(|| match has_work {
-            // A stall fades half as fast as the next one grows, so a disk that is always slow never looks fast.
+            // A stall fades half as fast as the next one grows, so a disk that is always slow
+            // never looks fast.
             true if is_stalled => {
                 (longest.saturating_sub(disk.stalled_ticks % 2)).max(disk.stalled_ticks)
             }

@@ -146,11 +146,8 @@ pub(super) fn slow_disks(world: &mut World, _: usize) {
         world.infect(member, Illness::Slow(time + difference));
     }
     world.publish_for(20 * SECOND);
-    world
-        .members
-        .machines
-        .iter_mut()
-        .for_each(|it| it.disk_delay = 0);
+    // This also ends the running jobs. A disk that still hung beside fast ones would be ill.
+    world.mend();
     world.publish_for(20 * SECOND);
     assert_eq!(world.reigns(), reigns, "a leader moves between slow disks");
     world.demand_service();
