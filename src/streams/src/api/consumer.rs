@@ -146,12 +146,17 @@ impl ConsumerConfig {
     /// Returns whether a member of a cluster keeps the consumer over a restart, whatever its
     /// storage is. The owner of an ordered or `direct` one creates that again.
     pub(crate) fn lasts_in_cluster(&self) -> bool {
-        let is_ordered = self.mem_storage
+        !self.direct && !self.is_ordered()
+    }
+
+    /// Returns whether the configuration is that of an ordered consumer. Its client creates it
+    /// again if the numbers of the deliveries have a gap.
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.mem_storage
             && self.num_replicas == 1
             && (self.flow_control || !self.is_push())
             && self.ack_policy == AckPolicy::None
-            && !self.is_durable();
-        !self.direct && !is_ordered
+            && !self.is_durable()
     }
 
     /// Returns whether the consumer delivers to a mirror or source.

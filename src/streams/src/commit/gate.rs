@@ -65,6 +65,10 @@ pub(crate) struct Gate {
     next: Held,
     /// What tells clients of a lost leadership, until the next leader can serve them.
     farewells: Option<Box<Held>>,
+    /// Whether the stream still takes direct gets for its successor.
+    is_relaying: bool,
+    /// Number of the answers to requests so far.
+    answer_count: u64,
     /// Changes of subscriptions that the answers of the API wait for.
     pings: Vec<Ping>,
 }
@@ -101,6 +105,8 @@ impl Gate {
             in_flight: None,
             next: Held::default(),
             farewells: None,
+            is_relaying: false,
+            answer_count: 0,
             pings: Vec::new(),
         }
     }
@@ -136,6 +142,15 @@ impl Gate {
 
     pub(crate) fn has_farewells(&self) -> bool {
         self.farewells.is_some()
+    }
+
+    /// Notes whether output can still follow from direct gets that are meant for a successor.
+    pub(crate) fn set_relaying(&mut self, is_relaying: bool) {
+        self.is_relaying = is_relaying;
+    }
+
+    pub(super) fn is_relaying(&self) -> bool {
+        self.is_relaying
     }
 
     /// Sends all output of a stream that has resigned.
@@ -264,6 +279,18 @@ impl Gate {
     pub(crate) fn answer(&mut self, caller: Caller, answer: Answer) {
         self.next.answer_bytes += caller.weight() + answer.as_ref().map_or(0, Vec::len);
         self.next.answers.push((caller, answer));
+        self.answer_count += 1;
+    }
+
+    /// Returns the number of the last [`answer`](Self::answer).
+    pub(crate) fn last_answer(&self) -> u64 {
+        self.answer_count
+    }
+
+    /// Returns whether the answer with this number still waits for a commit.
+    pub(crate) fn holds_answer(&self, number: u64) -> bool {
+        let in_flight = self.in_flight.as_ref().map_or(0, |it| it.1.answers.len());
+        self.answer_count - number < (in_flight + self.next.answers.len()) as u64
     }
 
     /// Tells the callers that wait for a round that their outcome is unknown.

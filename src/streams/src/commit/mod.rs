@@ -253,6 +253,11 @@ impl Committer {
         self.gate.held_bytes()
     }
 
+    /// Returns whether a client would lose an answer if the server stopped now.
+    pub(crate) fn owes_answers(&self) -> bool {
+        self.held_bytes() > 0 || self.gate.is_relaying()
+    }
+
     /// Returns the bytes of the records and answers that wait for the disk.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.bytes_in_flight() + self.held_bytes()

@@ -63,7 +63,7 @@ pub(crate) const TICK: Nanos = 100 * MILLISECOND;
 const INVITATION_PERIOD: Nanos = 500 * MILLISECOND;
 
 /// Number of kinds of mail. Of each kind, only the newest message of a member waits.
-const MAIL_KINDS: u8 = 8;
+const MAIL_KINDS: u8 = 10;
 
 /// The needed index of a replica that must take the state of its leader, even an earlier one.
 const DIVERGED: u64 = u64::MAX;

@@ -289,6 +289,16 @@ impl Group {
         })
     }
 
+    /// Returns whether the log has the entry of a reign after a term. It need not be committed.
+    pub(crate) fn has_reign_after(&self, term: u64) -> bool {
+        self.node.as_ref().is_some_and(|node| {
+            (1..=node.last())
+                .rev()
+                .map_while(|index| node.entries().get(index).filter(|it| it.term > term))
+                .any(|it| !it.data.is_empty() && node::members_in(it).is_none())
+        })
+    }
+
     /// Returns the other member that has last spoken as a leader.
     pub(crate) fn leading_member(&self) -> Option<Member> {
         self.leading_member

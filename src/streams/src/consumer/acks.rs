@@ -525,8 +525,18 @@ impl AckState {
         messages.map(|(sequence, message)| (*sequence, Some(*message)))
     }
 
-    /// Adds the changes since the last call to a batch of the journal.
-    pub(super) fn take_changes(&mut self, name: &str, batch: &mut Batch) {
+    /// Returns the position at the last [`take_changes`](Self::take_changes), if any.
+    pub(super) fn written(&self) -> Option<Position> {
+        self.written
+    }
+
+    /// Lets the next batch have the position, even if that does not change.
+    pub(super) fn forget_written(&mut self) {
+        self.written = None;
+    }
+
+    /// Adds the changes since the last call to a batch of the journal, which gets this `position`.
+    pub(super) fn take_changes(&mut self, name: &str, position: Position, batch: &mut Batch) {
         let written = self.written.replace(self.position);
         let first_new = written.map_or(0, |written| written.stream_sequence + 1);
         let changed = std::mem::take(&mut self.changed)
@@ -538,19 +548,15 @@ impl AckState {
                     state.or(self.missing.suspended().get(&sequence)).copied(),
                 )
             });
-        batch.position(
-            name,
-            self.position,
-            changed.chain(self.states_from(first_new)),
-        );
+        batch.position(name, position, changed.chain(self.states_from(first_new)));
         self.deaths.take_changes(name, batch);
         self.missing.take_changes(name, batch);
         batch.consumer_notes(name, self.held_floor.map(ConsumerNote::HeldFloor));
     }
 
-    /// Adds the whole state to a snapshot.
-    pub(super) fn write_all(&self, name: &str, batch: &mut Batch) {
-        batch.position(name, self.position, self.states_from(0));
+    /// Adds the whole state to a snapshot, which gets this `position`.
+    pub(super) fn write_all(&self, name: &str, position: Position, batch: &mut Batch) {
+        batch.position(name, position, self.states_from(0));
         batch.deaths(name, self.deaths.by_sequence());
         self.missing.write_all(name, batch);
         batch.consumer_notes(name, self.held_floor.map(ConsumerNote::HeldFloor));

@@ -92,14 +92,17 @@ pub(crate) fn stored_info(
     now: Nanos,
 ) -> Option<ConsumerInfo> {
     let open = || stored.unacknowledged.values();
+    // The gap in the position of a watcher is meant only for a successor.
+    let position = Position {
+        consumer_sequence: stored.position.deliveries(),
+        ..stored.position
+    };
     let figures = Figures {
         definition: Rc::new(serde_json::from_slice(&stored.definition).ok()?),
-        position: stored.position,
-        consumer_floor: open()
-            .next()
-            .map_or(stored.position.consumer_sequence, |it| {
-                it.consumer_sequence.saturating_sub(1)
-            }),
+        position,
+        consumer_floor: open().next().map_or(position.consumer_sequence, |it| {
+            it.consumer_sequence.saturating_sub(1)
+        }),
         delivered_at: 0,
         acknowledged_at: 0,
         active_at: 0,

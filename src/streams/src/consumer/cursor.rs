@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::api::{ConsumerConfig, DeliverPolicy};
 use crate::format::{Entry, Position, Runs, SEQUENCE_MAX};
 use crate::interface::Nanos;
-use crate::store::{Fault, Gaps, Lookup, Store};
+use crate::store::{Backlog, Fault, Gaps, Lookup, Store};
 use crate::subjects::Filter;
 
 /// Finds the next new message of a consumer, and keeps the exact number of those that remain.
@@ -61,10 +61,12 @@ pub(super) async fn start(
 }
 
 impl Cursor {
-    /// Creates the cursor behind a position, and counts the messages that remain for it.
+    /// Creates the cursor behind a position, and counts the messages that remain for it, unless
+    /// they are `counted` already.
     pub(super) async fn new(
         filter: Filter,
         position: Position,
+        counted: Option<Backlog>,
         store: &mut Store,
     ) -> Result<Self, Fault> {
         let mut initial = BTreeSet::new();
@@ -77,8 +79,11 @@ impl Cursor {
                 .filter(|sequence| *sequence > position.stream_sequence)
                 .collect();
         }
-        let next = position.stream_sequence.max(position.only_last_until) + 1;
-        let (count, gaps) = store.count_with_gaps(next, &filter).await?;
+        let next = position.backlog_start();
+        let (count, gaps) = match counted.filter(|it| it.from == next) {
+            Some(backlog) => (backlog.count, backlog.gaps),
+            None => store.count_with_gaps(next, &filter).await?,
+        };
         let remaining = initial.len() as u64 + count;
         Ok(Self {
             filter,

@@ -51,7 +51,7 @@ enum Stop {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
     Nothing,
-    /// More room in its link.
+    /// More room in its link, or the end of a commit. Each turn checks that.
     Room,
     /// A [`Store::fetch`] from this sequence on.
     Disk(u64),
@@ -122,10 +122,22 @@ impl Consumer {
                 wait = Wait::Room;
             }
             Stop::Disk(sequence) => wait = Wait::Disk(sequence),
-            Stop::Until(time) => resume_at = time,
+            Stop::Until(time) => match self.resume_at(time, context) {
+                Some(time) => resume_at = time,
+                None => wait = Wait::Room,
+            },
             Stop::Finished | Stop::Waiting => {}
         }
         Ok((timer.min(resume_at).min(self.acks.next_deadline()), wait))
+    }
+
+    /// Returns when deliveries go on that have stopped until `time`, or `None` if the end of a
+    /// commit decides that.
+    fn resume_at(&mut self, time: Nanos, context: &mut Context) -> Option<Nanos> {
+        match &mut self.mode {
+            Mode::Push(push) if push.awaits_answer() => push.poll_start(context),
+            _ => Some(time),
+        }
     }
 
     async fn deliver(

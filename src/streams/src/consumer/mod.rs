@@ -6,6 +6,7 @@
 //! | `mod.rs`, `deliver.rs` | one consumer |
 //! | `cursor.rs`, `acks.rs` | its new messages, and its delivered ones |
 //! | `board.rs` | its figures for monitoring |
+//! | `storing.rs`, `jobs.rs` | what the journal gets of it, and the jobs that it has finished |
 //! | `missing.rs` | its lost messages |
 //! | `deaths.rs`, `dead_letters.rs` | its dead messages, and sending their copies |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
@@ -18,10 +19,12 @@ mod dead_letters;
 mod deaths;
 mod deliver;
 mod interest;
+mod jobs;
 mod missing;
 mod outlet;
 mod pulls;
 mod push;
+mod storing;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,18 +40,19 @@ use self::dead_letters::Sender;
 use self::outlet::Outlet;
 use self::pulls::Pulls;
 use self::push::Push;
+use self::storing::Storing;
 pub(crate) use self::table::{Consumers, Need};
 use crate::api::{
     Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, DeliverPolicy, Delivery,
     PullRequest, Retention, StreamConfig, status, subjects,
 };
 use crate::files::ConsumerDefinition;
-use crate::format::{Batch, Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
+use crate::format::{Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
 use crate::interface::{LinkId, Mutant, Nanos, Narrowing};
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
 use crate::services::Allowance;
-use crate::store::{Fault, Store};
+use crate::store::{Backlog, Fault, Store};
 use crate::subjects::Filter;
 
 /// Identifier of a consumer in its stream. It is never used again.
@@ -72,8 +76,7 @@ pub(crate) struct Consumer {
     pull_bytes_max: usize,
     /// The [`time_shift`](Self::time_shift) of the present deliveries.
     time_shift: Nanos,
-    /// Whether the journal has the consumer.
-    is_stored: bool,
+    storing: Storing,
     cursor: Cursor,
     acks: AckState,
     mode: Mode,
@@ -100,10 +103,12 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// Creates a consumer at its stored state, or else at the start that its policy selects.
+    /// Creates a consumer at its stored state, or else at the start that its policy selects. One
+    /// that `is_stored` still needs [`begin_storing`](Self::begin_storing).
     pub(crate) async fn new(
         definition: ConsumerDefinition,
         stored: Option<Progress>,
+        counted: Option<Backlog>,
         is_stored: bool,
         stream: &StreamConfig,
         store: &mut Store,
@@ -131,7 +136,7 @@ impl Consumer {
         };
         let mut consumer = Self {
             definition_bytes: Self::definition_bytes(config),
-            is_stored,
+            storing: Storing::Never,
             cursor: Cursor::default(),
             acks,
             mode: if config.is_push() {
@@ -155,7 +160,7 @@ impl Consumer {
             definition: Rc::new(definition),
         };
         consumer.outlet.configure(&consumer.definition.config);
-        consumer.recount(store).await?;
+        consumer.recount(counted, store).await?;
         Ok(consumer)
     }
 
@@ -177,7 +182,7 @@ impl Consumer {
     }
 
     /// Brings the state into agreement with the messages that the store has.
-    async fn recount(&mut self, store: &mut Store) -> Result<(), Fault> {
+    async fn recount(&mut self, counted: Option<Backlog>, store: &mut Store) -> Result<(), Fault> {
         self.acks.rewind(
             store
                 .last()
@@ -204,13 +209,18 @@ impl Consumer {
                 self.acks.close(sequence);
             }
         }
-        self.place_cursor(filter, store).await
+        self.place_cursor(filter, counted, store).await
     }
 
     /// Replaces the cursor by one behind the position, which also has the returned messages.
-    async fn place_cursor(&mut self, filter: Filter, store: &mut Store) -> Result<(), Fault> {
+    async fn place_cursor(
+        &mut self,
+        filter: Filter,
+        counted: Option<Backlog>,
+        store: &mut Store,
+    ) -> Result<(), Fault> {
         let position = self.acks.position();
-        let mut cursor = Cursor::new(filter, position, store).await?;
+        let mut cursor = Cursor::new(filter, position, counted, store).await?;
         // Without acknowledgements, a client does not expect an older sequence.
         let has_acks = self.config().ack_policy != AckPolicy::None;
         if let Some(unseen) = self.acks.missing().unseen().filter(|_| has_acks) {
@@ -286,15 +296,6 @@ impl Consumer {
         &self.definition.config
     }
 
-    /// Lets the journal get the consumer from now on.
-    pub(crate) fn begin_storing(&mut self) {
-        self.is_stored = true;
-    }
-
-    pub(crate) fn is_stored(&self) -> bool {
-        self.is_stored
-    }
-
     /// Returns the sequence up to which all messages are acknowledged.
     pub(crate) fn floor(&self) -> u64 {
         self.acks.position().floor
@@ -308,6 +309,7 @@ impl Consumer {
     async fn update(
         &mut self,
         config: ConsumerConfig,
+        stream: &StreamConfig,
         store: &mut Store,
         runtime: &Runtime,
     ) -> Result<(), Fault> {
@@ -322,7 +324,8 @@ impl Consumer {
                     self.acks.close(sequence);
                 }
             }
-            self.place_cursor(filter, store).await?;
+            self.place_cursor(filter, None, store).await?;
+            self.note_skip(stream);
             self.purged = 0..0;
         }
         self.definition_bytes = Self::definition_bytes(&config);
@@ -350,6 +353,7 @@ impl Consumer {
     pub(crate) async fn reset(
         &mut self,
         sequence: u64,
+        stream: &StreamConfig,
         store: &mut Store,
         now: Nanos,
     ) -> Result<(), Fault> {
@@ -374,7 +378,8 @@ impl Consumer {
                 0
             },
         };
-        self.cursor = Cursor::new(Filter::new(self.config().filters()), position, store).await?;
+        self.cursor =
+            Cursor::new(Filter::new(self.config().filters()), position, None, store).await?;
         let missing = self.acks.missing();
         let suspended = Runs::from_iter(missing.suspended().keys().map(|it| *it..it + 1));
         let owed = missing
@@ -382,11 +387,14 @@ impl Consumer {
             .map(|it| it.union(&suspended))
             .filter(|_| sequence == 0);
         self.acks = AckState::new(position, BTreeMap::new(), false);
+        if before > old.floor {
+            self.note_skip(stream);
+        }
         self.note_lost(store.lost());
         // The floor has passed lost messages that are not acknowledged.
         if let Some(owed) = owed {
             self.acks.missing_mut().change_unseen(|it| it.union(&owed));
-            self.place_cursor(Filter::new(self.config().filters()), store)
+            self.place_cursor(Filter::new(self.config().filters()), None, store)
                 .await?;
         }
         self.purged = 0..0;
@@ -714,11 +722,12 @@ impl Consumer {
         }
     }
 
-    /// Delays the first delivery of a push consumer until `time`, if messages already wait for it.
-    pub(crate) fn hold_backlog(&mut self, time: Nanos) {
+    /// Delays the first delivery of a push consumer if messages already wait for it. See
+    /// [`Push::start_after`].
+    pub(crate) fn hold_backlog(&mut self, answered_at: Nanos, context: &mut Context) {
         if let Mode::Push(push) = &mut self.mode {
             let is_held = self.cursor.remaining() > 0 && self.delivered_at == 0;
-            push.start_at(if is_held { time } else { 0 });
+            push.start_after(is_held.then_some(answered_at), context);
         }
     }
 
@@ -793,6 +802,7 @@ impl Consumer {
                 .chain([&unsent]);
             for subject in lost
                 .flat_map(|it| protocol::subjects_in(it))
+                .chain(pulls.busy_subject(context.now()))
                 .filter(|it| told.insert(it))
             {
                 protocol::status(self.outlet.buffer(), subject, status::ASK_AGAIN, &[]);
@@ -851,22 +861,6 @@ impl Consumer {
             .max(last_wait)
             .max(config.pause_end())
             .saturating_add(config.inactive_threshold)
-    }
-
-    fn has_unwritten_changes(&self) -> bool {
-        self.is_stored && self.acks.has_unwritten_changes()
-    }
-
-    /// Adds the changes since the last call to a batch of the journal.
-    fn take_changes(&mut self, batch: &mut Batch) {
-        self.is_overtaken = false;
-        self.acks.take_changes(&self.definition.config.name, batch);
-    }
-
-    /// Adds the definition and the whole state to a snapshot.
-    pub(crate) fn write_all(&self, batch: &mut Batch) {
-        batch.define_consumer(&self.config().name, &self.definition.encode());
-        self.acks.write_all(&self.config().name, batch);
     }
 
     /// Panics unless the state agrees with the messages that the store has.

@@ -21,6 +21,9 @@ const PIN_BYTES_MAX: usize = 32;
 /// Shortest time between two checks of all requests for subscribers.
 const CHECK_PERIOD_MIN: Nanos = 100 * MILLISECOND;
 
+/// Time after its last message for which a client that repeats its pulls counts as pulling.
+const BUSY_FOR: Nanos = 1000 * MILLISECOND;
+
 /// A waiting pull request.
 pub(super) struct Pull {
     reply: Box<[u8]>,
@@ -30,6 +33,8 @@ pub(super) struct Pull {
     /// Time of the request, or of its last message or heartbeat.
     sent_at: Nanos,
     has_messages: bool,
+    /// Whether the previous request had the same reply subject.
+    is_repeated: bool,
     interest: Interest,
 }
 
@@ -96,6 +101,17 @@ impl Pulls {
         self.waiting.front()
     }
 
+    /// Returns the reply subjects of the waiting requests.
+    pub(super) fn waiting_subjects(&self) -> impl Iterator<Item = &[u8]> {
+        self.waiting.iter().map(Pull::reply)
+    }
+
+    /// Returns the reply subject of a client whose next request is probably on its way.
+    pub(super) fn busy_subject(&self, now: Nanos) -> Option<&[u8]> {
+        let is_busy = |it: &&Pull| it.is_repeated && now < it.sent_at + BUSY_FOR;
+        self.filled.as_ref().filter(is_busy).map(Pull::reply)
+    }
+
     /// Adds a pull request to the waiting ones, or returns the status that refuses it. `available`
     /// is the number of messages that could be delivered now.
     pub(super) fn add(
@@ -149,6 +165,7 @@ impl Pulls {
             request,
             sent_at: now,
             has_messages: false,
+            is_repeated: known.is_some(),
             interest: known
                 .map(|pull| pull.interest.inherit(context))
                 .unwrap_or_default(),

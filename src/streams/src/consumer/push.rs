@@ -4,7 +4,7 @@ use super::Context;
 use super::acks::AckState;
 use super::interest::Interest;
 use super::outlet::Outlet;
-use crate::api::{ConsumerConfig, SECOND, StreamConfig, status, subjects};
+use crate::api::{ConsumerConfig, MILLISECOND, SECOND, StreamConfig, status, subjects};
 use crate::interface::{Nanos, Receivers};
 use crate::links::protocol::{Headers, Message};
 use crate::runtime::NEVER;
@@ -17,6 +17,10 @@ const DOUBLINGS_MAX: u32 = 4;
 
 /// Bytes that may leave at once despite a rate limit, unless the stream has `max_msg_size`.
 const BURST_BYTES: usize = 1 << 20;
+
+/// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
+/// the handler before `Subscribe` has returned.
+const ANSWER_LEAD: Nanos = MILLISECOND;
 
 /// Flow control of one subscriber.
 #[derive(Default)]
@@ -51,6 +55,8 @@ pub(super) struct Push {
     paid_at: Nanos,
     /// Earliest time of the first delivery.
     starts_at: Nanos,
+    /// Number of the answer that the first delivery waits for, if `starts_at` is [`NEVER`].
+    answer: u64,
 }
 
 /// Returns how long `bytes` take at the rate limit, or 0 without one.
@@ -73,8 +79,24 @@ impl Push {
         self.is_bound() && self.flow.unconfirmed <= self.flow.window()
     }
 
-    pub(super) fn start_at(&mut self, time: Nanos) {
-        self.starts_at = time;
+    /// Lets the first delivery follow an answer that leaves at this time, if any. With [`NEVER`],
+    /// that is the last answer in the gate.
+    pub(super) fn start_after(&mut self, answered_at: Option<Nanos>, context: &mut Context) {
+        self.starts_at = answered_at.map_or(0, |it| it.saturating_add(ANSWER_LEAD));
+        self.answer = context.gate().last_answer();
+    }
+
+    /// Returns the time of the first delivery, or `None` while the gate has the answer before it.
+    #[cold]
+    pub(super) fn poll_start(&mut self, context: &mut Context) -> Option<Nanos> {
+        if self.starts_at == NEVER && !context.gate().holds_answer(self.answer) {
+            self.starts_at = context.now() + ANSWER_LEAD;
+        }
+        Some(self.starts_at).filter(|it| *it != NEVER)
+    }
+
+    pub(super) fn awaits_answer(&self) -> bool {
+        self.starts_at == NEVER
     }
 
     /// Returns the time from which the next message may leave.

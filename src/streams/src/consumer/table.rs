@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use super::board::{Board, Row};
 use super::deliver::{Scratch, Wait};
-use super::{Consumer, ConsumerId, Context};
-use crate::api::{ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, covers, status};
+use super::{Consumer, ConsumerId, Context, Mode};
+use crate::api::{
+    ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, StreamConfig, covers, status,
+};
 use crate::format::{Batch, Runs};
 use crate::interface::{LinkId, Nanos, Narrowing};
 use crate::runtime::{IdMap, NEVER, Place, Runtime, Schedule};
@@ -231,11 +233,14 @@ impl Consumers {
         &mut self,
         id: ConsumerId,
         config: ConsumerConfig,
+        stream: &StreamConfig,
         store: &mut Store,
         runtime: &Runtime,
     ) -> Result<(), Fault> {
-        self.refilter(id, async |it| it.update(config, store, runtime).await)
-            .await
+        self.refilter(id, async |it| {
+            it.update(config, stream, store, runtime).await
+        })
+        .await
     }
 
     /// Calls `visit` for the consumers that match a subject, and wakes those for which it returns
@@ -365,7 +370,14 @@ impl Consumers {
     }
 
     /// Returns whether a message that one consumer is done with may leave the stream.
-    pub(crate) fn release(&mut self, sequence: u64, subject: &[u8], retention: Retention) -> bool {
+    /// If a finished job must stay, `batch` gets what a recovery needs to find it.
+    pub(crate) fn release(
+        &mut self,
+        sequence: u64,
+        subject: &[u8],
+        retention: Retention,
+        batch: &mut Batch,
+    ) -> bool {
         if !self.is_needed(sequence, subject) {
             return true;
         }
@@ -373,9 +385,45 @@ impl Consumers {
         if retention == Retention::WorkQueue
             && consumers.all(|consumer| consumer.config().feeds_copy() || !consumer.needs(sequence))
         {
-            self.held_jobs.insert(sequence);
+            self.hold_job(sequence, batch);
         }
         false
+    }
+
+    /// Keeps a finished job, whose consumers the last search has found.
+    #[cold]
+    fn hold_job(&mut self, sequence: u64, batch: &mut Batch) {
+        self.held_jobs.insert(sequence);
+        for id in &self.matching {
+            if let Some(slot) = self.slots.get_mut(id) {
+                slot.consumer.note_held_job(sequence, batch);
+            }
+        }
+    }
+
+    /// Finds the finished jobs that a work queue still has, after its consumers were loaded.
+    pub(crate) async fn find_held_jobs(&mut self, store: &mut Store) -> Result<(), Fault> {
+        let spans = self
+            .slots
+            .values()
+            .filter_map(|it| it.consumer.finished_span());
+        let Some(span) = spans.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()))
+        else {
+            return Ok(());
+        };
+        let found = store.scan(span, 20, |entry, subjects| {
+            self.search(subjects.name(entry.subject));
+            let has_finished = |it: &Consumer| {
+                it.finished_span()
+                    .is_some_and(|it| it.contains(&entry.sequence))
+                    && !it.needs(entry.sequence)
+            };
+            if self.matching.iter().any(|id| has_finished(self.get(*id))) {
+                self.held_jobs.insert(entry.sequence);
+            }
+            false
+        });
+        found.await.map(drop)
     }
 
     /// Returns the messages of a work queue that only mirrors and sources have kept, for another
@@ -387,6 +435,30 @@ impl Consumers {
     /// Lets the consumers of mirrors and sources follow a change of the retention policy.
     pub(crate) fn adapt_to(&mut self, retention: Retention) {
         self.change_all(|_, consumer| consumer.adapt_to(retention));
+    }
+
+    /// Lets the journal get the exact state of all stored consumers from now on.
+    pub(crate) fn store_each_change(&mut self) {
+        for (id, slot) in &mut self.slots {
+            if slot.consumer.is_stored() {
+                slot.consumer.store_each_change();
+                if slot.consumer.has_unwritten_changes() {
+                    self.unwritten.insert(*id);
+                }
+            }
+        }
+    }
+
+    /// Returns the reply subjects of the pulls that wait, or that a busy client is about to repeat.
+    pub(crate) fn pull_subjects(&self, now: Nanos) -> impl Iterator<Item = &[u8]> {
+        let pulls = self
+            .names
+            .values()
+            .filter_map(|id| match &self.get(*id).mode {
+                Mode::Pull(pulls) => Some(pulls),
+                Mode::Push(_) => None,
+            });
+        pulls.flat_map(move |it| it.waiting_subjects().chain(it.busy_subject(now)))
     }
 
     /// Starts the time in which the consumers of mirrors and sources may return.
@@ -555,7 +627,7 @@ impl Consumers {
             {
                 self.refilter(id, async |it| it.revert_to(new)).await;
             } else if is_same.is_none() && !old.is_stored() {
-                self.refilter(id, async |it| it.recount(store).await)
+                self.refilter(id, async |it| it.recount(None, store).await)
                     .await?;
             } else {
                 self.remove(id).close(id, context);

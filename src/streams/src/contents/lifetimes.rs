@@ -247,7 +247,10 @@ impl Contents {
     /// That is so if a message can leave before older ones. Recovery would still count it, and a
     /// limit would then take another message.
     pub(crate) fn needs_durable_expiry(&self) -> bool {
-        self.has_displacing_limits() && self.lifetimes.has_timed_messages()
+        // An entry has all changes or none, and its recovery repeats no removal.
+        self.has_displacing_limits()
+            && self.lifetimes.has_timed_messages()
+            && !self.store.is_replica()
     }
 
     /// Returns whether it depends on other removals which message a new one displaces.

@@ -48,7 +48,7 @@ use crate::format::{Entry, Flags, Progress, Record, Version};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime, Share};
 use crate::services::{Account, Receipts, Services, SharedDeposit, StreamName};
-use crate::store::{Fault, Store};
+use crate::store::{Backlog, Fault, Store};
 use crate::subjects::Filter;
 
 /// The limits of a stream. [`u64::MAX`] stands for "no limit", which the API writes as -1.
@@ -494,7 +494,7 @@ impl Contents {
     ) -> Result<ConsumerId, Fault> {
         let is_stored = self.would_store(&definition.config);
         let id = self
-            .insert_consumer(definition, progress, is_stored)
+            .insert_consumer(definition, progress, None, is_stored)
             .await?;
         self.define_consumer(id);
         Ok(id)
@@ -504,19 +504,22 @@ impl Contents {
         &mut self,
         definition: ConsumerDefinition,
         progress: Option<Progress>,
+        counted: Option<Backlog>,
         is_stored: bool,
     ) -> Result<ConsumerId, Fault> {
         let now = self.runtime.now();
         let consumer = Consumer::new(
             definition,
             progress,
+            counted,
             is_stored,
             &self.config,
             &mut self.store,
             now,
         );
-        let consumer = consumer.await?;
-        if consumer.is_stored() {
+        let mut consumer = consumer.await?;
+        if is_stored {
+            consumer.begin_storing(&self.config, self.store.is_replica());
             self.store
                 .require(files::consumer_version(consumer.config()));
         }
@@ -529,14 +532,14 @@ impl Contents {
         id: ConsumerId,
         config: ConsumerConfig,
     ) -> Result<(), Fault> {
-        let update = self
-            .consumers
-            .update(id, config, &mut self.store, &self.runtime);
+        let update =
+            self.consumers
+                .update(id, config, &self.config, &mut self.store, &self.runtime);
         update.await?;
         if self.would_store(self.consumers.get(id).config())
             && let Some(consumer) = self.consumers.wake(id)
         {
-            consumer.begin_storing();
+            consumer.begin_storing(&self.config, self.store.is_replica());
         }
         self.define_consumer(id);
         Ok(())
@@ -550,7 +553,7 @@ impl Contents {
     ) -> Result<(), Fault> {
         let consumer = self.consumers.wake(id).expect("the consumer exists");
         consumer
-            .reset(sequence, &mut self.store, self.runtime.now())
+            .reset(sequence, &self.config, &mut self.store, self.runtime.now())
             .await?;
         if consumer.is_stored() {
             let batch = &mut self.unjournaled.batch;
@@ -581,6 +584,11 @@ impl Contents {
             batch.delete_consumer(&consumer.config().name);
         }
         consumer
+    }
+
+    /// Lets the next entry have the exact positions of all watchers, for a successor.
+    pub(crate) fn store_watchers(&mut self) {
+        self.consumers.store_each_change();
     }
 
     /// Takes all consumers away, without recording their deletion.

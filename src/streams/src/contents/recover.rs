@@ -185,6 +185,13 @@ impl Contents {
     ) -> Result<(), Fault> {
         let known_losses = &journal.notes.losses.sequences;
         let states = std::mem::take(&mut journal.consumers);
+        let wanted = Vec::from_iter(states.values().zip(&consumers).map(|(state, it)| {
+            (
+                state.position.backlog_start(),
+                Filter::new(it.config.filters()),
+            )
+        }));
+        let mut backlogs = Box::pin(self.store.backlogs(&wanted)).await?.into_iter();
         for ((name, mut state), mut definition) in states.into_iter().zip(consumers) {
             definition.config.name = name;
             for message in state.unacknowledged.values_mut() {
@@ -196,8 +203,11 @@ impl Contents {
             if self.config.retention != Retention::Limits && !known_losses.is_empty() {
                 progress.unseen.get_or_insert_with(|| known_losses.clone());
             }
-            self.insert_consumer(definition, Some(progress), true)
+            self.insert_consumer(definition, Some(progress), backlogs.next(), true)
                 .await?;
+        }
+        if self.config.retention == Retention::WorkQueue {
+            self.consumers.find_held_jobs(&mut self.store).await?;
         }
         Ok(())
     }

@@ -128,6 +128,7 @@ impl Contents {
         }
         if self.config.retention != old.retention {
             self.consumers.adapt_to(self.config.retention);
+            self.consumers.store_each_change();
             self.remove_unneeded().await?;
         }
         Ok(())
@@ -170,6 +171,7 @@ impl Contents {
                     entry.sequence,
                     self.store.subjects().name(entry.subject),
                     self.config.retention,
+                    &mut self.unjournaled.batch,
                 ) || (self.runtime.mutant() == Some(Mutant::JobLeavesEarly)
                     && self.config.retention == Retention::WorkQueue))
             {

@@ -50,6 +50,16 @@ impl Position {
     /// Jump in the consumer sequence that marks an [interruption](Self::interrupt).
     const GAP: u64 = 1 << 40;
 
+    /// Returns the sequence from which on all matching messages are still to be delivered.
+    pub(crate) fn backlog_start(&self) -> u64 {
+        self.stream_sequence.max(self.only_last_until) + 1
+    }
+
+    /// Returns the number of deliveries, without the gap of an [interruption](Self::interrupt).
+    pub(crate) fn deliveries(&self) -> u64 {
+        self.consumer_sequence & !Self::GAP
+    }
+
     /// Makes a receiver see a gap in the deliveries. After a rollback, the copy that reads a named
     /// consumer must ask for it again.
     pub(crate) fn interrupt(&mut self) {

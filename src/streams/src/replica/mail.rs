@@ -1,6 +1,12 @@
-//! The requests for records that replicas send each other, and their answers.
+//! What replicas send each other beside the log: requests for records, their answers, and pulls.
 
-use crate::format::{Checkpoint, Lineage, Reader, Runs, put_all, put_bytes};
+use crate::format::{Checkpoint, Lineage, Reader, Revision, Runs, put_all, put_bytes};
+
+/// The kind of [`Mail::Pulls`]. Members of commit 76a216fd drop this and all higher kinds.
+const PULLS: u64 = 8;
+
+/// The kind of [`Mail::PullsEnded`].
+const PULLS_ENDED: u64 = 9;
 
 /// Reason for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,10 +57,52 @@ pub(super) struct Supply<'a> {
     pub(super) records: &'a [u8],
 }
 
+/// The open pulls of a leader.
+pub(super) struct PullList {
+    /// The reign of the leader, and the number of the last entry that it has applied.
+    pub(super) revision: Revision,
+    /// Whether the leader hands over, and will end these pulls itself.
+    pub(super) is_leaving: bool,
+    /// The reply subjects, each with its length.
+    pub(super) subjects: Vec<u8>,
+}
+
+impl PullList {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_all(&mut out, &[PULLS, self.revision.reign, self.revision.count]);
+        out.push(self.is_leaving.into());
+        out.extend_from_slice(&self.subjects);
+        out
+    }
+
+    fn decode(reader: &mut Reader) -> Option<Self> {
+        Some(Self {
+            revision: Revision {
+                reign: reader.number()?,
+                count: reader.number()?,
+            },
+            is_leaving: reader.flag()?,
+            subjects: reader.0.to_vec(),
+        })
+    }
+}
+
+/// Encodes [`Mail::PullsEnded`].
+pub(super) fn pulls_ended(reigns: &[u64]) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_all(&mut out, &[PULLS_ENDED]);
+    put_all(&mut out, reigns);
+    out
+}
+
 /// A decoded message.
 pub(super) enum Mail<'a> {
     Fetch(Fetch),
     Supply(Supply<'a>),
+    Pulls(PullList),
+    /// The sender has ended the pulls of these reigns.
+    PullsEnded(Vec<u64>),
 }
 
 impl Label {
@@ -93,6 +141,12 @@ impl<'a> Mail<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
         let reader = &mut Reader(bytes);
         let kind = reader.number()?;
+        if kind == PULLS {
+            return PullList::decode(reader).map(Self::Pulls);
+        } else if kind == PULLS_ENDED {
+            let reigns = std::iter::from_fn(|| reader.number());
+            return Some(Self::PullsEnded(reigns.collect()));
+        }
         let label = Label {
             purpose: [Purpose::Healing, Purpose::CatchUp][kind as usize % 2],
             nonce: reader.number()?,

@@ -11,17 +11,20 @@
 //! | `room.rs` | the space for a catch-up |
 //! | `fetcher.rs`, `supplier.rs`, `mail.rs` | the requests and answers for both |
 //! | `threshold.rs` | the waits for the routes before and after a reign |
+//! | `handover.rs`, `open_pulls.rs` | the gets and pulls between two reigns |
 //! | `listing.rs` | a follower in its account |
 
 mod catch_up;
 mod fetcher;
 mod first_voter;
 pub(crate) mod fuzzing;
+mod handover;
 mod healing;
 mod home;
 mod listing;
 mod loading;
 mod mail;
+mod open_pulls;
 mod room;
 mod supplier;
 mod threshold;
@@ -31,17 +34,20 @@ use std::rc::Rc;
 
 use self::catch_up::CatchUp;
 pub(crate) use self::first_voter::Conversion;
+use self::handover::Handover;
 use self::healing::Healing;
 use self::home::Home;
 use self::listing::Listing;
 use self::loading::Loading;
 use self::mail::{Fetch, Mail, Purpose};
+use self::open_pulls::OpenPulls;
 use self::threshold::Threshold;
-use crate::api::SECOND;
+use crate::api::{SECOND, status};
 use crate::consensus::{LogPosition, OwnerState, SharedGroup};
 use crate::files::{Directory, staging};
 use crate::format::{Journal, Runs};
 use crate::interface::{Member, Nanos, Rule};
+use crate::links::{self, protocol};
 use crate::replicator::{Replicator, Setback};
 use crate::runtime::{NEVER, catch_panic, until};
 use crate::stream::{Command, Item, Stream, Timers};
@@ -72,6 +78,8 @@ pub(crate) struct Replica {
     loading: Loading,
     listing: Listing,
     threshold: Threshold,
+    handover: Option<Handover>,
+    open_pulls: OpenPulls,
     healing: Option<Healing>,
     catch_up: Option<CatchUp>,
     /// The first sequence of the leader, if a catch-up has deleted the records before it.
@@ -108,6 +116,8 @@ impl Replica {
         Self {
             listing: Listing::new(&account, stream.contents().config()),
             threshold: Threshold::default(),
+            handover: None,
+            open_pulls: OpenPulls::default(),
             home: Home {
                 account,
                 group,
@@ -151,6 +161,9 @@ impl Replica {
             group.close();
         }
         drop(group);
+        if stream.has_ended() || failure.is_some() {
+            self.end_handover(stream);
+        }
         if let Some(reason) = failure.filter(|_| self.state != State::Failed) {
             stream.resign(None);
             stream.go_offline(reason);
@@ -159,7 +172,40 @@ impl Replica {
         }
         self.timer = self
             .timer
-            .min(self.threshold.say_farewell(stream, &self.home));
+            .min(self.threshold.say_farewell(stream, &self.home))
+            .min(self.open_pulls.end_abandoned(stream, &self.home));
+    }
+
+    fn end_handover(&mut self, stream: &mut Stream) {
+        if let Some(handover) = self.handover.take() {
+            handover.end(stream, &self.home);
+        }
+    }
+
+    /// Drops the input of a follower, which only the leader answers. Returns `false` if the server
+    /// stops.
+    fn drop_input(&mut self, stream: &mut Stream) -> bool {
+        let mut items = stream.mailbox().take();
+        stream.mailbox().set_taken(0);
+        for item in items.drain() {
+            match (item, &mut self.handover) {
+                (Item::Command(it), _) if matches!(*it, Command::Stop) => stream.end(),
+                (Item::Command(it), None) if matches!(*it, Command::Drain) => {
+                    stream.gate().send_farewells()
+                }
+                (Item::Message(to, get), Some(handover))
+                    if to.purpose == links::Purpose::DirectGet =>
+                {
+                    handover.hold(get, &self.home)
+                }
+                (Item::Message(to, pull), _) if to.purpose == links::Purpose::Pull => {
+                    protocol::status(stream.gate().events(), pull.reply, status::ASK_AGAIN, &[]);
+                    stream.gate().keep_as_farewells();
+                }
+                _ => {}
+            }
+        }
+        !stream.has_ended()
     }
 
     /// Returns how far the contents have come.
@@ -184,6 +230,7 @@ impl Replica {
     async fn work(&mut self, stream: &mut Stream) -> Result<(), Setback> {
         let view = self.home.view();
         if let Some(dismissal) = view.dismissal {
+            self.end_handover(stream);
             stream.gate().give_up_answers();
             stream.dismiss(dismissal).await;
             self.home.close_log().await;
@@ -195,7 +242,14 @@ impl Replica {
             }
             return self.lead(view.may_serve, stream).await;
         }
-        if !drop_input(stream) || self.home.group.borrow().failure().is_some() {
+        if !self.drop_input(stream) || self.home.group.borrow().failure().is_some() {
+            return Ok(());
+        }
+        if let Some(handover) = &mut self.handover {
+            if handover.advance(stream, &self.home) {
+                return Err(Setback::Outdated);
+            }
+            self.timer = self.home.now() + handover::POLL_PERIOD;
             return Ok(());
         }
         if self.state == State::Unloaded {
@@ -230,6 +284,7 @@ impl Replica {
             self.delayed_until = 0;
             stream.turn().await;
         }
+        let announce_at = self.open_pulls.announce(stream, &self.home);
         if let Some(reason) = stream
             .health()
             .failure()
@@ -238,21 +293,38 @@ impl Replica {
             // The stream has contained a panic.
             self.home.group.borrow_mut().fail(reason.to_owned());
             return Ok(());
-        } else if !may_serve
-            && stream.replicator().leads()
-            && self.threshold.may_exit(stream, &self.home)
-        {
-            stream.commit_everything().await;
-            stream.resign(None);
+        } else if !may_serve && stream.replicator().leads() && self.step_down(stream).await {
+            self.timer = 0;
+            return Ok(());
         }
         check_reign(stream)?;
         self.handle_mail(stream).await?;
         self.timer = if self.delayed_until > 0 {
             self.delayed_until
         } else {
-            stream.next_timer()
+            stream.next_timer().min(announce_at)
         };
         Ok(())
+    }
+
+    /// Ends the reign in order, as soon as its last message has arrived. Returns whether the
+    /// handover goes on without the reign.
+    async fn step_down(&mut self, stream: &mut Stream) -> bool {
+        if self.handover.is_none()
+            && self.threshold.has_routes()
+            && !self.home.directory.is_catalogue()
+        {
+            self.handover = Some(Handover::start(stream, &self.home));
+        }
+        if !self.threshold.may_exit(stream, &self.home) {
+            return false;
+        }
+        stream.contents().store_watchers();
+        stream.commit_everything().await;
+        // Otherwise the contents may have uncommitted changes, and must be dropped at once.
+        let is_in_order = stream.replicator().leads();
+        stream.resign(None);
+        is_in_order && self.handover.is_some()
     }
 
     /// Applies the committed entries.
@@ -307,7 +379,7 @@ impl Replica {
             && may_serve
             && self.threshold.may_enter(&self.home)
             && replicator.begin_reign(contents).await?
-            && drop_input(stream)
+            && self.drop_input(stream)
         {
             self.healing = None;
             self.catch_up = None;
@@ -370,6 +442,14 @@ impl Replica {
                     self.supply(member, &fetch, stream).await?;
                     continue;
                 }
+                Some(Mail::Pulls(list)) => {
+                    self.open_pulls.receive(list);
+                    continue;
+                }
+                Some(Mail::PullsEnded(reigns)) => {
+                    self.open_pulls.forget(&reigns);
+                    continue;
+                }
                 None => continue,
             };
             let (contents, replicator) = stream.replica_parts();
@@ -427,6 +507,7 @@ impl Replica {
     /// Drops the contents in memory, and chooses between a reload from the files and a catch-up.
     pub(crate) async fn fall_back(&mut self, setback: Setback, stream: &mut Stream) {
         stream.resign(None);
+        self.end_handover(stream);
         let state = OwnerState {
             is_ready: false,
             ..self.owner_state(stream)
@@ -477,19 +558,4 @@ impl Replica {
 /// Fails if the reign of the stream has just ended.
 fn check_reign(stream: &mut Stream) -> Result<(), Setback> {
     stream.replica_parts().1.take_setback().map_or(Ok(()), Err)
-}
-
-/// Drops the input of a follower, which only the leader answers. Returns `false` if the server
-/// stops.
-fn drop_input(stream: &mut Stream) -> bool {
-    let mut items = stream.mailbox().take();
-    stream.mailbox().set_taken(0);
-    for item in items.drain() {
-        match item {
-            Item::Command(it) if matches!(*it, Command::Stop) => stream.end(),
-            Item::Command(it) if matches!(*it, Command::Drain) => stream.gate().send_farewells(),
-            _ => {}
-        }
-    }
-    !stream.has_ended()
 }

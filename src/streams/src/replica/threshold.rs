@@ -48,6 +48,11 @@ impl Threshold {
         has_passed || home.runtime().has_mutant(Mutant::LateRequestRepeated)
     }
 
+    /// Returns whether clients of other members can reach a leader.
+    pub(super) fn has_routes(&self) -> bool {
+        self.entry.is_some()
+    }
+
     /// See [`Barrier::late_fence`].
     pub(super) fn late_fence(&self, home: &Home) -> Option<u64> {
         self.entry

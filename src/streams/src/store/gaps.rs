@@ -5,12 +5,12 @@ use std::ops::{Range, RangeInclusive};
 use super::{SubjectId, Subjects};
 
 /// Most subjects between whose messages gaps are noted. It limits the memory of a consumer.
-const SUBJECTS_MAX: usize = 8192;
+pub(super) const SUBJECTS_MAX: usize = 8192;
 
 /// Ranges without a message that matches one filter, the lowest last.
 ///
 /// They stay valid as long as their store, because new messages get higher sequences.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Gaps(Vec<Range<u64>>);
 
 impl Gaps {

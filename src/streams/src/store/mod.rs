@@ -19,6 +19,7 @@
 //! | `space.rs` | freeing the space of removed messages |
 //! | `packing.rs` | choosing segments for compression |
 
+mod backlogs;
 mod cache;
 mod copies;
 mod gaps;
@@ -43,6 +44,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::{fmt, io};
 
+pub(crate) use self::backlogs::Backlog;
 pub(crate) use self::gaps::Gaps;
 use self::packing::PackingPlan;
 use self::read::Window;

@@ -166,7 +166,7 @@ impl Store {
     }
 
     /// Returns the subjects that match a filter, unless a scan of `range` costs less.
-    async fn subjects_for(
+    pub(super) async fn subjects_for(
         &mut self,
         range: RangeInclusive<u64>,
         filter: &Filter,

@@ -20,10 +20,6 @@ use crate::links::{Address, Purpose};
 use crate::services::{Account, Demand};
 use crate::store::{Fault, Store};
 
-/// Time by which the answer precedes the backlog of a stored push consumer. nats.go otherwise calls
-/// the handler before `Subscribe` has returned.
-const ANSWER_LEAD: Nanos = api::MILLISECOND;
-
 /// Returns whether a stream removes finished jobs, and replaces none by a newer one of its subject.
 fn removes_finished_jobs(config: &StreamConfig) -> bool {
     config.retention != Retention::Limits && config.max_msgs_per_subject <= 0
@@ -775,10 +771,11 @@ impl ConsumerCalls<'_> {
     }
 
     /// Delays the first deliveries of a push consumer whose creation is answered within `wait`.
+    /// With `NEVER`, they follow the last answer in the gate.
     pub(super) fn hold_backlog(&mut self, id: ConsumerId, wait: Nanos) {
-        let answered_at = self.account.runtime().now() + wait;
-        if let Some(consumer) = self.parts().0.wake(id) {
-            consumer.hold_backlog(answered_at + ANSWER_LEAD);
+        let (consumers, _, mut context) = self.parts();
+        if let Some(consumer) = consumers.wake(id) {
+            consumer.hold_backlog(context.now().saturating_add(wait), &mut context);
         }
     }
 

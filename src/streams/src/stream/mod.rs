@@ -7,7 +7,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `stage.rs` | where the stream is in its life, and the timers of the turn |
-//! | `mailbox.rs`, `subscriptions.rs` | the input, and where it comes from |
+//! | `mailbox.rs`, `subscriptions.rs`, `relay.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
 //! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
 //! | `dead_letters.rs` | dead letters of other streams |
@@ -28,6 +28,7 @@ mod mailbox;
 mod open_batches;
 mod publish;
 mod reading;
+mod relay;
 mod sources;
 mod stage;
 mod subscriptions;
@@ -48,6 +49,7 @@ use self::get::DirectGet;
 pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
 use self::reading::Outage;
+pub(crate) use self::relay::Relay;
 use self::sources::Sources;
 use self::stage::Stage;
 pub(crate) use self::stage::Timers;
@@ -161,9 +163,9 @@ impl Stream {
         self.stage == Stage::Ended
     }
 
-    /// Returns whether any answer waits for the disk.
+    /// Returns whether any answer waits for the disk, or for a successor.
     pub(crate) fn has_waiting_answers(&self) -> bool {
-        self.committer.held_bytes() > 0
+        self.committer.owes_answers()
     }
 
     #[inline]
@@ -541,6 +543,11 @@ impl Stream {
             .update(config, &self.account, self.committer.gate());
     }
 
+    fn unsubscribe(&mut self) {
+        let gate = self.committer.gate();
+        self.subscriptions.update(None, &self.account, gate);
+    }
+
     // Requests of the API
 
     async fn call(&mut self, mut caller: Caller, request: Request) -> Result<(), Fault> {
@@ -579,8 +586,7 @@ impl Stream {
         self.runtime().charge(answer.as_ref().map_or(0, Vec::len));
         self.consumers().answer(caller, answer, changed);
         if let Some(id) = new_push_consumer {
-            self.commit_now().await?;
-            self.consumers().hold_backlog(id, 0);
+            self.consumers().hold_backlog(id, NEVER);
         }
         self.flush();
         self.runtime().pace(0).await;
@@ -652,7 +658,7 @@ impl Stream {
                 self.lose(fault).await?;
             }
         }
-        if self.contents.config().subject_delete_marker_ttl > 0 {
+        if self.contents.config().subject_delete_marker_ttl > 0 && !self.is_replica() {
             // A marker removes its message, so it must not reach the disk before the new `max_age`.
             self.commit_now().await?;
         }
@@ -672,12 +678,9 @@ impl Stream {
             reading::release(&self.contents, stream).await?;
         }
         self.come_to_rest().await;
-        if let Some(directory) = self.contents.directory() {
-            let job = self.runtime().spawn(move |disk| directory.delete(disk));
-            if let Err(error) = job.wait().await {
-                self.go_offline(error.to_string());
-                return Err(ApiError::stream_delete(error.kind()));
-            }
+        if let Err(error) = writing::delete_files(&self.contents).await {
+            self.go_offline(error.to_string());
+            return Err(ApiError::stream_delete(error.kind()));
         }
         self.sources.leave(self.committer.gate());
         self.end();
@@ -698,8 +701,7 @@ impl Stream {
     /// Ends the consumers and subscriptions, and frees the name.
     pub(crate) fn end(&mut self) {
         self.close_clients();
-        self.subscriptions
-            .update(None, &self.account, self.committer.gate());
+        self.unsubscribe();
         self.account.unlist(&self.contents.config().name);
         self.committer.close();
         self.stage = Stage::Ended;
@@ -815,8 +817,7 @@ impl Stream {
 
     /// Ends the subscriptions of a leader that steps down. No message follows the PONG.
     pub(crate) fn stop_listening(&mut self) -> Option<Ping> {
-        self.subscriptions
-            .update(None, &self.account, self.committer.gate());
+        self.unsubscribe();
         let link = self.account.links()?.files;
         Some(self.account.services().links().ping(link))
     }
@@ -870,8 +871,7 @@ impl Stream {
         self.committer.summary().borrow_mut().revision = 0;
         std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
         self.intake = Intake::new(self.account.clone(), self.contents.config());
-        self.subscriptions
-            .update(None, &self.account, self.committer.gate());
+        self.unsubscribe();
         if !self.has_ended() {
             self.stage = Stage::Detached;
         }

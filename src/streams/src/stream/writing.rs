@@ -180,6 +180,15 @@ impl Writer {
     }
 }
 
+/// Deletes the directory of a stream, if it has one. No other job may run in it.
+pub(super) async fn delete_files(contents: &Contents) -> std::io::Result<()> {
+    let Some(directory) = contents.directory() else {
+        return Ok(());
+    };
+    let job = contents.runtime().spawn(move |disk| directory.delete(disk));
+    job.wait().await
+}
+
 /// A commit that is ready for a disk thread.
 struct Work {
     commit: Commit,

@@ -6,7 +6,7 @@ use ahash::AHashMap;
 use gnatsd_core::subject::{has_wildcard, matches, tokens};
 
 /// Patterns of which a subject must match one. Without patterns, every subject matches.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Filter {
     /// The patterns in sorted order.
     patterns: Vec<Box<[u8]>>,
