@@ -505,6 +505,11 @@ impl AckState {
         self.position.only_last_until = self.position.only_last_until.min(sequence);
     }
 
+    /// Ends `last_per_subject`. No matching message may lie between the position and its end.
+    pub(super) fn pass_history(&mut self) {
+        self.position.only_last_until = 0;
+    }
+
     /// Lets the messages after `sequence` count as not delivered.
     pub(super) fn go_back_to(&mut self, sequence: u64) {
         self.position.stream_sequence = self.position.stream_sequence.min(sequence);

@@ -51,7 +51,15 @@ impl Consumer {
     /// Lets the next batch, and each later one, have the exact state.
     pub(super) fn store_each_change(&mut self) {
         if let Storing::Interrupted(_) = std::mem::replace(&mut self.storing, Storing::EachChange) {
+            self.end_search();
             self.acks.forget_written();
+        }
+    }
+
+    /// Spares a successor the search for the last message of each subject, if a watcher has them.
+    fn end_search(&mut self) {
+        if self.cursor.initial().is_empty() {
+            self.acks.pass_history();
         }
     }
 
@@ -69,14 +77,11 @@ impl Consumer {
         let Some(written) = self.acks.written() else {
             return true;
         };
-        let position = self.acks.position();
-        let deliveries = position.consumer_sequence - written.consumer_sequence;
+        let deliveries = self.acks.position().consumer_sequence - written.consumer_sequence;
         let Storing::Interrupted(written_at) = self.storing else {
             return deliveries > 0;
         };
-        // A successor would otherwise search the last message of each subject again.
-        let is_searching = |it: Position| it.only_last_until > it.stream_sequence;
-        (is_searching(written) && !is_searching(position))
+        (written.only_last_until > 0 && self.cursor.initial().is_empty())
             || (deliveries >= DELIVERIES_MAX && self.delivered_at - written_at >= PERIOD_MIN)
     }
 
@@ -96,13 +101,16 @@ impl Consumer {
     /// Adds the changes since the last call to a batch of the journal.
     pub(super) fn take_changes(&mut self, batch: &mut Batch) {
         self.is_overtaken = false;
-        let mut position = self.acks.position();
         if self.storing != Storing::EachChange {
-            self.storing = Storing::UntilDelivery;
-            if position.consumer_sequence > 0 {
-                self.storing = Storing::Interrupted(self.delivered_at);
-                position.interrupt();
-            }
+            self.end_search();
+            self.storing = match self.acks.position().consumer_sequence {
+                0 => Storing::UntilDelivery,
+                _ => Storing::Interrupted(self.delivered_at),
+            };
+        }
+        let mut position = self.acks.position();
+        if let Storing::Interrupted(_) = self.storing {
+            position.interrupt();
         }
         self.acks
             .take_changes(&self.definition.config.name, position, batch);

@@ -608,6 +608,7 @@ impl Consumers {
         let mut stored = BTreeMap::from_iter(recovered.slots.into_values().map(by_name));
         // The old removals are undone, and the old bytes may belong to a file that is gone.
         self.removals = recovered.removals;
+        self.held_jobs.extend(recovered.held_jobs);
         for slot in self.slots.values_mut() {
             slot.reader = Reader::default();
         }

@@ -478,7 +478,7 @@ impl Contents {
     }
 
     /// Returns whether the journal gets such a consumer. A group ignores `mem_storage`, because
-    /// clients take up to 20 s to notice that a watcher is gone.
+    /// clients take up to 20 s to notice that a watcher is gone. They notice a gap at once.
     pub(crate) fn would_store(&self, config: &ConsumerConfig) -> bool {
         let lasts = !config.mem_storage
             || self.store.is_replica()

@@ -170,10 +170,12 @@ impl Replica {
             self.forget(State::Failed, stream);
             self.timer = 0;
         }
-        self.timer = self
-            .timer
-            .min(self.threshold.say_farewell(stream, &self.home))
-            .min(self.open_pulls.end_abandoned(stream, &self.home));
+        if self.handover.is_none() {
+            let farewell_at = self.threshold.say_farewell(stream, &self.home);
+            self.timer = self.timer.min(farewell_at);
+        }
+        let pulls_at = self.open_pulls.end_abandoned(stream, &self.home);
+        self.timer = self.timer.min(pulls_at);
     }
 
     fn end_handover(&mut self, stream: &mut Stream) {

@@ -164,6 +164,7 @@ impl OpenPulls {
         }
         if let Some(old) = self.own.take_if(|it| it.list.revision.reign != view.reign)
             && old.has_sent
+            && old.list.is_leaving
         {
             // The start of a reign has sent the farewells of the previous one.
             send_to_all(&mail::pulls_ended(&[old.list.revision.reign]), home);

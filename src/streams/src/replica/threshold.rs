@@ -19,6 +19,8 @@ pub(super) struct Threshold {
     entry: Option<Barrier>,
     /// The PING behind the last message of a reign.
     exit: Option<Ping>,
+    /// Whether the PONG of `exit` had arrived before the last turn.
+    was_exit_confirmed: bool,
     /// The last reign that this replica knew when its own ended, and the latest time for its
     /// farewells.
     farewell: Option<(u64, Nanos)>,
@@ -38,6 +40,7 @@ impl Threshold {
             };
         }
         self.exit = None;
+        self.was_exit_confirmed = false;
         let has_passed = self
             .entry
             .as_mut()
@@ -82,14 +85,20 @@ impl Threshold {
         NEVER
     }
 
-    /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.
+    /// Unsubscribes a leader that steps down. Returns whether it has handled its last message. A turn
+    /// of the stream must precede each call.
     pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
         let links = home.account.services().links();
         if self.entry.is_some() && self.exit.is_none() {
             self.exit = stream.stop_listening();
         }
         links.wake_on_room();
-        self.exit
-            .is_none_or(|it| links.is_confirmed(it) && stream.mailbox().is_empty())
+        let Some(exit) = self.exit else {
+            return true;
+        };
+        let is_confirmed = links.is_confirmed(exit);
+        // Gets and pulls still arrive, so the mailbox of a busy stream is never empty.
+        std::mem::replace(&mut self.was_exit_confirmed, is_confirmed)
+            || (is_confirmed && stream.mailbox().is_empty())
     }
 }

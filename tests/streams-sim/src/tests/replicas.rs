@@ -1,5 +1,8 @@
 //! The features of a stream across a change of its leader. The random histories have the faults.
 
+mod consumers;
+mod handovers;
+
 use gnatsd_streams::interface::{Durability, Input, Rule};
 
 use super::*;
