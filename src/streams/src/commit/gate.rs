@@ -3,11 +3,12 @@
 //! A stream applies each change at once, and later operations see it. All that it says passes the
 //! gate, so no client learns of a change that a crash could still undo.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::api::{Advisory, ApiError, ConsumerEvent, StreamEvent};
-use crate::interface::{LinkCommand, LinkId, Mutant};
+use crate::interface::{LinkCommand, LinkId, Mutant, Nanos};
 use crate::links::{Links, Ping};
 use crate::services::{Account, Answer, Caller, Parcel};
 
@@ -69,6 +70,8 @@ pub(crate) struct Gate {
     is_relaying: bool,
     /// Number of the answers to requests so far.
     answer_count: u64,
+    /// When the last of them has left.
+    answered_at: Cell<Nanos>,
     /// Changes of subscriptions that the answers of the API wait for.
     pings: Vec<Ping>,
 }
@@ -107,6 +110,7 @@ impl Gate {
             farewells: None,
             is_relaying: false,
             answer_count: 0,
+            answered_at: Cell::new(0),
             pings: Vec::new(),
         }
     }
@@ -287,10 +291,11 @@ impl Gate {
         self.answer_count
     }
 
-    /// Returns whether the answer with this number still waits for a commit.
-    pub(crate) fn holds_answer(&self, number: u64) -> bool {
+    /// Returns a time by which the answer with this number has left, or `None` while it waits.
+    pub(crate) fn answered_by(&self, number: u64) -> Option<Nanos> {
         let in_flight = self.in_flight.as_ref().map_or(0, |it| it.1.answers.len());
-        self.answer_count - number < (in_flight + self.next.answers.len()) as u64
+        let waiting = (in_flight + self.next.answers.len()) as u64;
+        (number + waiting <= self.answer_count).then(|| self.answered_at.get())
     }
 
     /// Tells the callers that wait for a round that their outcome is unknown.
@@ -356,6 +361,7 @@ impl Gate {
             held.parcels.into_iter().for_each(Parcel::dispatch);
         }
         for (caller, answer) in held.answers {
+            self.answered_at.set(self.account.runtime().now());
             caller.answer(&self.account, answer, self.pings.clone());
         }
         held.deliveries

@@ -89,10 +89,8 @@ impl Push {
     /// Returns the time of the first delivery, or `None` while the gate has the answer before it.
     #[cold]
     pub(super) fn poll_start(&mut self, context: &mut Context) -> Option<Nanos> {
-        if self.starts_at == NEVER && !context.gate().holds_answer(self.answer) {
-            self.starts_at = context.now() + ANSWER_LEAD;
-        }
-        Some(self.starts_at).filter(|it| *it != NEVER)
+        self.starts_at = context.gate().answered_by(self.answer)? + ANSWER_LEAD;
+        Some(self.starts_at)
     }
 
     pub(super) fn awaits_answer(&self) -> bool {
