@@ -654,7 +654,7 @@ mod tests {
     #[test]
     fn acknowledgement_of_a_written_delivery_is_a_change() {
         let mut acks = with_three_deliveries();
-        acks.take_changes("C", &mut Batch::default());
+        acks.take_changes("C", acks.position(), &mut Batch::default());
         assert!(!acks.has_unwritten_changes());
         acks.close(2);
         assert!(acks.has_unwritten_changes());

@@ -102,8 +102,8 @@ impl Announcement {
             }
         }
         let cost = LOOK_PERIOD
-            + TIME_PER_BYTE * subjects.len() as Nanos
-            + TIME_PER_CONSUMER * consumers.count() as Nanos;
+            + TIME_PER_BYTE * (subjects.len() as u64).cast_signed()
+            + TIME_PER_CONSUMER * (consumers.count() as u64).cast_signed();
         self.paid_at = self.paid_at.max(now) + cost;
         self.receivers = receivers;
         self.list.is_leaving = is_leaving;
