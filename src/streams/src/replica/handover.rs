@@ -1,6 +1,6 @@
-//! The time between a reign that ends in order and the next one, as the old leader's clients see it.
+//! The time between a reign that ends in order and the next one.
 //!
-//! The old leader keeps their direct gets and the ends of their pulls until its successor serves.
+//! The old leader keeps the direct gets and the ends of its pulls until its successor serves.
 //! It uses no disk meanwhile, because the gets would wait for that.
 
 use super::home::Home;
@@ -54,7 +54,7 @@ impl Handover {
         self.relay.hold(get, &home.account);
     }
 
-    /// Does the steps that are due after the reign. Returns whether only [`end`](Self::end) is left.
+    /// Does the steps that are due after the reign. Returns whether the handover must end.
     pub(super) fn advance(&mut self, stream: &mut Stream, home: &Home) -> bool {
         let links = home.account.services().links();
         let link = home.account.control();

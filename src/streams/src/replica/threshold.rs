@@ -85,8 +85,8 @@ impl Threshold {
         NEVER
     }
 
-    /// Unsubscribes a leader that steps down. Returns whether it has handled its last message. A turn
-    /// of the stream must precede each call.
+    /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.
+    /// A turn of the stream must precede each call.
     pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
         let links = home.account.services().links();
         if self.entry.is_some() && self.exit.is_none() {
