@@ -122,22 +122,19 @@ impl Consumer {
                 wait = Wait::Room;
             }
             Stop::Disk(sequence) => wait = Wait::Disk(sequence),
-            Stop::Until(time) => match self.resume_at(time, context) {
-                Some(time) => resume_at = time,
-                None => wait = Wait::Room,
-            },
+            Stop::Until(time) => (resume_at, wait) = self.wait_until(time, context),
             Stop::Finished | Stop::Waiting => {}
         }
         Ok((timer.min(resume_at).min(self.acks.next_deadline()), wait))
     }
 
-    /// Returns when deliveries go on that have stopped until `time`, or `None` if the end of a
-    /// commit decides that.
-    fn resume_at(&mut self, time: Nanos, context: &mut Context) -> Option<Nanos> {
-        match &mut self.mode {
+    /// Returns when deliveries go on that have stopped until `time`, and what else they need.
+    fn wait_until(&mut self, time: Nanos, context: &mut Context) -> (Nanos, Wait) {
+        let time = match &mut self.mode {
             Mode::Push(push) if push.awaits_answer() => push.poll_start(context),
             _ => Some(time),
-        }
+        };
+        time.map_or((NEVER, Wait::Room), |it| (it, Wait::Nothing))
     }
 
     async fn deliver(
