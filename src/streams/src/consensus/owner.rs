@@ -356,7 +356,7 @@ impl Group {
     /// Notes that the stream grows faster than the catch-up of a member. Returns whether the leader
     /// should pause for it, which it does only until a majority of the wanted members votes.
     pub(crate) fn note_losing_follower(&mut self, member: &Member) -> bool {
-        let (Some(node), Some(leader)) = (&self.node, &mut self.leader) else {
+        let Some((node, leader)) = self.node.as_ref().zip(self.leader.as_mut()) else {
             return false;
         };
         if self.services.health().of(member).is_ill() {

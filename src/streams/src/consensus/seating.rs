@@ -96,24 +96,11 @@ impl Seating {
         current.count() < coming.count().min(2)
     }
 
-    /// Returns the next membership, if the present one should change.
-    pub(super) fn next(&mut self, node: &Node, facts: &Facts) -> Option<(Rule, Membership)> {
-        let Facts {
-            peers,
-            wanted,
-            runtime,
-            ..
-        } = *facts;
+    /// Returns the membership with a further learner or voter, if one is due.
+    fn growth(&self, node: &Node, facts: &Facts) -> Option<(Rule, Membership)> {
+        let Facts { peers, wanted, .. } = *facts;
         let members = node.members();
-        let others = || members.0.iter().filter(|it| it.replica != node.id());
         let is_retired = |seat: &Seat| self.retired.contains(&seat.replica);
-        // The old id of a member goes first, or that member would count twice.
-        let removal = others()
-            .find(|it| is_retired(it))
-            .map(|it| (Rule::RemoveRetired, members.without(it.replica)));
-        if removal.is_some() && !runtime.has_mutant(Mutant::OldIdRemovedLast) {
-            return removal;
-        }
         for member in wanted {
             let Some(sender) = peers.of_member(member).filter(|it| it.has_room) else {
                 continue;
@@ -143,6 +130,30 @@ impl Seating {
                 }
                 _ => {}
             }
+        }
+        None
+    }
+
+    /// Returns the next membership, if the present one should change.
+    pub(super) fn next(&mut self, node: &Node, facts: &Facts) -> Option<(Rule, Membership)> {
+        let Facts {
+            peers,
+            wanted,
+            runtime,
+            ..
+        } = *facts;
+        let members = node.members();
+        let others = || members.0.iter().filter(|it| it.replica != node.id());
+        let is_retired = |seat: &Seat| self.retired.contains(&seat.replica);
+        // The old id of a member goes first, or that member would count twice.
+        let removal = others()
+            .find(|it| is_retired(it))
+            .map(|it| (Rule::RemoveRetired, members.without(it.replica)));
+        if removal.is_some() && !runtime.has_mutant(Mutant::OldIdRemovedLast) {
+            return removal;
+        }
+        if let Some(growth) = self.growth(node, facts) {
+            return Some(growth);
         }
         let is_present = |it: &Seat| peers.is_heard(it) && self.is_current(it, node);
         let is_replaced = |seat: &Seat| {

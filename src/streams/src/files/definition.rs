@@ -33,7 +33,8 @@ pub(crate) struct StreamDefinition {
 pub(crate) struct ConsumerDefinition {
     pub(crate) created: Nanos,
     pub(crate) config: ConsumerConfig,
-    /// The sequences that the owner of a named consumer has last skipped with a reset.
+    /// The sequences that the owner of a named consumer has last skipped with a reset. For a worker
+    /// of a work queue, their end is the sequence from which on the position shows finished jobs.
     #[serde(default, skip_serializing_if = "Range::is_empty")]
     pub(crate) skipped: Range<u64>,
     /// Whether its stream in memory has begun its sequences again since the creation.

@@ -204,7 +204,7 @@ impl Conversion {
         loop {
             let mut bytes = Vec::new();
             supplier::read(
-                &Runs::from(next..u64::MAX),
+                &mut Runs::from(next..u64::MAX),
                 runtime.scaled(SEGMENT_BYTES),
                 contents,
                 (runtime, salt),

@@ -41,6 +41,7 @@ use self::listing::Listing;
 use self::loading::Loading;
 use self::mail::{Fetch, Mail, Purpose};
 use self::open_pulls::OpenPulls;
+use self::supplier::{Draft, Drafts};
 use self::threshold::Threshold;
 use crate::api::{SECOND, status};
 use crate::consensus::{LogPosition, OwnerState, SharedGroup};
@@ -80,6 +81,7 @@ pub(crate) struct Replica {
     threshold: Threshold,
     handover: Option<Handover>,
     open_pulls: OpenPulls,
+    drafts: Drafts,
     healing: Option<Healing>,
     catch_up: Option<CatchUp>,
     /// The first sequence of the leader, if a catch-up has deleted the records before it.
@@ -118,6 +120,7 @@ impl Replica {
             threshold: Threshold::default(),
             handover: None,
             open_pulls: OpenPulls::default(),
+            drafts: Drafts::default(),
             home: Home {
                 account,
                 group,
@@ -301,7 +304,12 @@ impl Replica {
         }
         check_reign(stream)?;
         self.handle_mail(stream).await?;
-        self.timer = if self.delayed_until > 0 {
+        if let Some(draft) = self.drafts.advance(stream.contents(), &self.home).await? {
+            self.supply(draft, stream).await?;
+        }
+        self.timer = if !self.drafts.is_empty() {
+            0
+        } else if self.delayed_until > 0 {
             self.delayed_until
         } else {
             stream.next_timer().min(announce_at)
@@ -441,7 +449,7 @@ impl Replica {
             let supply = match Mail::decode(&bytes) {
                 Some(Mail::Supply(supply)) => supply,
                 Some(Mail::Fetch(fetch)) => {
-                    self.supply(member, &fetch, stream).await?;
+                    self.take_request(member, fetch, stream).await?;
                     continue;
                 }
                 Some(Mail::Pulls(list)) => {
@@ -475,33 +483,45 @@ impl Replica {
         Ok(())
     }
 
-    /// Answers a request for records.
-    async fn supply(
+    /// Answers a request for records, or leaves a large one to the next turns of a leader.
+    async fn take_request(
         &mut self,
         member: Member,
-        fetch: &Fetch,
+        fetch: Fetch,
         stream: &mut Stream,
     ) -> Result<(), Setback> {
-        if !fetch.wanted.is_empty() {
+        let label = fetch.label;
+        let draft = Draft::new(member, fetch, stream.replicator());
+        if !(label.is_large && label.purpose == Purpose::CatchUp && stream.replicator().leads()) {
+            return self.supply(draft, stream).await;
+        }
+        let now = self.home.now();
+        if draft.fetch.is_losing
+            && self.next_delay_at <= now
+            && self
+                .home
+                .group
+                .borrow_mut()
+                .note_losing_follower(&draft.member)
+        {
+            self.home.runtime().reach(Rule::DelayedRounds);
+            self.delayed_until = now + DELAY_MAX;
+            self.next_delay_at = now + DELAY_PERIOD;
+        }
+        self.drafts.add(draft);
+        Ok(())
+    }
+
+    /// Commits all changes, and sends the answer to a request.
+    async fn supply(&mut self, draft: Draft, stream: &mut Stream) -> Result<(), Setback> {
+        if !draft.fetch.wanted.is_empty() {
             stream.commit_everything().await;
             check_reign(stream)?;
         }
+        let member = draft.member.clone();
         let (contents, replicator) = stream.replica_parts();
-        if let Some(answer) = supplier::answer(fetch, contents, replicator, &self.home).await? {
-            self.home
-                .group
-                .borrow_mut()
-                .send_mail(member.clone(), answer);
-        }
-        if fetch.is_losing
-            && fetch.label.is_large
-            && self.next_delay_at <= self.home.now()
-            && replicator.leads()
-            && self.home.group.borrow_mut().note_losing_follower(&member)
-        {
-            self.home.runtime().reach(Rule::DelayedRounds);
-            self.delayed_until = self.home.now() + DELAY_MAX;
-            self.next_delay_at = self.home.now() + DELAY_PERIOD;
+        if let Some(answer) = supplier::answer(draft, contents, replicator, &self.home).await? {
+            self.home.group.borrow_mut().send_mail(member, answer);
         }
         Ok(())
     }
@@ -552,6 +572,7 @@ impl Replica {
         contents.forget_messages();
         replicator.resume(Journal::default(), contents);
         self.state = state;
+        self.drafts = Drafts::default();
         self.healing = None;
         self.catch_up = None;
     }

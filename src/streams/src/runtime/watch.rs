@@ -237,7 +237,8 @@ mod tests {
 
     #[test]
     fn missing_file_is_no_failure_of_the_disk() {
-        let (mut watch, disk) = (DiskWatch::default(), SimulatedDisk::default());
+        let mut watch = DiskWatch::default();
+        let disk = SimulatedDisk::default();
         job(&mut watch, 1, |disk| disk.remove("a")).run(&disk);
         watch.remove(1);
         assert!(!watch.tick().has_failed);
