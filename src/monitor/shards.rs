@@ -15,6 +15,7 @@ use gnatsd_core::engine::snapshot::{
 };
 use gnatsd_core::route::Membership;
 use gnatsd_edge::shard::control::{Control, RouteReport, ShardReport, started};
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_edge::shard::summary::{ClientCertificates, Summary};
 use gnatsd_shards::Handle;
 
@@ -122,7 +123,13 @@ pub(super) trait ShardQueries: Send + Sync {
     }
 }
 
-impl ShardQueries for Vec<Handle<Control>> {
+/// The shards of a running server. No connection moves during a query to several of them.
+pub(super) struct Shards {
+    pub(super) handles: Vec<Handle<Control>>,
+    pub(super) move_lock: MoveLock,
+}
+
+impl ShardQueries for Shards {
     fn stats(&self) -> Result<Vec<ShardReport>, ShardUnavailable> {
         ask_all(self, |_, to| Control::Stats(to))
     }
@@ -134,7 +141,7 @@ impl ShardQueries for Vec<Handle<Control>> {
             let _ = shard.send(Control::Stats(to));
             answer
         };
-        started(self).iter().map(probe).collect()
+        started(&self.handles).iter().map(probe).collect()
     }
 
     fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable> {
@@ -228,7 +235,7 @@ impl ShardQueries for Vec<Handle<Control>> {
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
         // If there are routes, the last shard owns them.
-        let shard = started(self).last().ok_or(ShardUnavailable)?;
+        let shard = started(&self.handles).last().ok_or(ShardUnavailable)?;
         let response = send(shard, Control::Routes)?;
         response
             .recv_timeout(PAGE_TIME_MAX)
@@ -281,10 +288,11 @@ fn send<T>(
 /// Sends a request to each shard at once, and returns their responses in order. `request` gets the
 /// index of the shard.
 fn ask_all<T>(
-    shards: &[Handle<Control>],
+    shards: &Shards,
     request: impl Fn(usize, Sender<T>) -> Control,
 ) -> Result<Vec<T>, ShardUnavailable> {
-    let sent = started(shards).iter().enumerate();
+    let _no_moves = shards.move_lock.prevent_moves();
+    let sent = started(&shards.handles).iter().enumerate();
     let responses: Result<Vec<_>, _> = sent
         .map(|(at, shard)| send(shard, |to| request(at, to)))
         .collect();
@@ -304,12 +312,15 @@ fn joined<T>(lists: Vec<Vec<T>>) -> Vec<T> {
 /// Requests a list from all shards and calls `take` for each entry. Each round requests one page
 /// from every shard that has more entries.
 fn each_page<T>(
-    shards: &[Handle<Control>],
+    shards: &Shards,
     request: impl Fn(u32, Sender<Page<T>>) -> Control,
     take: &mut dyn FnMut(T) -> ControlFlow<()>,
 ) -> Result<(), ShardUnavailable> {
-    let mut cursors: Vec<(&Handle<Control>, u32)> =
-        started(shards).iter().map(|shard| (shard, 0)).collect();
+    let _no_moves = shards.move_lock.prevent_moves();
+    let mut cursors: Vec<(&Handle<Control>, u32)> = started(&shards.handles)
+        .iter()
+        .map(|shard| (shard, 0))
+        .collect();
     while !cursors.is_empty() {
         let responses: Result<Vec<_>, _> = cursors
             .drain(..)
@@ -398,6 +409,11 @@ mod tests {
         gnatsd_shards::start(config, shard).unwrap()
     }
 
+    fn shards_of(runtime: &Runtime<Control>) -> Shards {
+        let (handles, move_lock) = (runtime.handles().to_vec(), MoveLock::default());
+        Shards { handles, move_lock }
+    }
+
     fn stop(runtime: Runtime<Control>) {
         for shard in runtime.handles() {
             shard.send(Control::Stop).unwrap();
@@ -408,7 +424,7 @@ mod tests {
     #[test]
     fn every_page_of_every_shard_is_read_once() {
         let runtime = start([PAGE_ENTRIES * 2 + 1, 3]);
-        let shards = runtime.handles().to_vec();
+        let shards = shards_of(&runtime);
         assert_eq!(shards.stats().map(|reports| reports.len()), Ok(2));
         let mut cids = Vec::new();
         let query = ConnQuery {
@@ -432,7 +448,7 @@ mod tests {
     #[test]
     fn shard_without_a_response_is_an_error() {
         let runtime = start([1, 0]);
-        let shards = runtime.handles().to_vec();
+        let shards = shards_of(&runtime);
         let start = Instant::now();
         // The shard drops the sender together with the request, so this fails without a timeout.
         assert!(shards.stats().is_err());

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, bounded, select};
 use gnatsd_core::engine::Move;
 use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_shards::Handle;
 
 use super::shards::random_number;
@@ -24,15 +25,13 @@ pub(super) fn is_wanted() -> bool {
 }
 
 /// Moves connections until `stopped` disconnects.
-pub(super) fn run(shards: &[Handle<Control>], stopped: &Receiver<()>) {
+pub(super) fn run(shards: &[Handle<Control>], lock: &MoveLock, stopped: &Receiver<()>) {
     while stopped
         .recv_timeout(INTERVAL)
         .is_err_and(|it| it.is_timeout())
         && let Some(moves) = plan(shards, stopped)
     {
-        for shard in shards {
-            let _ = shard.send(Control::Move(Arc::clone(&moves)));
-        }
+        lock.run(shards, &moves, stopped);
     }
 }
 

@@ -45,6 +45,7 @@ use gnatsd_edge::shard::ShardConfig;
 use gnatsd_edge::shard::clock::Clock;
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::logins::LoginService;
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_host::logging::{Destination, FATAL, Log, LogOptions};
 use gnatsd_host::text::{SyslogAddress, error_text, log_error_line};
 use gnatsd_shards::{Handle, Runtime};
@@ -172,6 +173,7 @@ struct Server {
     certificates: Option<WatchThread>,
     /// Thread that decides which connections move. `None` with one shard for clients.
     placement: Option<PlacementThread>,
+    move_lock: MoveLock,
     lame_duck: LameDuck,
     service_manager: ServiceManager,
 }
@@ -195,11 +197,13 @@ impl Server {
         let counts = open_counts(options, shards);
         let logins = Arc::new(LoginService::default());
         let (runtime, samples) = start_shards(options, shards, &config, &clock, &counts, &logins)?;
-        let placement = PlacementThread::start(runtime.handles(), shards.clients, samples)?;
+        let move_lock = MoveLock::default();
+        let placement =
+            PlacementThread::start(runtime.handles(), shards.clients, &move_lock, samples)?;
         logins.set_shards(runtime.handles());
         log_shards(&runtime, shards.total());
         let active = active_config(prepared, &config.engine, &bound, Time::ZERO);
-        let monitor = Monitor::new(active, &clock, runtime.handles());
+        let monitor = Monitor::new(active, &clock, runtime.handles(), &move_lock);
         let acceptors = Acceptors::new(&counts, runtime.handles(), &monitor.pages);
         let system = start_system(&monitor, runtime.handles())?;
         let other_servers = OtherServers::start(None, acceptors.ids(), &info.cluster);
@@ -220,6 +224,7 @@ impl Server {
             other_servers,
             certificates: None,
             placement,
+            move_lock,
             runtime,
             signals,
             listeners,

@@ -9,6 +9,7 @@ use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::clock::Clock;
 use gnatsd_edge::shard::control::{Control, started};
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_host::published::Published;
 use gnatsd_shards::Handle;
 
@@ -25,9 +26,19 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(config: ActiveConfig, clock: &Clock, shards: &[Handle<Control>]) -> Self {
+    pub(super) fn new(
+        config: ActiveConfig,
+        clock: &Clock,
+        shards: &[Handle<Control>],
+        move_lock: &MoveLock,
+    ) -> Self {
         let config = Arc::new(Published::new(config));
-        let pages = Pages::of_shards(Arc::clone(&config), clock.clone(), shards.to_vec());
+        let pages = Pages::of_shards(
+            Arc::clone(&config),
+            clock.clone(),
+            shards.to_vec(),
+            move_lock.clone(),
+        );
         Monitor {
             config,
             pages: Arc::new(pages),

@@ -1,6 +1,5 @@
 //! Thread that collects the samples of the shards and sends them the plans of the [`Policy`].
 
-use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -9,6 +8,7 @@ use gnatsd_core::engine::Move;
 use gnatsd_core::placement::{Policy, Sample};
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::control::{Control, FlowReport, started};
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_shards::Handle;
 use log::debug;
 
@@ -35,6 +35,7 @@ impl PlacementThread {
     pub(super) fn start(
         shards: &[Handle<Control>],
         client_shards: usize,
+        lock: &MoveLock,
         traffic: Receiver<()>,
     ) -> Result<Option<Self>, String> {
         if client_shards < 2 {
@@ -43,6 +44,7 @@ impl PlacementThread {
         let (stop, stopped) = bounded(0);
         let placer = Placer {
             shards: started(shards).to_vec(),
+            lock: lock.clone(),
             traffic: traffic.clone(),
             stopped,
             policy: Policy::default(),
@@ -50,7 +52,7 @@ impl PlacementThread {
         };
         let builder = thread::Builder::new().name("placement".to_owned());
         let thread = builder.spawn(move || match forced_moves::is_wanted() {
-            true => forced_moves::run(&placer.shards, &placer.stopped),
+            true => forced_moves::run(&placer.shards, &placer.lock, &placer.stopped),
             false => placer.run(),
         });
         let thread = thread.map_err(|e| format!("cannot start the thread for moves: {e}"))?;
@@ -78,6 +80,7 @@ impl Drop for PlacementThread {
 /// State of the thread.
 struct Placer {
     shards: Vec<Handle<Control>>,
+    lock: MoveLock,
     traffic: Receiver<()>,
     /// Disconnects when the thread must end.
     stopped: Receiver<()>,
@@ -98,7 +101,7 @@ impl Placer {
                 let moves = self.policy.plan(&samples, length);
                 if !moves.is_empty() {
                     debug!("{}", describe(&moves, &samples));
-                    self.order(&moves.into());
+                    self.lock.run(&self.shards, &moves.into(), &self.stopped);
                 }
             }
         }
@@ -146,13 +149,6 @@ impl Placer {
             samples.push(Sample { busy, flows });
         }
         Some(samples)
-    }
-
-    /// Sends a plan to all shards, also to the one for routes.
-    fn order(&self, moves: &Arc<[Move]>) {
-        for shard in &self.shards {
-            let _ = shard.send(Control::Move(Arc::clone(moves)));
-        }
     }
 }
 

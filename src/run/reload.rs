@@ -268,9 +268,12 @@ impl Server {
             rollout = resolver.reload(&prepared.accounts, rollout);
         }
         match usize::try_from(self.options.max_connections) {
-            Ok(max) if old.max_connections != self.options.max_connections => {
-                surplus::close_after(rollout, &shards[..self.shards.clients], max)
-            }
+            Ok(max) if old.max_connections != self.options.max_connections => surplus::close_after(
+                rollout,
+                &shards[..self.shards.clients],
+                &self.move_lock,
+                max,
+            ),
             _ => rollout,
         }
     }

@@ -29,7 +29,7 @@ impl Server {
             let _ = shard.send(Control::JoinSpare);
         }
         match traffic
-            .map(|it| PlacementThread::start(shards, clients, it))
+            .map(|it| PlacementThread::start(shards, clients, &self.move_lock, it))
             .transpose()
         {
             Ok(thread) => self.placement = thread.flatten(),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded};
 use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_shards::Handle;
 use log::info;
 
@@ -20,14 +21,16 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) fn close_after(
     rollout: Receiver<Infallible>,
     shards: &[Handle<Control>],
+    move_lock: &MoveLock,
     max: usize,
 ) -> Receiver<Infallible> {
     let (running, is_done) = bounded(0);
-    let shards = shards.to_vec();
+    let (shards, move_lock) = (shards.to_vec(), move_lock.clone());
     let run = move || {
         let _running = running;
         // This returns an error when the shards have applied the options.
         let _ = rollout.recv();
+        let _no_moves = move_lock.prevent_moves();
         close(&shards, max);
     };
     // Without the thread, the connections stay open, but no new one is accepted.

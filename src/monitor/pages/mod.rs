@@ -33,6 +33,7 @@ use gnatsd_core::engine::snapshot::RemoteSnapshot;
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::clock::Clock;
 use gnatsd_edge::shard::control::Control;
+use gnatsd_edge::shard::move_lock::MoveLock;
 use gnatsd_host::published::Published;
 use gnatsd_shards::Handle;
 use serde::Serialize;
@@ -296,9 +297,14 @@ impl Pages {
     pub fn of_shards(
         config: Arc<Published<ActiveConfig>>,
         clock: Clock,
-        shards: Vec<Handle<Control>>,
+        handles: Vec<Handle<Control>>,
+        move_lock: MoveLock,
     ) -> Self {
-        Pages::new(config, clock, Box::new(shards))
+        Pages::new(
+            config,
+            clock,
+            Box::new(super::shards::Shards { handles, move_lock }),
+        )
     }
 
     pub(super) fn new(

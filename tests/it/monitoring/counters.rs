@@ -277,6 +277,25 @@ fn counters_of_a_route_outlast_it() {
 }
 
 #[test]
+fn pages_list_each_client_once_while_connections_move() {
+    both_drivers(|driver| {
+        let builder = Server::with(driver).env("GNATSD_FORCED_MOVES", "1");
+        let server = builder.cores(4).monitor().start();
+        let clients = Vec::from_iter((0..100).map(|_| {
+            let mut client = server.raw_client();
+            client.subscribe("a", 1);
+            client.ping();
+            client
+        }));
+        for _ in 0..by_tier(300, 3000) {
+            let page = server.connz("");
+            assert_eq!(page["connections"].as_array().unwrap().len(), clients.len());
+            assert_eq!(server.varz()["connections"], clients.len());
+        }
+    });
+}
+
+#[test]
 fn a_reload_switches_the_sample_of_subjects_on_and_off() {
     both_drivers(|driver| {
         let server = Server::with(driver)

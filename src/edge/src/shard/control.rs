@@ -74,8 +74,10 @@ pub enum Control {
     Summary(Summary),
     /// Takes the sample of who has sent to whom.
     Flows(Sender<FlowReport>),
-    /// Moves connections to other shards. One thread must send it to all shards.
+    /// Moves connections to other shards. Only [`MoveLock`](super::move_lock::MoveLock) sends it.
     Move(Arc<[Move]>),
+    /// Drops the sender as soon as no moves are under way.
+    AwaitMoves(Sender<Infallible>),
     /// Requests all open connections, in order to force moves.
     Members(Sender<Vec<gnatsd_core::engine::Member>>),
     /// Passes on a request of the system account.
@@ -116,6 +118,7 @@ impl Control {
             | Control::CloseSurplus(_)
             | Control::CloseClients(_)
             | Control::Flows(_)
+            | Control::AwaitMoves(_)
             | Control::Move(_) => engine.is_moving(),
             _ => engine.is_halted(),
         }

@@ -18,6 +18,7 @@ pub mod logins;
 mod long_turns;
 pub mod members;
 pub mod memory;
+pub mod move_lock;
 pub mod moves;
 mod newcomers;
 mod pace;
@@ -544,6 +545,7 @@ impl Service for ShardService {
         match message {
             Control::Stop => engine.stop(now),
             Control::Move(moves) => engine.begin_moves(&moves),
+            Control::AwaitMoves(running) => drop(running),
             Control::Flows(to) => drop(to.try_send(self.take_flows(io))),
             Control::Members(to) => drop(to.try_send(engine.members())),
             // Dropping the connection closes it.
