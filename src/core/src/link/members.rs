@@ -11,7 +11,8 @@ use bytes::Bytes;
 pub type Member = Arc<str>;
 
 /// Byte that follows the sid of a link if the route of the message is late for a
-/// [fence](RouteCommand::Fence).
+/// [fence](RouteCommand::Fence). The lower 32 bits of the number of the oldest such fence follow,
+/// in decimal digits. The message was sent before the PONG of that fence, and of all later ones.
 pub const LATE_MARK: u8 = b'!';
 
 /// A message between the streams of two members. It may be lost, but not changed.

@@ -36,6 +36,12 @@ impl Fences {
         self.ended + 1 + u64::from(self.running.is_some())
     }
 
+    /// Returns the number of the latest fence that has these lower bits.
+    pub(super) fn complete(&self, mark: u32) -> u64 {
+        let latest = self.ended + 1;
+        latest.saturating_sub((latest as u32).wrapping_sub(mark).into())
+    }
+
     pub(super) fn has_ended(&self, number: u64) -> bool {
         number <= self.ended
     }

@@ -8,6 +8,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use gnatsd_core::link::members::LATE_MARK;
+
 pub(crate) use self::barrier::Barrier;
 use self::fences::Fences;
 use crate::interface::{
@@ -413,6 +415,14 @@ impl Links {
         self.fences
             .iter()
             .any(|it| it.borrow().has_late_route(number))
+    }
+
+    /// Splits the sid of a late message into its address and the number of its fence.
+    pub(crate) fn parse_late(&self, sid: &[u8]) -> Option<(Address, u64)> {
+        let at = memchr::memchr(LATE_MARK, sid)?;
+        let mark = u32::try_from(protocol::number(&sid[at + 1..])?).ok()?;
+        let fence = self.fences.as_ref()?.borrow().complete(mark);
+        Some((Address::parse(&sid[..at])?, fence))
     }
 
     /// Returns the command for the next fence, if that is due.

@@ -9,7 +9,6 @@ use crate::links::protocol::{self, Message, Operation, Unread};
 use crate::links::{Address, Purpose};
 use crate::runtime::{NEVER, TaskId};
 use crate::services::Services;
-use gnatsd_core::link::members::LATE_MARK;
 
 /// Most bytes that are reserved for the rest of a message before they have arrived.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -189,7 +188,7 @@ impl Streams {
             if arrival.link != self.services.api_link() {
                 return Err(Malformed);
             }
-            self.handle_request(message, false);
+            self.handle_request(message, None);
             return Ok(());
         }
         match self
@@ -216,13 +215,10 @@ impl Streams {
         sid: &[u8],
         message: Message,
     ) -> Result<(), Malformed> {
-        let address = sid
-            .strip_suffix(&[LATE_MARK])
-            .and_then(Address::parse)
-            .ok_or(Malformed)?;
+        let (address, fence) = self.services.links().parse_late(sid).ok_or(Malformed)?;
         if address.purpose == Purpose::Api && arrival.link == self.services.api_link() {
-            self.handle_request(message, true);
-        } else if self.refuses_late(Some(address.task)) {
+            self.handle_request(message, Some(fence));
+        } else if self.refuses_late(Some(address.task), fence) {
             self.refusals.add_late();
         } else if self
             .services
@@ -235,9 +231,9 @@ impl Streams {
         Ok(())
     }
 
-    pub(super) fn refuses_late(&self, task: Option<TaskId>) -> bool {
+    pub(super) fn refuses_late(&self, task: Option<TaskId>, fence: u64) -> bool {
         task.and_then(|it| self.tasks.mailbox(it))
-            .is_some_and(|it| it.refuses_late())
+            .is_some_and(|it| it.refuses_late(fence))
     }
 
     #[inline]

@@ -46,7 +46,7 @@ enum Handler {
 }
 
 impl Streams {
-    pub(super) fn handle_request(&mut self, message: Message, is_late: bool) {
+    pub(super) fn handle_request(&mut self, message: Message, late_fence: Option<u64>) {
         let fields = PublishHeaders::parse(message.headers);
         let Ok(Requester {
             acc,
@@ -67,11 +67,12 @@ impl Streams {
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
             return;
         }
-        if is_late
+        if let Some(fence) = late_fence
             && self.refuses_late(
                 self.agent
                     .as_ref()
                     .and_then(|it| it.answering_task(&account, call, &self.groups)),
+                fence,
             )
         {
             return self.refusals.add_late();

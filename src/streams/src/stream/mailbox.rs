@@ -113,8 +113,9 @@ impl Mailbox {
         }
     }
 
-    pub(crate) fn refuses_late(&self) -> bool {
-        self.late_fence.get().is_some()
+    /// Returns whether the stream drops a message that its route has delayed since before `fence`.
+    pub(crate) fn refuses_late(&self, fence: u64) -> bool {
+        self.late_fence.get().is_some_and(|own| fence <= own)
     }
 
     pub(crate) fn set_late_fence(&self, fence: Option<u64>) {

@@ -179,6 +179,8 @@ pub(crate) struct Wires {
     /// Entries by account id. That of a removed account stays, because its subscriptions end later.
     accounts: Vec<Option<AccountStart>>,
     system: Option<AccountId>,
+    /// The route that has brought the last late message, whose origin does not name it.
+    pub(crate) late_route: Option<ConnKey>,
 }
 
 impl Wires {

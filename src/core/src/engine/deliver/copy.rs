@@ -20,6 +20,7 @@ use crate::link::members::LATE_MARK;
 use crate::meter::{
     CHOICE_WORK, DELIVERY_WORK, Meter, NODE_WORK, REMOVAL_WORK, SKIP_WORK, count_steps,
 };
+use crate::proto::encode::push_decimal;
 use crate::proto::route::split_stream_reply;
 use crate::rng::Rng;
 
@@ -672,6 +673,15 @@ fn count_towards_max(sub: &mut Sub, mut count: u64) -> (u64, usize) {
     (count, if sub.delivered == sub.max { work } else { 0 })
 }
 
+/// Adds the [`LATE_MARK`] to a line that ends with a sid and a blank.
+#[cold]
+fn mark_sid(line: &mut Vec<u8>, fence: u32) {
+    line.pop();
+    line.push(LATE_MARK);
+    push_decimal(line, fence as usize);
+    line.push(b' ');
+}
+
 /// Appends a message that is not [verbatim](Envelope::is_verbatim), or whose prefix has two parts,
 /// to the outbox of a client. Returns the number of header and payload bytes that the client gets.
 ///
@@ -723,7 +733,7 @@ fn push_encoded(
             line.extend_from_slice(part);
         }
         if message.is_late() && connection.is_link() {
-            line.insert(line.len() - 1, LATE_MARK);
+            mark_sid(line, message.late_fence());
         }
         if let Some(reply) = stream.map(|(reply, _)| reply).or(words.reply) {
             line.extend_from_slice(reply);

@@ -30,8 +30,8 @@ pub(crate) struct Relayed<'a> {
     pub(crate) is_imported: bool,
     /// Whether the sender could not name the queue groups, because the subject was mapped here.
     pub(crate) is_for_all_groups: bool,
-    /// Whether the route of the message is late for a fence.
-    pub(crate) is_late: bool,
+    /// The oldest fence for which the route of the message is late.
+    pub(crate) late_fence: Option<u32>,
     /// Shard that waits for the message because of an imported request. Its lane has room.
     pub(crate) requester: Option<(u16, Detour)>,
 }
@@ -124,8 +124,9 @@ impl Relay {
             deliveries.scratch.passing.restore(&mut message, via);
         }
         // A message that a queue group has passed on has no other copy, and needs its publisher.
-        if relayed.is_late && message.forwarded.is_none() {
-            message.mark_late();
+        if let Some(fence) = relayed.late_fence.filter(|_| message.forwarded.is_none()) {
+            message.mark_late(fence);
+            parts.connections.wires_mut().late_route = Some(conn.key());
         }
         let mut feed = FromServer {
             conn,

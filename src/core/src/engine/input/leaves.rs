@@ -334,7 +334,7 @@ impl<'a> Arrival<'a> {
         );
         parts.cx.charge_interest(&mut parts.interest);
         let relayed = Relayed {
-            is_late: false,
+            late_fence: None,
             conn,
             account,
             routed,

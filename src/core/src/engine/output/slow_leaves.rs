@@ -30,8 +30,8 @@ pub(crate) fn name_slow_subject(parts: &mut Parts, key: ConnKey, message: &Envel
         interest,
         ..
     } = parts;
-    // The message of a late route has no valid id in its origin.
-    let route = message.origin.conn.key();
+    let late_route = connections.wires().late_route.filter(|_| message.is_late());
+    let route = late_route.unwrap_or(message.origin.conn.key());
     let is_from_gnatsd = message.origin.shard == cx.shard
         && connections
             .wires()

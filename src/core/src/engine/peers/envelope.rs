@@ -140,16 +140,21 @@ impl<'a> Envelope<'a> {
     /// sid.
     ///
     /// A flag of its own would cost every message. So it takes the path of stored messages, which
-    /// writes each line anew, and names a publisher with the unused id 0.
+    /// writes each line anew, and names a publisher with the unused id 0 and the `fence` as its key.
     #[inline(always)]
-    pub(crate) fn mark_late(&mut self) {
+    pub(crate) fn mark_late(&mut self, fence: u32) {
         self.is_from_stream = true;
-        self.origin.conn = ConnRef::new(self.origin.conn.key(), 0);
+        self.origin.conn = ConnRef::from_bits(fence.into());
     }
 
     #[inline]
     pub(crate) fn is_late(&self) -> bool {
         self.is_from_stream && self.origin.member().id == 0
+    }
+
+    /// Returns the fence of a [late](Self::is_late) message.
+    pub(crate) fn late_fence(&self) -> u32 {
+        self.origin.member().key
     }
 
     /// Returns whether every receiver gets exactly the bytes of `tail` after the start of its line.

@@ -27,7 +27,7 @@ impl Routes {
         deliveries: &mut Deliveries,
         parts: &mut Parts,
         edge: &mut impl Edge,
-        (key, account, is_late): (ConnKey, AccountId, bool),
+        (key, account, late_fence): (ConnKey, AccountId, Option<u32>),
         routed: &RoutedMessage<'_>,
         op: &[u8],
     ) -> Result<Outcome, Blocked> {
@@ -59,7 +59,7 @@ impl Routes {
             op,
             is_imported,
             is_for_all_groups: false,
-            is_late,
+            late_fence,
             requester,
         };
         Ok(self.relay.deliver(deliveries, parts, edge, found, relayed))

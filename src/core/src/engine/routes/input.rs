@@ -77,7 +77,7 @@ impl Routes {
                 break;
             };
             let op = &input[at..at + len];
-            match self.handle_message(deliveries, parts, edge, (key, account, false), &routed, op) {
+            match self.handle_message(deliveries, parts, edge, (key, account, None), &routed, op) {
                 Ok(Outcome::Plain) if !parts.cx.quota.is_spent(edge) => at += len,
                 Ok(_) => return Ok(at + len),
                 Err(blocked) if at == 0 => return Err(blocked),
@@ -164,7 +164,7 @@ impl Routes {
             RouteOp::Message(ref routed) => {
                 match self.find_account(&cx.config.accounts, key, routed.account()) {
                     Some(account) => {
-                        let from = (key, account, self.session(key).marked_until.is_some());
+                        let from = (key, account, self.session(key).late_marks.oldest());
                         self.handle_message(deliveries, parts, edge, from, routed, bytes)?;
                     }
                     None => cx.quota.charge(bytes.len()),

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::fences::LateMarks;
 use super::unknown::UnknownInterest;
 use super::{Routes, end, log};
 use crate::accounts::AccountId;
@@ -65,8 +66,8 @@ pub(super) struct Session {
     pub(super) has_fast_path: bool,
     /// Number of the PING that the route is late with.
     pub(super) late_until: Option<u64>,
-    /// Number of the PING before whose PONG the messages of the route are marked as late.
-    pub(super) marked_until: Option<u64>,
+    /// The fences for which the messages of the route are marked as late.
+    pub(super) late_marks: LateMarks,
     /// `last_input` and the number of unhandled bytes at the last tick of a member.
     pub(super) input_at_tick: (Time, usize),
     /// Number of ticks since that has changed.
@@ -129,7 +130,8 @@ pub(crate) fn shown(text: &[u8]) -> Printable<'_> {
 impl Session {
     /// Brings `has_fast_path` up to date on a registered route.
     pub(super) fn choose_path(&mut self) {
-        self.has_fast_path = self.progress.dialect() == Dialect::Two && self.marked_until.is_none();
+        self.has_fast_path =
+            self.progress.dialect() == Dialect::Two && self.late_marks.oldest().is_none();
     }
 
     /// Returns the error that explains why the connection ends at `now`, if there is one.
@@ -166,7 +168,7 @@ impl Routes {
                 .map(Box::new),
             has_fast_path: false,
             late_until: None,
-            marked_until: None,
+            late_marks: LateMarks::default(),
             input_at_tick: (Time::NEVER, 0),
             silent_ticks: 0,
             refusal: None,

@@ -296,7 +296,9 @@ fn messages_of_a_late_route_are_marked_for_links_until_its_pong() {
     assert_eq!(c.received(client), message.repeat(3));
     assert_eq!(
         c.received((0, (0, link))),
-        message.replace("1 re", "1! re").repeat(2) + message
+        ["1!2 re", "1!3 re", "1 re"]
+            .map(|it| message.replace("1 re", it))
+            .concat()
     );
 }
 
