@@ -168,6 +168,7 @@ impl LinkedServer {
             }
             LinkCommand::Pace(..)
             | LinkCommand::Pause(..)
+            | LinkCommand::Hold(..)
             | LinkCommand::AwaitInterestChange(_) => None,
         }
     }

@@ -166,6 +166,8 @@ impl Broker {
             LinkCommand::Pause(id, is_paused) => self.link(id).is_paused = is_paused,
             LinkCommand::Close(id) => self.link(id).is_closing = true,
             LinkCommand::Pace(id, pacing) => self.link(id).pacing = pacing,
+            // The clients of this broker never wait.
+            LinkCommand::Hold(..) => {}
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
         }

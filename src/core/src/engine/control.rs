@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connections::{Connection, Farewell, Role, Wait};
+use super::output::hold_for_link;
 use super::parts::{Parts, apply_interest};
 use super::refs::ConnRef;
 use super::schedule::{Class, Mode};
@@ -16,8 +17,8 @@ use crate::auth::{Login, User};
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::leaf::HubGreeting;
-use crate::link::Pacing;
 use crate::link::members::{RouteCommand, RouteEvent};
+use crate::link::{Hold, Pacing};
 use crate::proto::ProtocolError;
 use crate::route::DialId;
 use crate::time::Time;
@@ -87,6 +88,19 @@ impl Engine {
     pub fn pace_link(&mut self, key: ConnKey, pacing: Pacing) {
         if self.parts.connections.get(key).is_some() {
             self.parts.connections[key].pace(pacing);
+        }
+    }
+
+    /// Holds or releases the publishers that send a subject to a link of the streams.
+    pub fn hold_publishers(&mut self, key: ConnKey, hold: &Hold, now: Time) {
+        if self
+            .parts
+            .connections
+            .get(key)
+            .is_some_and(|it| it.is_open())
+        {
+            self.parts.cx.now = now;
+            hold_for_link(&mut self.parts, key, hold);
         }
     }
 
@@ -388,7 +402,7 @@ impl Engine {
             self.receive_all(edge, now);
         }
         if let Some(routes) = &mut self.routes {
-            routes.execute(command, now);
+            routes.execute(&mut self.parts, command, now);
         }
     }
 

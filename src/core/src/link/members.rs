@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::Hold;
+
 /// The `server_name` of a member.
 pub type Member = Arc<str>;
 
@@ -41,6 +43,8 @@ pub enum RouteCommand {
         /// PONG. An earlier leader may have handled other copies of them.
         marks_late_messages: bool,
     },
+    /// Lets all other gnatsd hold or release their publishers of a subject.
+    Hold(Box<Hold>),
     /// Tells which routes would endanger the streams.
     Stand(Standing),
 }

@@ -36,6 +36,22 @@ pub enum Pacing {
     Always,
 }
 
+/// Notice that the publishers of a subject must wait for its stream, or no longer must.
+///
+/// It also applies to the subjects that the account imports as this one. A hold ends by itself
+/// after 2 s, unless it is repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// Name of the account of the stream.
+    pub account: String,
+    /// Subject or wildcard pattern.
+    pub subject: String,
+    /// Number that tells this hold from all others of the server.
+    pub id: u64,
+    /// Whether the publishers wait.
+    pub is_held: bool,
+}
+
 /// Command for the shard that owns the links. A command for a closed link is ignored.
 #[derive(Debug)]
 pub enum LinkCommand {
@@ -52,6 +68,8 @@ pub enum LinkCommand {
     Send(LinkId, Vec<u8>),
     /// Stops (`true`) or resumes the reading of a link. Its publishers are slowed down meanwhile.
     Pause(LinkId, bool),
+    /// Holds or releases the publishers on this server that send a subject to a link.
+    Hold(LinkId, Box<Hold>),
     /// Changes the pacing of a link, from the next time that a subscriber lags.
     Pace(LinkId, Pacing),
     /// Closes a link after its input has been handled.
@@ -101,6 +119,9 @@ pub enum LinkEvent {
     },
     /// The server has taken this many more bytes of the input of a link.
     Taken(LinkId, usize),
+    /// A link of the streams *lags* (`true`) or no longer does: it is not paused, and megabytes of
+    /// its output wait for the owner. The server slows only its own publishers for that.
+    Lags(LinkId, bool),
     /// Answer to the [`Question`] with this id.
     Answer(u64, bool),
     /// The server has closed a link or could not open it, because its account does not exist.

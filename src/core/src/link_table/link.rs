@@ -16,6 +16,8 @@ pub(super) struct Link<Token> {
     /// Whether the link receives the requests to the API of JetStream, in the system account.
     pub(super) is_system: bool,
     pub(super) is_paused: bool,
+    /// Whether the owner has been told that the link [lags](LinkEvent::Lags).
+    pub(super) lags: bool,
     /// Whether the link ends after its input.
     pub(super) is_closing: bool,
     /// Number of bytes that are read although the link is paused.
@@ -36,6 +38,7 @@ impl<Token> Link<Token> {
             token,
             is_system,
             is_paused: false,
+            lags: false,
             is_closing: false,
             overflow_bytes: 0,
             taken_bytes: 0,

@@ -25,6 +25,8 @@ use link::Link;
 
 /// Backlog of all links in bytes from which paused ones are read.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Backlog of a link in bytes from which it [lags](LinkEvent::Lags), until a quarter is left.
+const LAG_BYTES: usize = 4 * 1024 * 1024;
 /// Shortest time between two log lines about refused messages.
 const DROP_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -58,7 +60,7 @@ pub struct LinkTable<P: Port> {
     keys: BTreeMap<LinkId, ConnKey>,
     /// Notifications for the next turn of the engine.
     ready: Vec<Ready>,
-    /// Links that have refused a write, and wait to be reported as writable.
+    /// Links that have refused a write, and wait to be reported as writable or still lag.
     blocked: BTreeSet<ConnKey>,
     /// Whether the owner takes the output of this turn.
     has_room: bool,
@@ -172,6 +174,11 @@ impl<P: Port> LinkTable<P> {
             LinkCommand::Pause(id, is_paused) => {
                 if let Some(link) = self.keys.get(&id).and_then(|key| self.links.get_mut(key)) {
                     (link.is_paused, link.overflow_bytes) = (is_paused && !self.is_stopping, 0);
+                }
+            }
+            LinkCommand::Hold(id, hold) => {
+                if let Some(key) = self.keys.get(&id) {
+                    engine.hold_publishers(*key, &hold, now);
                 }
             }
             LinkCommand::Pace(id, pacing) => {
@@ -311,9 +318,22 @@ impl<P: Port> LinkTable<P> {
                 readable: false,
                 writable,
             }));
-            !writable
+            self.check_lag(key, pending) || !writable
         });
         self.blocked = blocked;
+    }
+
+    /// Returns whether a link with a backlog of `pending` bytes lags, and reports a change.
+    fn check_lag(&mut self, key: ConnKey, pending: usize) -> bool {
+        let Some(link) = self.links.get_mut(&key) else {
+            return false;
+        };
+        let limit = if link.lags { LAG_BYTES / 4 } else { LAG_BYTES };
+        let lags = pending > limit && !link.is_paused && self.port.is_for_streams();
+        if mem::replace(&mut link.lags, lags) != lags {
+            self.events.push(LinkEvent::Lags(link.id, lags));
+        }
+        lags
     }
 
     /// Hands the events of a turn over. Returns whether the links need another turn.

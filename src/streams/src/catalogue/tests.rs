@@ -16,7 +16,10 @@ use crate::services::Obstacle;
 use crate::simulated::SimulatedDisk;
 
 /// The files with the recorded texts.
-const FILES: [&str; 1] = [include_str!("texts/76a216fd.txt")];
+const FILES: [&str; 2] = [
+    include_str!("texts/76a216fd.txt"),
+    include_str!("texts/health.txt"),
+];
 
 /// Asserts that each pattern matches one of the values. It compiles only if the patterns are
 /// exhaustive, so a new variant needs a text.

@@ -13,7 +13,7 @@ pub use gnatsd_core::link::members::{
     Frame, Member, RouteCommand, RouteEvent, RouteView, Standing,
 };
 pub use gnatsd_core::link::{
-    LinkCommand, LinkEvent, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
+    Hold, LinkCommand, LinkEvent, LinkId, Pacing, Question, Receivers, TAKEN_BYTES_UNREPORTED_MAX,
 };
 pub use gnatsd_core::stream_limits::{
     AccountLimits, BatchLimits, Durability, Nanos, Quota, ServerLimits,

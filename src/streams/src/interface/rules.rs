@@ -35,8 +35,6 @@ rules! {
     WrongClock,
     /// A member becomes ill.
     FallIll,
-    /// A round takes so long that the stream refuses a backlog.
-    Stalled,
     /// A leader gives up its round, because a majority needs a voter that is behind.
     RoundNeedsCatchUp,
     /// A replica joins its group.

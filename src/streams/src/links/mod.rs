@@ -5,7 +5,7 @@ mod fences;
 pub(crate) mod protocol;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use gnatsd_core::link::members::LATE_MARK;
@@ -119,6 +119,13 @@ impl Ping {
 /// Place for the answer to a question, and for the interest version for which it holds.
 pub(crate) type PendingAnswer = Rc<Cell<Option<(bool, u64)>>>;
 
+/// A subscription for the messages of a stream, whose publishers can be held.
+pub(crate) struct Inlet {
+    pub(crate) link: LinkId,
+    pub(crate) account: String,
+    pub(crate) subject: String,
+}
+
 #[derive(Default)]
 struct Link {
     is_throttled: bool,
@@ -157,6 +164,8 @@ struct State {
     questions: IdMap<u64, (TaskId, PendingAnswer)>,
     /// The links on which each task has subscribed.
     subscribers: IdMap<TaskId, Vec<LinkId>>,
+    /// The inlets of a member, by the tasks and ids of their addresses.
+    inlets: BTreeMap<(TaskId, u64), Rc<Inlet>>,
 }
 
 /// The [links](crate::interface::LinkCommand) of all accounts and consumers, with their unsent
@@ -374,7 +383,22 @@ impl Links {
     pub(crate) fn forget_subscriber(&self, task: TaskId) {
         self.state.change(|state| {
             state.subscribers.remove(&task);
+            let own = (task, 0)..=(task, u64::MAX);
+            state.inlets.extract_if(own, |_, _| true).for_each(drop);
         });
+    }
+
+    /// Adds or removes the inlet of a subscription.
+    pub(crate) fn set_inlet(&self, address: Address, inlet: Option<Inlet>) {
+        let key = (address.task, address.id);
+        self.state.change(|state| match inlet {
+            Some(inlet) => drop(state.inlets.insert(key, inlet.into())),
+            None => drop(state.inlets.remove(&key)),
+        });
+    }
+
+    pub(crate) fn inlet(&self, task: TaskId, id: u64) -> Option<Rc<Inlet>> {
+        self.state.get().inlets.get(&(task, id)).cloned()
     }
 
     pub(crate) fn unsubscribe(&self, link: LinkId, address: Address) {

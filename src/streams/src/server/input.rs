@@ -106,7 +106,7 @@ impl Streams {
                 } if links.is_open(link) => {
                     let arrival = Arrival {
                         link,
-                        is_pausable: links.is_pausable(link),
+                        is_pausable: links.is_pausable(link) && !self.holds_publishers(),
                         is_overflow,
                     };
                     if self.read(arrival, &bytes).is_err() {
@@ -117,6 +117,7 @@ impl Streams {
                 }
                 LinkEvent::Received { .. } => {}
                 LinkEvent::Taken(link, bytes) => links.refund(link, bytes),
+                LinkEvent::Lags(link, lags) => self.note_lag(link, lags),
                 LinkEvent::Answer(id, answer) => links
                     .note_answer(id, answer)
                     .into_iter()
@@ -244,7 +245,22 @@ impl Streams {
             .admit(address.task, pausable, arrival.is_overflow)
         {
             Some((mailbox, true)) => mailbox.push_message(address, message),
-            Some((mailbox, false)) => {
+            Some((_, false)) => self.pass_or_refuse(arrival, address, message),
+            None => {}
+        }
+    }
+
+    /// Handles a message for a stream that may have no room.
+    #[cold]
+    fn pass_or_refuse(&mut self, arrival: Arrival, address: Address, message: Message) {
+        let backlog = self
+            .tasks
+            .mailbox(address.task)
+            .map_or(0, |it| it.backlog());
+        let has_room = !arrival.is_overflow && self.admit_to_backlog(address, backlog);
+        match self.tasks.mailbox(address.task) {
+            Some(mailbox) if has_room => mailbox.push_message(address, message),
+            Some(mailbox) => {
                 let is_answered = matches!(address.purpose, Purpose::Pull | Purpose::DirectGet)
                     || (address.purpose == Purpose::Publish && !mailbox.is_silent());
                 let reply = if is_answered { message.reply } else { &[] };

@@ -1,6 +1,7 @@
 //! All streams of a server: their start, their input and their stop.
 
 mod deferred;
+mod holds;
 mod input;
 mod replicas;
 mod report;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use self::deferred::Deferred;
+use self::holds::Holds;
 use self::input::Refusals;
 use self::scanner::Scanner;
 use self::start::Start;
@@ -51,6 +53,7 @@ pub struct Streams {
     /// The incomplete operation at the end of the bytes of each link.
     partial: IdMap<LinkId, Vec<u8>>,
     paused: BTreeSet<LinkId>,
+    holds: Holds,
     refusals: Refusals,
     deferred: Deferred,
     /// The interest version of the last check of all consumers, and the time of the next one.
@@ -79,6 +82,7 @@ impl Streams {
             agent: None,
             partial: IdMap::default(),
             paused: BTreeSet::new(),
+            holds: Holds::default(),
             refusals: Refusals::default(),
             deferred: Deferred::default(),
             interest_check: (0, 0),
@@ -125,7 +129,10 @@ impl Streams {
             .min(self.refusals.log(&self.services));
         let links = self.services.links();
         if self.tasks.has_backlog() || !self.paused.is_empty() {
-            let paused = self.tasks.links_to_pause();
+            let paused = match self.holds_publishers() {
+                true => BTreeSet::new(),
+                false => self.tasks.links_to_pause(),
+            };
             for link in paused.symmetric_difference(&self.paused) {
                 links.command(LinkCommand::Pause(*link, paused.contains(link)));
             }
@@ -287,14 +294,17 @@ impl Streams {
         timer.unwrap_or(NEVER)
     }
 
-    /// Lets the groups work, and returns the time of their next tick.
+    /// Lets the groups and the holds of a member work, and returns the time of their next tick.
     #[inline]
     fn run_groups(&mut self, output: &mut Output) -> Nanos {
         if self.groups.is_empty() {
             NEVER
         } else {
-            self.groups
-                .run(&self.services, &mut self.tasks, &mut output.routes)
+            let next_tick = self
+                .groups
+                .run(&self.services, &mut self.tasks, &mut output.routes);
+            self.run_holds(&mut output.routes);
+            next_tick
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::api::{Storage, StreamConfig, subjects};
 use crate::commit::Gate;
 use crate::interface::LinkId;
-use crate::links::{Address, Purpose};
+use crate::links::{Address, Inlet, Purpose};
 use crate::services::Account;
 
 /// Queue group in which a stream and its mirrors share the direct gets.
@@ -55,6 +55,7 @@ impl Subscriptions {
         let mut changed = BTreeSet::new();
         for ((link, ..), address) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
             links.unsubscribe(link, address);
+            links.set_inlet(address, None);
             changed.insert(link);
         }
         for (link, subject, queue) in wanted {
@@ -69,6 +70,16 @@ impl Subscriptions {
                 id: account.runtime().next_id(),
             };
             links.subscribe(link, &subject, queue, address);
+            if purpose == Purpose::Publish
+                && (gate.has_rounds() || account.services().is_clustered())
+            {
+                let inlet = Inlet {
+                    link,
+                    account: account.name().to_owned(),
+                    subject: subject.clone(),
+                };
+                links.set_inlet(address, Some(inlet));
+            }
             self.0.insert((link, subject, queue), address);
             changed.insert(link);
         }

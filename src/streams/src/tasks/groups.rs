@@ -198,6 +198,13 @@ impl Groups {
             .is_some_and(|it| it.group.borrow().may_have_other_leader())
     }
 
+    /// Returns whether a task is that of a replica without a reign.
+    pub(crate) fn lacks_reign(&self, task: TaskId) -> bool {
+        self.slots
+            .get(&task)
+            .is_some_and(|it| it.group.borrow().reign() == 0)
+    }
+
     /// Notes that the group of a task may have output, if that task has one.
     #[inline]
     pub(crate) fn touch(&mut self, task: TaskId) {
@@ -306,9 +313,6 @@ impl Groups {
         runtime.set_deposed(task, group.is_owner_deposed());
         if group.take_news() {
             tasks.wake(task);
-        }
-        if tasks.set_stalled(task, group.is_stalled()) {
-            runtime.reach(Rule::Stalled);
         }
     }
 

@@ -12,12 +12,11 @@ use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
 use crate::services::{Account, Listed};
 use crate::stream::{Command, Mailbox, Stream};
 
-/// [Backlog](Mailbox::backlog) of a stream, in bytes, from which the link for its messages is
-/// paused.
+/// [Backlog](Mailbox::backlog) of a stream, in bytes, from which it is *behind*. The link for its
+/// messages is then paused, or on a member its publishers are held.
 const BACKLOG_BYTES: usize = 8 << 20;
 
-/// Sum of all backlogs, in bytes, from which even a stream with a small backlog has its link
-/// paused.
+/// Sum of all backlogs, in bytes, from which even a stream with a small backlog is behind.
 const ALL_BACKLOGS_BYTES: usize = 64 << 20;
 
 /// Backlog that a stream may have even if all together are beyond their limit.
@@ -28,9 +27,6 @@ struct Task {
     /// The stream between its turns.
     worker: Option<Worker>,
     is_replica: bool,
-    /// Whether a round of the replica takes so long that the link of its account must not wait for
-    /// it.
-    is_stalled: bool,
     turn: Option<Turn>,
     /// The consumers of the stream at the start of its last turn.
     board: Option<Board>,
@@ -51,6 +47,9 @@ pub(crate) struct Tasks {
     backlog: usize,
     /// Tasks whose backlog exceeds [`SMALL_BACKLOG_BYTES`].
     loaded: BTreeSet<TaskId>,
+    /// Whether a link of a member [lags](crate::interface::LinkEvent::Lags). The backlogs then show
+    /// only a part of the input.
+    has_lagging_link: bool,
     /// Tasks whose consumers depend on subscriptions.
     watching: BTreeSet<TaskId>,
     /// Replicas whose groups may have output from their last poll.
@@ -70,7 +69,6 @@ impl Tasks {
                 mailbox,
                 worker: None,
                 is_replica: false,
-                is_stalled: false,
                 board: None,
                 turn,
                 place: Place::default(),
@@ -89,13 +87,6 @@ impl Tasks {
     /// Returns the replicas that were polled since the last call.
     pub(crate) fn take_polled_replicas(&mut self) -> impl Iterator<Item = TaskId> {
         self.polled_replicas.drain(..)
-    }
-
-    /// Sets whether a replica is stalled. Returns whether that begins now.
-    pub(crate) fn set_stalled(&mut self, id: TaskId, is_stalled: bool) -> bool {
-        self.tasks
-            .get_mut(&id)
-            .is_some_and(|it| !std::mem::replace(&mut it.is_stalled, is_stalled) && is_stalled)
     }
 
     /// Lets a driver have the next turn of a stream. In the middle of a turn, the driver is
@@ -159,7 +150,8 @@ impl Tasks {
         self.woken(id);
     }
 
-    /// Wakes a task for new input. Returns its mailbox, and whether that has room for the input.
+    /// Wakes a task for new input. Returns its mailbox, and whether that surely has room. If not,
+    /// the caller compares the backlog with its limit.
     ///
     /// `pausable` is the link of the input if that link can be paused. `is_overflow` tells that a
     /// paused link had to be read, which leaves no room in a stream that lags.
@@ -171,18 +163,11 @@ impl Tasks {
         is_overflow: bool,
     ) -> Option<(&Mailbox, bool)> {
         let limit = match pausable {
-            _ if is_overflow => self.backlog_max(),
-            Some(_) => usize::MAX,
-            None if self.backlog > 3 * ALL_BACKLOGS_BYTES => SMALL_BACKLOG_BYTES,
-            None => ALL_BACKLOGS_BYTES,
+            Some(_) if !is_overflow => usize::MAX,
+            _ => self.backlog_max(),
         };
         let task = self.woken(id)?;
         task.link = pausable.or(task.link);
-        let limit = if task.is_stalled {
-            limit.min(SMALL_BACKLOG_BYTES)
-        } else {
-            limit
-        };
         Some((&task.mailbox, task.mailbox.backlog() <= limit))
     }
 
@@ -221,10 +206,38 @@ impl Tasks {
     }
 
     fn backlog_max(&self) -> usize {
-        if self.backlog > ALL_BACKLOGS_BYTES {
+        if self.backlog > ALL_BACKLOGS_BYTES || self.has_lagging_link {
             SMALL_BACKLOG_BYTES
         } else {
             BACKLOG_BYTES
+        }
+    }
+
+    pub(crate) fn set_lagging_link(&mut self, has_lagging_link: bool) {
+        self.has_lagging_link = has_lagging_link;
+    }
+
+    /// Returns an equal part of [`ALL_BACKLOGS_BYTES`] for each stream with a backlog.
+    fn share(&self) -> usize {
+        (ALL_BACKLOGS_BYTES / self.loaded.len().max(1)).max(SMALL_BACKLOG_BYTES)
+    }
+
+    /// Returns the backlog above which a stream of a member is behind. Each keeps its share,
+    /// because the backlogs of the others may never shrink.
+    pub(crate) fn behind_above(&self) -> usize {
+        match self.backlog > ALL_BACKLOGS_BYTES {
+            true => self.share().min(BACKLOG_BYTES),
+            false => BACKLOG_BYTES,
+        }
+    }
+
+    /// Returns the backlog above which a stream refuses the input of links that are not paused.
+    /// That is `usual`, unless all streams together have too much.
+    pub(crate) fn full_above(&self, usual: usize, is_member: bool) -> usize {
+        match self.backlog > 3 * ALL_BACKLOGS_BYTES {
+            true if is_member => self.share(),
+            true => SMALL_BACKLOG_BYTES,
+            false => usual,
         }
     }
 
@@ -237,7 +250,7 @@ impl Tasks {
     pub(crate) fn links_to_pause(&self) -> BTreeSet<LinkId> {
         let tasks = self.loaded.iter().filter_map(|id| self.tasks.get(id));
         tasks
-            .filter(|task| task.backlog > self.backlog_max() && !task.is_stalled)
+            .filter(|task| task.backlog > self.backlog_max())
             .filter_map(|task| task.link)
             .collect()
     }

@@ -6,10 +6,11 @@
 //! slowly, it loses the messages beyond its limit and stays open. The publishers of a link are
 //! slowed down long before that, even if it does not read at all, and get the status 429 beyond it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use super::slow_subjects::SlowSubjects;
 use super::{Connection, Connections, Farewell, Role};
 use crate::accounts::Account;
 use crate::client::CloseReason;
@@ -34,12 +35,15 @@ pub(super) struct InternalClients {
     count: u64,
     /// What the ones that have ended had added to the counters of the shard.
     ended: Traffic,
+    /// The slow subjects of the links that have any.
+    pub(super) slow_subjects: BTreeMap<ConnKey, SlowSubjects>,
 }
 
 impl InternalClients {
     /// Keeps the counters of an internal client that ends.
     pub(super) fn end(&mut self, connection: &Connection) {
         self.open.remove(&connection.id.key());
+        self.slow_subjects.remove(&connection.id.key());
         self.ended += connection.traffic;
     }
 }

@@ -46,7 +46,7 @@ pub use moves::MovedConnection;
 pub(crate) use output::Output;
 use reload::Reload;
 pub(crate) use rights::subscription_filter;
-pub(crate) use slow_subjects::{FREE_BYTES, SLOW_SUBJECTS_MAX};
+pub(crate) use slow_subjects::{FREE_BYTES, SLOW_SUBJECTS_MAX, STREAM_PREFIX};
 pub(crate) use throttle::Lag;
 pub(crate) use timers::Due;
 pub(crate) use waits::Wait;

@@ -51,6 +51,9 @@ pub(crate) enum Lag {
     Server,
     /// Another server is stuck. Only a link with [`Pacing::Always`] waits for it.
     Stuck,
+    /// A stream is behind. The publisher waits for the next notice, even with
+    /// `no_fast_producer_stall`.
+    Stream,
 }
 
 impl Connection {
@@ -76,7 +79,7 @@ impl Connection {
         }
     }
 
-    /// Returns whether this publisher waits until another server has room.
+    /// Returns whether this publisher waits until another server or a stream has room.
     pub(crate) fn is_held(&self) -> bool {
         self.lagging_until == Time::NEVER
     }
@@ -196,9 +199,10 @@ impl Connections {
             return;
         };
         let must_wait = publisher.peer.role == Role::Link(Pacing::Always)
+            || lag == Lag::Stream
             || lag == Lag::Server && (publisher.is_link() || cx.config.limits.slow_fast_publishers);
         match lag {
-            Lag::Server | Lag::Stuck if must_wait => publisher.hold(cx),
+            Lag::Server | Lag::Stuck | Lag::Stream if must_wait => publisher.hold(cx),
             Lag::Client if publisher.is_held() => {}
             Lag::Client => {
                 publisher.lagging_until = cx.now + REMOTE_THROTTLE_TIME;
@@ -207,7 +211,7 @@ impl Connections {
                 }
             }
             // The publisher may wait for another subscriber, which then repeats its notice.
-            Lag::Ended | Lag::Server | Lag::Stuck => {
+            Lag::Ended | Lag::Server | Lag::Stuck | Lag::Stream => {
                 publisher.lagging_until = Time::ZERO;
                 self.resume(cx, conn);
             }

@@ -90,7 +90,7 @@ pub(crate) struct Wire {
     /// Bytes in the socket that were unacknowledged after the last probe.
     pub(crate) unacknowledged_bytes: usize,
     pub(crate) marks: Marks,
-    /// The subjects for which the other end of a route has a slow leaf connection.
+    /// The subjects for which the other end of a route has a slow stream or leaf connection.
     pub(crate) slow_subjects: SlowSubjects,
     /// What routes have been told about this leaf connection since it lags.
     pub(crate) notices: Vec<Notice>,
@@ -206,12 +206,6 @@ impl Wires {
         if let Some(wire) = self.by_key.get_mut(key.0 as usize).and_then(Option::take) {
             self.leaves -= usize::from(wire.side != Side::Route);
         }
-    }
-
-    /// Returns whether a publisher waits for a slow subject of the route `key`.
-    pub(crate) fn holds(&self, key: ConnKey, publisher: Origin) -> bool {
-        self.get(key)
-            .is_some_and(|it| it.slow_subjects.holds(publisher))
     }
 
     /// Returns whether there are leaf connections. Otherwise the message of a server is only for

@@ -34,7 +34,7 @@ pub(super) struct Scratch {
     pub(super) requests: Requests,
     /// Subscriptions that have just received their last message.
     pub(super) expired: Vec<SubId>,
-    /// Subscriptions whose copy must be logged, or permits a reply.
+    /// Subscriptions whose copy must be logged, permits a reply, or may have a slow subject.
     pub(super) watched: Vec<SubId>,
     /// Positions of the queue groups in the match result that get the message on this shard.
     pub(super) groups: Vec<usize>,
@@ -531,7 +531,7 @@ impl<'a> Fanout<'a> {
         true
     }
 
-    /// Notes a copy that is logged, or that permits a reply.
+    /// Notes a copy that is logged, permits a reply, or goes to a link with slow subjects.
     #[inline(always)]
     pub(super) fn watch(&mut self, id: SubId) {
         self.scratch.watched.push(id);

@@ -7,7 +7,7 @@ use super::Reach;
 use super::copy::{Ending, Progress, Scratch};
 use super::forward::forward;
 use crate::engine::connections::Connections;
-use crate::engine::output::{name_slow_subject, slow_down};
+use crate::engine::output::{count_for_link, name_slow_subject, slow_down};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, Envelope, Permit, Requests, Unanswered};
 use crate::engine::refs::Origin;
@@ -155,7 +155,8 @@ pub(super) fn check_permit(connections: &Connections, message: &mut Envelope<'_>
     message.permit == Permit::Granted
 }
 
-/// Logs the copies for traced receivers, as in `<<- [MSG foo 1 5]`, and grants reply permits.
+/// Logs the copies for traced receivers, as in `<<- [MSG foo 1 5]`, grants reply permits, and holds
+/// the publisher for the slow subjects of links.
 ///
 /// The publisher gains no permit from its own message, because it could then publish to any
 /// subject.
@@ -165,12 +166,6 @@ fn handle_watched(
     message: &Envelope<'_>,
     reply_copy: &mut ReplyCopy,
 ) {
-    let Parts {
-        cx,
-        connections,
-        interest,
-        ..
-    } = parts;
     // A message is one request, even if it matches several subscriptions of a connection.
     scratch.duplicate_check += 1;
     let (line, check) = (message.line(), scratch.duplicate_check);
@@ -182,8 +177,13 @@ fn handle_watched(
     let mut permitted = permitted.map(|reply| ReplySubject::new(shown(reply), reply_copy));
     let reply_len = line.reply.map_or(0, <[u8]>::len);
     for id in scratch.watched.drain(..) {
-        let sub = interest.sub(id);
-        let receiver = &mut connections[sub.conn()];
+        let sub = parts.interest.sub(id);
+        let (cx, key) = (&mut parts.cx, sub.conn());
+        let receiver = &mut parts.connections[key];
+        if receiver.is_link() {
+            count_for_link(parts, key, message);
+            continue;
+        }
         let is_publisher = message.origin.shard == cx.shard && message.origin.conn == receiver.id();
         if let Some(reply) = &mut permitted
             && receiver.has_permissions()

@@ -304,7 +304,7 @@ fn resume_publisher(parts: &mut Parts, key: ConnKey, publisher: Origin) {
         ..
     } = parts;
     cx.quota.charge(RECEIVER_WORK);
-    if connections[key].is_open() && connections.wires().holds(key, publisher) {
+    if connections[key].is_open() && connections.holds(key, publisher) {
         return connections[key].add_waiting_publisher(publisher);
     }
     if let Some(wire) = connections.wires_mut().get_mut(key) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::flush;
 use super::senders::{check_sender, hold_sender};
 use super::slow_leaves::check_notices;
+use super::slow_streams::check_link;
 use crate::engine::connections::{FREE_BYTES, Lag};
 use crate::engine::parts::Parts;
 use crate::engine::refs::Origin;
@@ -33,7 +34,7 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
         parts.connections[key].outbox.pending_bytes() < parts.cx.config.limits.pending_bytes_max;
     parts.connections[key].add_waiting_publisher(publisher);
     let mut is_new = true;
-    let lag = parts.connections[key].lag(now);
+    let mut lag = parts.connections[key].lag(now);
     if lag != Lag::Client {
         parts.connections.schedule_timer(key, now + PROBE_INTERVAL);
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
@@ -48,6 +49,9 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
                 return;
             }
             wire.holds_publishers |= lag == Lag::Server;
+            if lag == Lag::Server && wire.slow_subjects.holds_for_stream(publisher) {
+                lag = Lag::Stream;
+            }
         }
     }
     if is_leaf {
@@ -59,7 +63,7 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
     }
 }
 
-fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
+pub(super) fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
     match publisher.shard == parts.cx.shard {
         true => parts
             .connections
@@ -73,6 +77,7 @@ fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
 pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
     check_sender(parts, key);
     check_notices(parts, key);
+    check_link(parts, key);
     let (connection, now) = (&mut parts.connections[key], parts.cx.now);
     let lags =
         connection.is_server() && connection.is_open() && connection.has_waiting_publishers();

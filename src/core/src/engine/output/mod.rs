@@ -6,6 +6,7 @@ mod holds;
 mod receipts;
 mod senders;
 mod slow_leaves;
+mod slow_streams;
 
 pub(crate) use deadline::check_write_deadline;
 pub(crate) use flush::{
@@ -14,3 +15,4 @@ pub(crate) use flush::{
 pub(crate) use holds::{check_holds, slow_down};
 pub(crate) use receipts::{confirm_input, mark_backlog, mark_writes, note_receipt, take_mark};
 pub(crate) use slow_leaves::{name_slow_subject, note_slow_subject};
+pub(crate) use slow_streams::{announce_hold, count_for_link, hold_for_link};

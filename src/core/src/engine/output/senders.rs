@@ -30,7 +30,7 @@ fn must_wait(parts: &Parts, sender: ConnKey, receiver: ConnKey) -> bool {
         shard: parts.cx.shard,
         conn: parts.connections[sender].id(),
     };
-    let has_slow_subject = parts.connections.wires().holds(receiver, origin);
+    let has_slow_subject = parts.connections.holds(receiver, origin);
     let (sender, receiver) = (&parts.connections[sender], &parts.connections[receiver]);
     let is_in_doubt = sender.is_stuck && now.since(sender.last_progress) > DOUBT_AFTER;
     limits.slow_fast_publishers

@@ -2,7 +2,7 @@
 //! explains.
 //!
 //! A notice is a receipt with arguments, which an older gnatsd ignores: `+OK <account> <subject>
-//! <leaf> <1 or 0>`.
+//! <receiver> <1 or 0>`.
 
 use std::time::Duration;
 
@@ -155,7 +155,7 @@ pub(crate) fn note_slow_subject(
     parts: &mut Parts,
     key: ConnKey,
     account: AccountId,
-    [pattern, leaf]: [&[u8]; 2],
+    [pattern, receiver]: [&[u8]; 2],
     is_slow: bool,
 ) {
     if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
@@ -164,7 +164,7 @@ pub(crate) fn note_slow_subject(
             .quota
             .charge(wire.slow_subjects.count() * pattern.len());
         wire.slow_subjects
-            .note(account, [pattern, leaf], is_slow, parts.cx.now);
+            .note(account, [pattern, receiver], is_slow, parts.cx.now);
         check_notices(parts, key);
     }
 }

@@ -129,7 +129,13 @@ impl Notice {
         let ([kind], value) = (take_array(bytes)?, take_u64(bytes)?);
         Some(match kind {
             5.. => {
-                let lags = [Lag::Ended, Lag::Client, Lag::Server, Lag::Stuck];
+                let lags = [
+                    Lag::Ended,
+                    Lag::Client,
+                    Lag::Server,
+                    Lag::Stuck,
+                    Lag::Stream,
+                ];
                 Notice::Lag(ConnRef::from_bits(value), *lags.get(usize::from(kind - 5))?)
             }
             2 => Notice::BatchSize(value as usize),
@@ -851,7 +857,7 @@ mod tests {
             reply: b"re",
         };
         let notices = [
-            Notice::Lag(report.origin.conn, Lag::Stuck),
+            Notice::Lag(report.origin.conn, Lag::Stream),
             Notice::Lag(report.origin.conn, Lag::Ended),
             Notice::BatchSize(4096),
             Notice::Congestion(3),

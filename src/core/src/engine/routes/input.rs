@@ -193,12 +193,12 @@ impl Routes {
         if let RouteOp::SlowSubject {
             account,
             subject,
-            leaf,
+            receiver,
             is_slow,
         } = *op
             && let Some(account) = self.find_account(&parts.cx.config.accounts, key, account)
         {
-            note_slow_subject(parts, key, account, [subject, leaf], is_slow);
+            note_slow_subject(parts, key, account, [subject, receiver], is_slow);
             if !is_slow {
                 resume_publishers(parts, key);
             }

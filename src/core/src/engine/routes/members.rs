@@ -11,6 +11,7 @@ use super::session::{Stage, shown};
 use super::{Routes, end, log};
 use crate::client::CloseReason;
 use crate::engine::connections::Wait;
+use crate::engine::output::announce_hold;
 use crate::engine::parts::Parts;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
@@ -58,7 +59,10 @@ struct Refusal {
 
 impl Routes {
     /// Carries out a command of the streams.
-    pub(crate) fn execute(&mut self, command: RouteCommand, now: Time) {
+    ///
+    /// # Cost
+    /// A hold is linear in the number of routes.
+    pub(crate) fn execute(&mut self, parts: &mut Parts, command: RouteCommand, now: Time) {
         match (command, &mut self.info.channels) {
             (RouteCommand::Send(frame), _) => self.channels.send(frame),
             (
@@ -74,6 +78,14 @@ impl Routes {
                 number,
                 has_late_route: false,
             }),
+            (RouteCommand::Hold(hold), _) => {
+                let routes = self.sessions.iter();
+                announce_hold(
+                    parts,
+                    routes.map(|(&key, it)| (ConnKey(key), &it.carried)),
+                    &hold,
+                );
+            }
             (RouteCommand::Stand(standing), Some(own)) => {
                 self.members.has_streams = standing.has_streams;
                 if mem::replace(&mut own.cluster, standing.cluster) != standing.cluster {

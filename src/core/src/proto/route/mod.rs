@@ -117,15 +117,15 @@ pub enum RouteOp<'a> {
     Message(RoutedMessage<'a>),
     /// `+OK`, which shows that the peer reads.
     Okay,
-    /// `+OK <account> <subject> <leaf> <1 or 0>`: the peer has a slow leaf connection for a
-    /// subject, or no longer has.
+    /// `+OK <account> <subject> <receiver> <1 or 0>`: the peer has a slow stream or leaf connection
+    /// for a subject, or no longer has.
     SlowSubject {
         /// Account of the subject. It is also named on a pinned connection.
         account: &'a [u8],
         /// Subject or wildcard pattern.
         subject: &'a [u8],
-        /// Text that tells the leaf connection from others.
-        leaf: &'a [u8],
+        /// Text that tells the stream or leaf connection from others.
+        receiver: &'a [u8],
         /// Whether its publishers should wait.
         is_slow: bool,
     },
@@ -233,10 +233,10 @@ pub(super) fn parse<'a>(
         Verb::Ping => RouteOp::Ping,
         Verb::Pong => RouteOp::Pong,
         Verb::Okay => match [(); 4].map(|()| words.next()) {
-            [Some(account), Some(subject), Some(leaf), Some(state)] => RouteOp::SlowSubject {
+            [Some(account), Some(subject), Some(receiver), Some(state)] => RouteOp::SlowSubject {
                 account,
                 subject,
-                leaf,
+                receiver,
                 is_slow: state == b"1",
             },
             _ => RouteOp::Okay,

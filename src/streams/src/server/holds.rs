@@ -1,0 +1,136 @@
+//! The back-pressure of a member, and the limits behind it.
+//!
+//! A member pauses no link. That would not slow the publishers on other members, and one stream
+//! without a majority would stop all of its account. A stream that is behind instead *holds* the
+//! publishers of each subject that brings it a further message, on all members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::Streams;
+use crate::api::MILLISECOND;
+use crate::interface::{Hold, LinkCommand, LinkId, Nanos, RouteCommand};
+use crate::links::{Address, Inlet, Purpose};
+use crate::runtime::TaskId;
+
+/// Time between two repetitions of a [`Hold`], which lasts four times as long.
+const RENEWAL_PERIOD: Nanos = 500 * MILLISECOND;
+
+/// Backlog in bytes above which a stream refuses requests, and messages unless it can hold their
+/// publishers.
+const INPUT_BYTES_MAX: usize = 64 << 20;
+
+/// Backlog in bytes above which a stream of a member refuses messages. It leaves room for those
+/// that are on their way when a hold begins, and for senders that cannot be held.
+const MESSAGE_BYTES_MAX: usize = 128 << 20;
+
+/// Replaces [`INPUT_BYTES_MAX`] while a stream holds publishers, whose messages must leave room for
+/// requests.
+const HOLDING_INPUT_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (16 << 20);
+
+/// The holds of a member.
+#[derive(Default)]
+pub(super) struct Holds {
+    /// The held inlets by the tasks and ids of their addresses, with the times of their next
+    /// notices.
+    inlets: BTreeMap<(TaskId, u64), (Rc<Inlet>, Nanos)>,
+    /// The links that [lag](crate::interface::LinkEvent::Lags).
+    lagging: BTreeSet<LinkId>,
+}
+
+impl Holds {
+    fn has_any(&self, task: TaskId) -> bool {
+        self.inlets
+            .range((task, 0)..=(task, u64::MAX))
+            .next()
+            .is_some()
+    }
+}
+
+impl Streams {
+    /// Returns whether this server holds publishers instead of pausing links.
+    #[inline]
+    pub(super) fn holds_publishers(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
+    pub(super) fn note_lag(&mut self, link: LinkId, lags: bool) {
+        match lags && self.holds_publishers() {
+            true => self.holds.lagging.insert(link),
+            false => self.holds.lagging.remove(&link),
+        };
+        self.check_lagging_links();
+    }
+
+    fn check_lagging_links(&mut self) {
+        let links = self.services.links();
+        self.holds.lagging.retain(|it| links.is_open(*it));
+        self.tasks.set_lagging_link(!self.holds.lagging.is_empty());
+    }
+
+    /// Returns whether a stream with a considerable `backlog` takes further input of a link that is
+    /// not paused. A message may begin a hold.
+    pub(super) fn admit_to_backlog(&mut self, address: Address, backlog: usize) -> bool {
+        let is_member = self.holds_publishers();
+        let usual = match address.purpose {
+            // It drops its messages anyway, unless its turn hangs.
+            Purpose::Publish if self.groups.lacks_reign(address.task) => self.tasks.behind_above(),
+            Purpose::Publish if is_member => {
+                self.hold_if_behind(address, backlog);
+                MESSAGE_BYTES_MAX
+            }
+            _ if self.holds.has_any(address.task) => HOLDING_INPUT_BYTES_MAX,
+            _ => INPUT_BYTES_MAX,
+        };
+        backlog <= self.tasks.full_above(usual, is_member)
+    }
+
+    fn hold_if_behind(&mut self, address: Address, backlog: usize) {
+        if let Some(inlet) = self.services.links().inlet(address.task, address.id)
+            && self.is_behind(&inlet, backlog)
+        {
+            let key = (address.task, address.id);
+            self.holds.inlets.entry(key).or_insert((inlet, Nanos::MIN));
+        }
+    }
+
+    fn is_behind(&self, inlet: &Inlet, backlog: usize) -> bool {
+        backlog > self.tasks.behind_above() || self.holds.lagging.contains(&inlet.link)
+    }
+
+    /// Announces the new holds, renews the others, and ends those that have no reason any more.
+    /// The ticks of the groups cause a call often enough.
+    #[inline]
+    pub(super) fn run_holds(&mut self, routes: &mut Vec<RouteCommand>) {
+        if !self.holds.inlets.is_empty() || !self.holds.lagging.is_empty() {
+            self.review_holds(routes);
+        }
+    }
+
+    #[inline(never)]
+    fn review_holds(&mut self, routes: &mut Vec<RouteCommand>) {
+        self.check_lagging_links();
+        let links = self.services.links();
+        let now = self.services.runtime().now();
+        let mut inlets = std::mem::take(&mut self.holds.inlets);
+        inlets.retain(|&(task, id), (inlet, due)| {
+            let backlog = self.tasks.mailbox(task).map(|it| it.backlog());
+            let is_held = backlog.is_some_and(|it| self.is_behind(inlet, it))
+                && links.inlet(task, id).is_some()
+                && !self.groups.lacks_reign(task);
+            if !is_held || *due <= now {
+                *due = now + RENEWAL_PERIOD;
+                let hold = Box::new(Hold {
+                    account: inlet.account.clone(),
+                    subject: inlet.subject.clone(),
+                    id,
+                    is_held,
+                });
+                links.command(LinkCommand::Hold(inlet.link, hold.clone()));
+                routes.push(RouteCommand::Hold(hold));
+            }
+            is_held
+        });
+        self.holds.inlets = inlets;
+    }
+}
