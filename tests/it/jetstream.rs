@@ -1,5 +1,6 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
+mod back_pressure;
 mod founding;
 pub(crate) mod go_cluster;
 mod isolation;

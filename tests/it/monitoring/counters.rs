@@ -279,17 +279,18 @@ fn counters_of_a_route_outlast_it() {
 #[test]
 fn pages_list_each_client_once_while_connections_move() {
     both_drivers(|driver| {
+        let _alone = heavy();
+        process::raise_nofile();
         let builder = Server::with(driver).env("GNATSD_FORCED_MOVES", "1");
         let server = builder.cores(4).monitor().start();
-        let clients = Vec::from_iter((0..100).map(|_| {
+        let clients = Vec::from_iter((0..900).map(|_| {
             let mut client = server.raw_client();
             client.subscribe("a", 1);
             client.ping();
             client
         }));
-        for _ in 0..by_tier(300, 3000) {
-            let page = server.connz("");
-            assert_eq!(page["connections"].as_array().unwrap().len(), clients.len());
+        for _ in 0..by_tier(150, 1500) {
+            assert_eq!(server.connz("limit=1&sort=subs")["total"], clients.len());
             assert_eq!(server.varz()["connections"], clients.len());
         }
     });

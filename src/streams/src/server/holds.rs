@@ -115,9 +115,11 @@ impl Streams {
         let mut inlets = std::mem::take(&mut self.holds.inlets);
         inlets.retain(|&(task, id), (inlet, due)| {
             let backlog = self.tasks.mailbox(task).map(|it| it.backlog());
-            let is_held = backlog.is_some_and(|it| self.is_behind(inlet, it))
+            let is_behind = backlog.is_some_and(|it| self.is_behind(inlet, it))
                 && links.inlet(task, id).is_some()
                 && !self.groups.lacks_reign(task);
+            // Nobody subscribes during a handover, so further messages would be lost.
+            let is_held = is_behind || self.groups.is_handing_over(task);
             if !is_held || *due <= now {
                 *due = now + RENEWAL_PERIOD;
                 let hold = Box::new(Hold {

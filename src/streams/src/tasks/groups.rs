@@ -205,6 +205,12 @@ impl Groups {
             .is_some_and(|it| it.group.borrow().reign() == 0)
     }
 
+    /// Returns whether a task is that of a leader that steps down, and still commits its input.
+    pub(crate) fn is_handing_over(&self, task: TaskId) -> bool {
+        let view = self.slots.get(&task).map(|it| it.group.borrow().view());
+        view.is_some_and(|it| it.reign != 0 && !it.may_serve)
+    }
+
     /// Notes that the group of a task may have output, if that task has one.
     #[inline]
     pub(crate) fn touch(&mut self, task: TaskId) {

@@ -4,6 +4,7 @@
 
 mod acknowledgements;
 mod advisories;
+mod back_pressure;
 mod backups;
 mod batches;
 mod clock;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::accounts::ResponseType;
 use crate::engine::Audience;
-use crate::link::Pacing;
+use crate::link::{Hold, Pacing};
 use crate::permissions::{Entry, Rules};
 
 const ACK: &str = "$JS.ACK.S.c.1.1.1.1.0";
@@ -224,6 +224,80 @@ fn unread_link_slows_its_publishers_and_counts_what_it_drops() {
         assert!(s.shards.test_shard(0).engine.stats().dropped_by_links > 600);
         assert_eq!(s.ended(link), None);
     });
+}
+
+fn hold(s: &mut Server, link: Conn, (id, subject): (u64, &str), is_held: bool) {
+    let (account, subject) = ("A".to_owned(), subject.to_owned());
+    let w = s.shards.test_shard(0);
+    w.engine.hold_publishers(
+        link.1,
+        &Hold {
+            account,
+            subject,
+            id,
+            is_held,
+        },
+        w.now,
+    );
+    s.advance(1);
+}
+
+/// Connects a client that publishes 20 equal messages of 10 kB, and then sends a PING.
+fn flood(s: &mut Server, account: &str, subject: &str) -> Conn {
+    let client = s.connect(account, "");
+    for _ in 0..10 {
+        s.send(
+            client,
+            &format!("PUB {subject} 10000\r\n{:10000}\r\n", "").repeat(2),
+        );
+    }
+    s.send(client, "PING\r\n");
+    client
+}
+
+#[test]
+fn hold_stops_only_the_publishers_of_its_subject_until_it_ends_or_lapses() {
+    let specs = [
+        AccountSpec::named("A")
+            .importing(ImportSpec::stream("P", "a.stream"))
+            .exporting(ExportSpec::service("a.service")),
+        AccountSpec::named("P")
+            .exporting(ExportSpec::stream("a.stream"))
+            .importing(ImportSpec::service("A", "a.service")),
+    ];
+    let limits = Limits {
+        slow_fast_publishers: false,
+        ..Limits::default()
+    };
+    for lapses in [false, true] {
+        with_streams(&specs, &limits, |s| {
+            let link = open_link(s, "A", Pacing::Never, "SUB a.* 1\r\nSUB b 2\r\n");
+            hold(s, link, (1, "a.*"), true);
+            let held = [("A", "a.1"), ("P", "a.stream"), ("P", "a.service")]
+                .map(|(account, subject)| flood(s, account, subject));
+            let other = flood(s, "A", "b");
+            assert!(s.received(other).contains("PONG"));
+            s.received(link);
+            for _ in 0..10 {
+                s.advance(500);
+                hold(s, link, (1, "a.*"), true);
+                hold(s, link, (2, "b"), true);
+                hold(s, link, (2, "b"), false);
+            }
+            assert_eq!(
+                s.received(link),
+                "",
+                "another hold has released a publisher"
+            );
+            assert!(held.iter().all(|it| !s.received(*it).contains("PONG")));
+            match lapses {
+                true => (0..5).for_each(|_| s.advance(500)),
+                false => hold(s, link, (1, "a.*"), false),
+            }
+            assert!(held.iter().all(|it| s.received(*it).contains("PONG")));
+            assert!(!s.shards.test_shard(0).connection(link.1).is_watched());
+        });
+    }
 }
 
 #[test]

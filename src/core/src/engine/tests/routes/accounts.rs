@@ -8,6 +8,8 @@ use crate::accounts::{AccountSpec, Accounts, AccountsSpec, ExportSpec, ImportSpe
 use crate::auth::{Login, User};
 use crate::engine::tests::test_shard::{config, millis};
 use crate::interest::ConnKey;
+use crate::link::Hold;
+use crate::link::members::RouteCommand;
 
 /// Accounts that use the indices 0, 1 and 2 of a pool of three.
 const POOLED: [&str; 3] = ["A", "C", "orders"];
@@ -402,4 +404,42 @@ fn imported_request_reaches_no_importer_of_a_stream_on_another_server() {
     cluster.send(requester, &"PUB svc inbox 0\r\n\r\n".repeat(20));
     assert_eq!(cluster.received(responder).matches("MSG").count(), 20);
     assert_eq!(cluster.received(third), "");
+}
+
+#[test]
+fn hold_reaches_the_publishers_of_another_gnatsd_and_is_kept_from_a_nats_server() {
+    let mut c = Cluster::with_accounts(&[&["P", "T"], &["P", "T"]]);
+    let go = join(&mut c, "GO", 3);
+    let stream = c.log_in(0, "T");
+    c.send(stream, "SUB svc 1\r\nSUB other 2\r\n");
+    let hold = |c: &mut Cluster, is_held| {
+        let (account, subject, id) = ("T".to_owned(), "svc".to_owned(), 1);
+        let command = RouteCommand::Hold(Box::new(Hold {
+            account,
+            subject,
+            id,
+            is_held,
+        }));
+        let w = c.cluster_shard(0);
+        w.engine
+            .execute_route_command(&mut w.sockets, command, w.now);
+        c.advance(millis(10));
+    };
+    hold(&mut c, true);
+    let clients = [("T", "svc"), ("P", "svc"), ("T", "other")].map(|(account, subject)| {
+        let client = c.log_in(1, account);
+        for _ in 0..10 {
+            c.send(
+                client,
+                &format!("PUB {subject} 10000\r\n{:10000}\r\n", "").repeat(2),
+            );
+        }
+        c.send(client, "PING\r\n");
+        client
+    });
+    let pongs = |c: &mut Cluster| clients.map(|it| c.received(it).contains("PONG"));
+    assert_eq!(pongs(&mut c), [false, false, true]);
+    hold(&mut c, false);
+    assert_eq!(pongs(&mut c), [true, true, false]);
+    assert!(!c.on_route(go).contains("+OK "));
 }
