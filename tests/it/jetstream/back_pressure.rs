@@ -29,7 +29,7 @@ fn flood_through_another_member_waits_for_a_hanging_disk_and_loses_nothing() {
         let flood = thread::spawn(move || {
             let message = format!("PUB S {BYTES}\r\n{}\r\n", "x".repeat(BYTES));
             (0..COUNT).for_each(|_| publisher.send(&message));
-            publisher.ping();
+            publisher
         });
         // Each answer takes the same route as the flood, which moves meanwhile unless it is held.
         let (mut read, mut calm_rounds) = (Value::Null, 0);
@@ -42,7 +42,7 @@ fn flood_through_another_member_waits_for_a_hanging_disk_and_loses_nothing() {
         });
         assert!(!flood.is_finished());
         drop(frozen);
-        flood.join().unwrap();
+        let _publisher = flood.join().unwrap();
         all[1].wait_stream("S", |it| it["state"]["messages"] == COUNT);
     });
 }

@@ -28,6 +28,9 @@ const MESSAGE_BYTES_MAX: usize = 128 << 20;
 /// requests.
 const HOLDING_INPUT_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (16 << 20);
 
+/// Largest empty buffer in bytes that the mailbox of a holding stream keeps.
+const KEPT_BYTES_MAX: usize = 16 << 20;
+
 /// The holds of a member.
 #[derive(Default)]
 pub(super) struct Holds {
@@ -114,7 +117,10 @@ impl Streams {
         let now = self.services.runtime().now();
         let mut inlets = std::mem::take(&mut self.holds.inlets);
         inlets.retain(|&(task, id), (inlet, due)| {
-            let backlog = self.tasks.mailbox(task).map(|it| it.backlog());
+            let mailbox = self.tasks.mailbox(task);
+            let backlog = mailbox
+                .inspect(|it| it.free_large_buffers(KEPT_BYTES_MAX))
+                .map(|it| it.backlog());
             let is_behind = backlog.is_some_and(|it| self.is_behind(inlet, it))
                 && links.inlet(task, id).is_some()
                 && !self.groups.lacks_reign(task);

@@ -197,6 +197,17 @@ impl Mailbox {
         self.spare.set(used);
     }
 
+    /// Frees the empty buffers that can take more than `bytes_max`.
+    pub(crate) fn free_large_buffers(&self, bytes_max: usize) {
+        let mut spare = self.spare.take();
+        for items in [&mut spare, &mut *self.waiting.borrow_mut()] {
+            if items.is_empty() && items.bytes.capacity() > bytes_max {
+                *items = Items::default();
+            }
+        }
+        self.spare.set(spare);
+    }
+
     /// Frees the buffers. No input may wait.
     pub(super) fn rest(&self) {
         self.waiting.take();

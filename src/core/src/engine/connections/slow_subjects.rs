@@ -2,13 +2,16 @@
 //! connection that get their messages over a route.
 //!
 //! A route never waits, because it has the traffic of a whole server. The server with the slow
-//! receiver names the subjects instead, and the other one holds their publishers. A link of a member
+//! receiver names the subjects instead, and the other one holds their publishers. A member's link
 //! has the traffic of a whole account, so its streams name their slow subjects in the same way.
+//!
+//! The subject of a stream is *paced* for a while after its hold: its publishers wait whenever the
+//! outbox is busy. They would otherwise fill it, and all of that would arrive during the next hold.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Connections;
+use super::{Connections, Lag};
 use crate::accounts::AccountId;
 use crate::engine::refs::Origin;
 use crate::interest::ConnKey;
@@ -22,6 +25,8 @@ pub(crate) const FREE_BYTES: usize = 64 * 1024;
 pub(crate) const SLOW_SUBJECTS_MAX: usize = 256;
 /// Number of counted publishers from which those that do not wait are forgotten. Many have ended.
 const PUBLISHERS_MAX: usize = 4096;
+/// Pending bytes above which the publishers of a paced subject wait.
+const PACED_BYTES: usize = 2 * 1024 * 1024;
 /// Time for which a notice holds. It is repeated several times meanwhile.
 const NOTICE_TIME: Duration = Duration::from_secs(2);
 
@@ -35,7 +40,20 @@ struct SlowSubject {
     account: AccountId,
     pattern: Box<[u8]>,
     receiver: Box<[u8]>,
+    /// Whether the subject is held, and not only paced.
+    is_held: bool,
     until: Time,
+}
+
+impl SlowSubject {
+    fn is_of_stream(&self) -> bool {
+        self.receiver.starts_with(STREAM_PREFIX.as_bytes())
+    }
+
+    /// Returns whether publishers wait if the outbox has `pending` bytes.
+    fn stops(&self, pending: usize) -> bool {
+        self.is_held || pending > PACED_BYTES
+    }
 }
 
 /// What a publisher has sent to slow subjects.
@@ -44,8 +62,6 @@ struct Sent {
     bytes: usize,
     /// Number of the subject that it waits for, or else of its last one.
     subject: u64,
-    /// Whether the receiver of that subject is a stream.
-    is_for_stream: bool,
 }
 
 /// The slow subjects that the streams or the other end of a route have named.
@@ -65,7 +81,7 @@ impl SlowSubjects {
     /// [`expire`](Self::expire) must follow.
     ///
     /// # Cost
-    /// Linear in the number of subjects.
+    /// Linear in the number of subjects and publishers.
     pub(crate) fn note(
         &mut self,
         account: AccountId,
@@ -73,12 +89,22 @@ impl SlowSubjects {
         is_slow: bool,
         now: Time,
     ) {
-        let until = if is_slow { now + NOTICE_TIME } else { now };
+        let until = now + NOTICE_TIME;
+        if is_slow && self.count() >= SLOW_SUBJECTS_MAX {
+            self.subjects.retain(|it| it.is_held);
+        }
         let has_room = self.count() < SLOW_SUBJECTS_MAX;
         match self.subjects.iter_mut().find(|it| {
             it.account == account && *it.pattern == *pattern && *it.receiver == *receiver
         }) {
-            Some(known) => known.until = until,
+            Some(known) if is_slow => (known.is_held, known.until) = (true, until),
+            Some(known) => {
+                known.is_held = false;
+                known.until = if known.is_of_stream() { until } else { now };
+                let number = known.number;
+                self.sent
+                    .retain(|_, it| it.subject != number || it.bytes >= FREE_BYTES);
+            }
             None if is_slow && has_room => {
                 self.last_number += 1;
                 self.subjects.push(SlowSubject {
@@ -86,6 +112,7 @@ impl SlowSubjects {
                     account,
                     pattern: pattern.into(),
                     receiver: receiver.into(),
+                    is_held: true,
                     until,
                 });
             }
@@ -99,56 +126,61 @@ impl SlowSubjects {
     /// # Cost
     /// Linear in the number of subjects and publishers.
     pub(crate) fn expire(&mut self, now: Time) {
-        if self.sent.len() > PUBLISHERS_MAX {
-            self.sent.retain(|_, sent| sent.bytes >= FREE_BYTES);
-        }
-        if self.subjects.extract_if(.., |it| it.until <= now).count() > 0 {
-            self.sent.retain(|_, sent| {
-                let subject = self
-                    .subjects
-                    .binary_search_by_key(&sent.subject, |it| it.number);
-                if subject.is_err() {
-                    sent.bytes = sent.bytes.min(FREE_BYTES - 1);
-                }
-                !self.subjects.is_empty()
-            });
+        self.subjects.retain(|it| now < it.until);
+        if self.subjects.is_empty() || self.sent.len() > PUBLISHERS_MAX {
+            let subjects = &self.subjects;
+            self.sent
+                .retain(|_, sent| sent.holder(subjects, 0).is_some());
         }
     }
 
-    /// Counts a message of `len` bytes, and returns whether its publisher must wait.
+    /// Counts the message of a publisher to an outbox with `pending` bytes, and returns whether the
+    /// publisher must wait.
     ///
     /// # Cost
     /// Linear in the number of subjects.
     pub(crate) fn add(
         &mut self,
-        publisher: Origin,
-        account: AccountId,
-        subject: &[u8],
-        len: usize,
+        (publisher, account): (Origin, AccountId),
+        (subject, body_len): (&[u8], usize),
+        pending: usize,
+        now: Time,
     ) -> bool {
-        let matches =
-            |it: &&SlowSubject| it.account == account && subject::matches(&it.pattern, subject);
-        let Some(slow) = self.subjects.iter().find(matches) else {
+        let stops = |it: &&mut SlowSubject| {
+            it.account == account && it.stops(pending) && subject::matches(&it.pattern, subject)
+        };
+        let Some(slow) = self.subjects.iter_mut().find(stops) else {
             return false;
         };
+        if !slow.is_held {
+            slow.until = now + NOTICE_TIME;
+        }
+        let number = slow.number;
         let sent = self.sent.entry(publisher).or_default();
-        if sent.bytes < FREE_BYTES {
-            (sent.bytes, sent.subject) = (sent.bytes + len, slow.number);
-            sent.is_for_stream = slow.receiver.starts_with(STREAM_PREFIX.as_bytes());
+        if sent.holder(&self.subjects, pending).is_none() {
+            sent.bytes = FREE_BYTES.min(sent.bytes + subject.len() + body_len);
+            sent.subject = number;
         }
         sent.bytes >= FREE_BYTES
     }
 
-    pub(crate) fn holds(&self, publisher: Origin) -> bool {
-        self.sent
-            .get(&publisher)
-            .is_some_and(|it| it.bytes >= FREE_BYTES)
+    /// Returns the notice for a publisher that waits for a subject, if the outbox has `pending`
+    /// bytes.
+    pub(crate) fn lag(&self, publisher: Origin, pending: usize) -> Option<Lag> {
+        let holder = self.sent.get(&publisher)?.holder(&self.subjects, pending)?;
+        Some(if holder.is_of_stream() {
+            Lag::Stream
+        } else {
+            Lag::Server
+        })
     }
+}
 
-    pub(crate) fn holds_for_stream(&self, publisher: Origin) -> bool {
-        self.sent
-            .get(&publisher)
-            .is_some_and(|it| it.bytes >= FREE_BYTES && it.is_for_stream)
+impl Sent {
+    /// Returns the subject that the publisher waits for, if the outbox has `pending` bytes.
+    fn holder<'a>(&self, subjects: &'a [SlowSubject], pending: usize) -> Option<&'a SlowSubject> {
+        let at = subjects.binary_search_by_key(&self.subject, |it| it.number);
+        Some(&subjects[at.ok()?]).filter(|it| self.bytes >= FREE_BYTES && it.stops(pending))
     }
 }
 
@@ -158,7 +190,10 @@ impl Connections {
         let of_route = self.wires().get(key).map(|it| &it.slow_subjects);
         of_route
             .or_else(|| self.internal.slow_subjects.get(&key))
-            .is_some_and(|it| it.holds(publisher))
+            .is_some_and(|it| {
+                it.lag(publisher, self[key].outbox.pending_bytes())
+                    .is_some()
+            })
     }
 
     /// Returns the slow subjects of a link, if it has any.

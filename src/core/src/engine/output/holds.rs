@@ -3,10 +3,9 @@
 use std::mem;
 use std::time::Duration;
 
-use super::flush;
 use super::senders::{check_sender, hold_sender};
 use super::slow_leaves::check_notices;
-use super::slow_streams::check_link;
+use super::{flush, resume_publishers};
 use crate::engine::connections::{FREE_BYTES, Lag};
 use crate::engine::parts::Parts;
 use crate::engine::refs::Origin;
@@ -30,8 +29,8 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
             .connections
             .find_open(publisher.conn)
             .is_some_and(|it| it.peer.is_leaf());
-    let has_room =
-        parts.connections[key].outbox.pending_bytes() < parts.cx.config.limits.pending_bytes_max;
+    let pending = parts.connections[key].outbox.pending_bytes();
+    let has_room = pending < parts.cx.config.limits.pending_bytes_max;
     parts.connections[key].add_waiting_publisher(publisher);
     let mut is_new = true;
     let mut lag = parts.connections[key].lag(now);
@@ -39,8 +38,9 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
         parts.connections.schedule_timer(key, now + PROBE_INTERVAL);
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
             let sent = wire.lagging_bytes.entry(publisher).or_default();
+            let of_subject = wire.slow_subjects.lag(publisher, pending);
             is_new = *sent < FREE_BYTES;
-            *sent = if (has_room || is_leaf) && !wire.slow_subjects.holds(publisher) {
+            *sent = if (has_room || is_leaf) && of_subject.is_none() {
                 FREE_BYTES.min(*sent + len)
             } else {
                 FREE_BYTES
@@ -49,9 +49,7 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
                 return;
             }
             wire.holds_publishers |= lag == Lag::Server;
-            if lag == Lag::Server && wire.slow_subjects.holds_for_stream(publisher) {
-                lag = Lag::Stream;
-            }
+            lag = of_subject.filter(|_| lag == Lag::Server).unwrap_or(lag);
         }
     }
     if is_leaf {
@@ -96,6 +94,17 @@ pub(crate) fn check_holds(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey)
             parts.cx.quota.charge(RECEIVER_WORK);
             notify(parts, publisher, Lag::Stuck);
         }
+    }
+}
+
+/// Handles the timer of a connection that may be a link with slow subjects.
+fn check_link(parts: &mut Parts, key: ConnKey) {
+    if parts.connections.slow_subjects_of_link(key).is_some() {
+        let now = parts.cx.now;
+        parts
+            .connections
+            .change_slow_subjects_of_link(key, now, |_| {});
+        resume_publishers(parts, key);
     }
 }
 

@@ -54,33 +54,23 @@ pub(crate) fn hold_for_link(parts: &mut Parts, key: ConnKey, hold: &Hold) {
     }
 }
 
-/// Handles the timer of a connection that may be a link with slow subjects.
-pub(super) fn check_link(parts: &mut Parts, key: ConnKey) {
-    if parts.connections.slow_subjects_of_link(key).is_some() {
-        let now = parts.cx.now;
-        parts
-            .connections
-            .change_slow_subjects_of_link(key, now, |_| {});
-        resume_publishers(parts, key);
-    }
-}
-
 /// Counts a message that the link `key` has got, and holds its publisher if that is due. Another
 /// server holds its publishers itself.
 #[cold]
 pub(crate) fn count_for_link(parts: &mut Parts, key: ConnKey, message: &Envelope<'_>) {
     let (origin, subject) = (message.origin, message.subject);
     let is_from_server = parts.peers.route_shard(&parts.cx) == Some(origin.shard);
+    let pending = parts.connections[key].outbox.pending_bytes();
     let subjects = parts.connections.slow_subjects_of_link(key);
     let Some(subjects) = subjects.filter(|_| !is_from_server) else {
         return;
     };
     parts.cx.quota.charge(subjects.count() * subject.len());
     if subjects.add(
-        origin,
-        message.account,
-        subject,
-        subject.len() + message.body_len,
+        (origin, message.account),
+        (subject, message.body_len),
+        pending,
+        parts.cx.now,
     ) {
         parts.connections[key].add_waiting_publisher(origin);
         notify(parts, origin, Lag::Stream);

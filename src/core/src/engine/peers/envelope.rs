@@ -140,7 +140,7 @@ impl<'a> Envelope<'a> {
     /// sid.
     ///
     /// A flag of its own would cost every message. So it takes the path of stored messages, which
-    /// writes each line anew, and names a publisher with the unused id 0 and the `fence` as its key.
+    /// writes each line anew, and names a publisher with the unused id 0 and the key `fence`.
     #[inline(always)]
     pub(crate) fn mark_late(&mut self, fence: u32) {
         self.is_from_stream = true;

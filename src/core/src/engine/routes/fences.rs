@@ -19,30 +19,6 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
 /// Most fences that are under way. Further ones become one, which begins when there is room.
 const RUNNING_MAX: usize = 16;
-/// Most fences that the marks of one route tell apart.
-const MARKS_MAX: usize = 256;
-
-/// The marking fences that a route is late for, oldest first. Each has the number of its PING, and
-/// its own.
-#[derive(Debug, Default)]
-pub(super) struct LateMarks(VecDeque<(u64, u64)>);
-
-impl LateMarks {
-    /// Returns the number for the [`LATE_MARK`](crate::link::members::LATE_MARK), if the route's
-    /// messages get one.
-    pub(super) fn oldest(&self) -> Option<u32> {
-        self.0.front().map(|it| it.1 as u32)
-    }
-
-    fn add(&mut self, ping: u64, fence: u64) {
-        let is_full = self.0.len() >= MARKS_MAX;
-        match self.0.back_mut().filter(|_| is_full) {
-            // An older mark is safe, because it only lets more leaders drop the message.
-            Some(last) => last.0 = last.0.max(ping),
-            None => self.0.push_back((ping, fence)),
-        }
-    }
-}
 
 /// Fences that have not ended, oldest first.
 #[derive(Debug, Default)]
@@ -165,15 +141,12 @@ impl Routes {
     }
 
     /// Counts the PONG of a route, which may then no longer be late.
-    ///
-    /// # Cost
-    /// Linear in [`MARKS_MAX`].
     pub(super) fn count_pong(&mut self, parts: &mut Parts, key: ConnKey) {
         if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
             wire.pongs = wire.pings.min(wire.pongs + 1);
             let session = self.session(key);
             session.late_until.take_if(|ping| *ping <= wire.pongs);
-            session.late_marks.0.retain(|it| it.0 > wire.pongs);
+            session.late_marks.confirm(wire.pongs);
             session.choose_path();
         }
     }

@@ -30,6 +30,7 @@ mod fences;
 mod from_routes;
 mod input;
 mod interest;
+mod late_marks;
 mod members;
 mod name;
 mod names;

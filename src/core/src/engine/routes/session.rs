@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::fences::LateMarks;
+use super::late_marks::LateMarks;
 use super::unknown::UnknownInterest;
 use super::{Routes, end, log};
 use crate::accounts::AccountId;

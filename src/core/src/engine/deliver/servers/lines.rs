@@ -175,20 +175,16 @@ impl Fanout<'_> {
         origin: Option<&[u8]>,
     ) {
         self.send_inlined::<true>(receivers, message, origin);
-        if let Some(wire) = self
-            .connections
-            .wires_mut()
-            .get_mut(receivers[0].target.conn)
-        {
-            let subject = message.subject;
+        let key = receivers[0].target.conn;
+        let pending = self.connections[key].outbox.pending_bytes();
+        if let Some(wire) = self.connections.wires_mut().get_mut(key) {
             self.meter
-                .charge(wire.slow_subjects.count() * subject.len());
-            if wire.slow_subjects.add(
-                message.origin,
-                message.account,
-                subject,
-                subject.len() + message.body_len,
-            ) {
+                .charge(wire.slow_subjects.count() * message.subject.len());
+            let (from, sent) = (
+                (message.origin, message.account),
+                (message.subject, message.body_len),
+            );
+            if wire.slow_subjects.add(from, sent, pending, self.cx.now) {
                 self.note_lag(receivers[0].conn);
             }
         }

@@ -295,9 +295,32 @@ fn hold_stops_only_the_publishers_of_its_subject_until_it_ends_or_lapses() {
                 false => hold(s, link, (1, "a.*"), false),
             }
             assert!(held.iter().all(|it| s.received(*it).contains("PONG")));
+            (0..5).for_each(|_| s.advance(500));
             assert!(!s.shards.test_shard(0).connection(link.1).is_watched());
         });
     }
+}
+
+#[test]
+fn released_publisher_waits_while_the_outbox_is_busy() {
+    with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
+        let link = open_link(s, "A", Pacing::Never, "SUB a 1\r\n");
+        hold(s, link, (1, "a"), true);
+        hold(s, link, (1, "a"), false);
+        s.shards.test_shard(0).set_room(link.1, 0);
+        let client = s.connect("A", "");
+        for _ in 0..60 {
+            s.send(
+                client,
+                &format!("PUB a 50000\r\n{}\r\n", "x".repeat(50_000)),
+            );
+        }
+        s.send(client, "PING\r\n");
+        assert!(!s.received(client).contains("PONG"));
+        s.shards.test_shard(0).set_room(link.1, usize::MAX);
+        s.advance(1);
+        assert!(s.received(client).contains("PONG"));
+    });
 }
 
 #[test]
