@@ -148,7 +148,12 @@ impl Served {
         let runtime = gnatsd_shards::start(config, make).unwrap();
         let config = Arc::new(Published::new(super::config()));
         let shards = runtime.handles().to_vec();
-        let addr = listen(super::Pages::new(config, Clock::start(), Box::new(shards)));
+        let addr = listen(super::Pages::of_shards(
+            config,
+            Clock::start(),
+            shards,
+            Default::default(),
+        ));
         Served {
             addr,
             runtime: Some(runtime),
