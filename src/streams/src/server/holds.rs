@@ -71,7 +71,7 @@ impl Streams {
         self.tasks.set_lagging_link(!self.holds.lagging.is_empty());
     }
 
-    /// Returns whether a stream with a considerable `backlog` takes further input of a link that is
+    /// Returns whether a stream with this `backlog` takes further input of a link that is
     /// not paused. A message may begin a hold.
     pub(super) fn admit_to_backlog(&mut self, address: Address, backlog: usize) -> bool {
         let is_member = self.holds_publishers();

@@ -12,6 +12,7 @@ use crate::api::{
 };
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{Phase, Usage};
+use crate::links::Address;
 use crate::links::protocol::{Message, nats_field};
 use crate::restore::Restore;
 use crate::runtime::TaskId;
@@ -199,8 +200,13 @@ impl Streams {
                 return;
             }
             Ok(Handler::Stream(task)) => {
-                if let Some((mailbox, true)) = self.tasks.admit(task, None, false) {
-                    return mailbox.push(Command::Api(caller, request));
+                let backlog = self.tasks.mailbox(task).map(|it| it.backlog());
+                let address = Address {
+                    task,
+                    ..Address::API
+                };
+                if backlog.is_some_and(|it| self.admit_to_backlog(address, it)) {
+                    return self.tasks.send(task, Command::Api(caller, request));
                 }
                 self.refusals.add();
                 Err(match self.groups.may_have_other_leader(task) {

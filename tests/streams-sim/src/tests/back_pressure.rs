@@ -114,6 +114,8 @@ fn stream_with_one_replica_renews_its_hold_while_its_disk_hangs() {
         let flood = trio.flood((trio.leader + 1) % 3, 24);
         trio.members.advance(9 * SECOND);
         assert!(!trio.has_pong(flood));
+        // A request is not refused, but waits behind the messages.
+        trio.info();
         trio.members.advance(2 * SECOND);
         assert!(trio.has_pong(flood));
         assert_eq!(trio.info()["state"]["messages"], 24 * BURST);
