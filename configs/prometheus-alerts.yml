@@ -149,6 +149,14 @@ groups:
           summary: "{{ $labels.server_id }}: The resolver does not answer{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Check the disk of its directory. After a restart, push the latest JWTs again."
 
+      - alert: GnatsdMemberIll
+        expr: gnatsd_health_cause{cause="member_ill"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The disk or the clock of this member is not in order{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Repair the disk, free space or set the clock. Healthy members lead its replicated streams meanwhile, and it returns without a restart."
+
       - alert: GnatsdDiskFull
         expr: gnatsd_health_cause{cause="disk_full"} == 1
         for: 0m

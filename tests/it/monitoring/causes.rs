@@ -49,7 +49,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 47] = [
+const CASES: [(&str, Case); 49] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -71,6 +71,12 @@ const CASES: [(&str, Case); 47] = [
     ("stream_leaderless", members::lost_majority),
     ("replica_behind", members::behind),
     ("replica_missing", members::lost_follower),
+    ("member_ill", |cause| {
+        members::ill(cause, 0, Effect::StreamDown)
+    }),
+    ("other_member_ill", |cause| {
+        members::ill(cause, 1, Effect::None)
+    }),
     ("cluster_settings", rescue::other_accounts),
     ("stream_in_doubt", members::doubt),
     ("stray_directory", members::stray),

@@ -9,9 +9,14 @@ use super::seating::{Seating, all_vote};
 use crate::api::SECOND;
 use crate::interface::{Mutant, Nanos, Rule, Seat};
 use crate::runtime::Runtime;
+use crate::services::Ailment;
 
 /// Longest time for each of the two steps of a stepdown.
 const STEP_TIME: Nanos = SECOND;
+
+/// Replaces [`STEP_TIME`] for the last rounds of a leader whose disk is slow, but works. Their
+/// publishers would otherwise get no answers.
+const SLOW_STEP_TIME: Nanos = 3 * SECOND;
 
 /// Time after a failed stepdown in which an unfit leader serves before it tries again.
 const STEPDOWN_PAUSE: Nanos = 5 * SECOND;
@@ -20,7 +25,7 @@ const STEPDOWN_PAUSE: Nanos = 5 * SECOND;
 /// spans a heartbeat.
 const DOUBT_TIME: Nanos = SECOND * 3 / 4;
 
-/// Duration of a round from which the stream counts as stalled.
+/// Duration of a round from which the leader checks whether it can succeed at all.
 const STALLED_AFTER: Nanos = SECOND;
 
 /// Time after a confirmed round in which no other leader can serve. An election takes longer,
@@ -138,7 +143,7 @@ impl Leader {
         matches!(self.round, Round::Over)
     }
 
-    pub(super) fn is_stalled(&self, now: Nanos) -> bool {
+    fn is_stalled(&self, now: Nanos) -> bool {
         !self.is_round_over() && now - self.round_started_at > STALLED_AFTER
     }
 
@@ -206,9 +211,13 @@ impl Leader {
         else {
             return false;
         };
+        let time = match health.own().ailment() {
+            Some(Ailment::Slow) => SLOW_STEP_TIME,
+            _ => STEP_TIME,
+        };
         self.phase = Phase::Leaving {
             successor: best.replica,
-            until: facts.runtime.now() + STEP_TIME,
+            until: facts.runtime.now() + time,
         };
         true
     }

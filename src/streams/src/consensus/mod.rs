@@ -568,13 +568,6 @@ impl Group {
         std::mem::replace(&mut self.known, view) != view
     }
 
-    /// Returns whether the running round takes so long that others must not wait for this stream.
-    pub(crate) fn is_stalled(&self) -> bool {
-        self.leader
-            .as_ref()
-            .is_some_and(|it| it.is_stalled(self.runtime.now()))
-    }
-
     /// Returns whether another replica may handle the input that this one gets.
     pub(crate) fn may_have_other_leader(&self) -> bool {
         self.leader

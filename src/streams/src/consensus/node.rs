@@ -35,6 +35,9 @@ const APPEND_BYTES: usize = 1 << 20;
 /// Most appends to one follower that wait for their answers.
 const APPENDS_MAX: usize = 64;
 
+/// Bytes of such appends from which fewer are allowed. Each is a copy in the queue of a channel.
+const UNANSWERED_BYTES: usize = 16 << 20;
+
 /// Bytes of entries in the memory of all groups from which the large ones take no more.
 const CACHED_BYTES_MAX: usize = 64 << 20;
 
@@ -465,8 +468,22 @@ impl Node {
 
     /// Appends effects to the log of a leader, and returns their index.
     pub(super) fn propose(&mut self, effects: Vec<u8>) -> Option<u64> {
+        self.limit_appends(effects.len() as u64);
         // A follower would forward them to a leader with another state.
         (self.is_leader() && self.raw.propose(Vec::new(), effects).is_ok()).then(|| self.last())
+    }
+
+    /// Lets the number of unanswered appends follow the size of the entries that each follower
+    /// lacks, with a further one of `new_bytes`. The library counts only messages.
+    fn limit_appends(&mut self, new_bytes: u64) {
+        let bytes_max = self.runtime.scaled(UNANSWERED_BYTES) as u64;
+        for seat in &self.members.0 {
+            let matched = self.matched(seat.replica).max(self.entries().start().index);
+            let bytes = self.entries().bytes_after(matched) + new_bytes;
+            let count = bytes_max * (self.last() + 1 - matched) / bytes.max(1);
+            let count = count.clamp(2, APPENDS_MAX as u64) as usize;
+            self.raw.raft.adjust_max_inflight_msgs(seat.replica, count);
+        }
     }
 
     /// Proposes members that differ from the present ones in one seat.

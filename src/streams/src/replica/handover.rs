@@ -12,7 +12,7 @@ use crate::stream::{Relay, Stream};
 
 /// Longest time from the start of a handover until the gets are passed on. It covers both steps of
 /// a stepdown, and the successor's wait for the routes.
-const TIME_MAX: Nanos = 4 * SECOND;
+const TIME_MAX: Nanos = 5 * SECOND;
 
 /// Time between two looks at the log and the link.
 pub(super) const POLL_PERIOD: Nanos = 2 * MILLISECOND;

@@ -122,10 +122,13 @@ impl Streams {
                 .inspect(|it| it.free_large_buffers(KEPT_BYTES_MAX))
                 .map(|it| it.backlog());
             let is_behind = backlog.is_some_and(|it| self.is_behind(inlet, it))
-                && links.inlet(task, id).is_some()
-                && !self.groups.lacks_reign(task);
+                && links.inlet(task, id).is_some();
             // Nobody subscribes during a handover, so further messages would be lost.
             let is_held = is_behind || self.groups.is_handing_over(task);
+            // Without a notice, the hold lasts until the successor has had time to subscribe.
+            if self.groups.lacks_reign(task) {
+                return false;
+            }
             if !is_held || *due <= now {
                 *due = now + RENEWAL_PERIOD;
                 let hold = Box::new(Hold {

@@ -64,6 +64,23 @@ fn lose_one(count: usize, cause: &str, effect: Effect) {
     all[leader].expect_end(cause);
 }
 
+/// Lets the disk of the first member hang, and watches the member `watched`.
+pub(super) fn ill(cause: &str, watched: usize, effect: Effect) {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let all = found(&members, 3, json!({"num_replicas": 3}));
+    if let Some(frozen) = Frozen::new(&all[0].server, "disk-") {
+        let mut client = login(&all[1].server, "");
+        // Only the frozen threads hang, so each of them needs a job.
+        wait_until(2 * TIMEOUT, "an illness", || {
+            client.send("PUB R 1\r\nx\r\n");
+            metrics(&all[0].server)["health_cause{cause=\"member_ill\"}"] > 0.0
+        });
+        all[watched].expect_among_others(cause, effect);
+        drop(frozen);
+        all[watched].expect_end(cause);
+    }
+}
+
 /// After a start, a stream with one replica waits for the catalogue.
 pub(super) fn behind(cause: &str) {
     let members = Members::new(Driver::Epoll, 1, 2);

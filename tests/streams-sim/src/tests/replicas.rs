@@ -249,42 +249,6 @@ fn server_without_an_assignment_leaves_a_replica_alone() {
 }
 
 #[test]
-fn stalled_stream_refuses_its_backlog_and_pauses_no_other() {
-    let mut cluster = trio(json!({}));
-    cluster.ask(
-        0,
-        Message::api("STREAM.CREATE.T", &stream_config("T", json!({}))),
-        |_| true,
-    );
-    cluster.put("confirms the leader");
-    for member in [1, 2] {
-        cluster.machines[member].disk_busy_until = 3600 * SECOND;
-    }
-    (0..12).for_each(|_| {
-        cluster
-            .server(0)
-            .send(&Message::new("s.a", vec![0; 1_000_000]))
-    });
-    cluster.advance(SECOND + SECOND / 4);
-    assert_eq!(cluster.request(Message::new("t.a", "")).json()["seq"], 1);
-    assert!(
-        cluster
-            .request(Message::new("s.a", ""))
-            .status()
-            .starts_with("429")
-    );
-    // By now, a successor could store its copy of the message.
-    cluster.advance(SECOND / 2);
-    let answers = cluster.server(0).subscribe("late");
-    cluster.server(0).send(&Message {
-        reply: "late".into(),
-        ..Message::new("s.a", "")
-    });
-    cluster.advance(SECOND / 10);
-    assert!(cluster.server(0).take(answers).is_empty());
-}
-
-#[test]
 fn backup_of_a_leader_ends_with_its_last_chunk() {
     let mut cluster = trio(json!({}));
     cluster.put("1");
