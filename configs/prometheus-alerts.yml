@@ -229,6 +229,14 @@ groups:
           summary: "{{ $labels.server_id }}: A certificate has expired{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Replace its files, and reload the configuration."
 
+      - alert: GnatsdOtherMemberIll
+        expr: gnatsd_health_cause{cause="other_member_ill"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The disk or the clock of another member is not in order{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Repair that member before you stop another one."
+
       - alert: GnatsdReplicaMissing
         expr: gnatsd_health_cause{cause="replica_missing"} == 1
         for: 5m

@@ -174,7 +174,7 @@ pub(super) const OTHER_MEMBER_ILL: Kind = Kind {
     remedy: "Repair that member before you stop another one.",
     section: "routes",
     log_after: A_WHILE,
-    alert: None,
+    alert: Some(("GnatsdOtherMemberIll", "5m")),
     find: |facts, found| {
         for member in facts.cluster.ill_members.iter().filter(|it| !it.is_own) {
             let reason = format!("on {}, {}", member.name, member.reason);

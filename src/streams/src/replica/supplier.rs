@@ -107,6 +107,7 @@ pub(super) async fn answer(
         records.clear();
     }
     let label = fetch.label;
+    let salt = home.directory.salt();
     let is_catch_up = label.purpose == Purpose::CatchUp;
     if is_catch_up
         && !(home.group.borrow().is_leader()
@@ -120,14 +121,8 @@ pub(super) async fn answer(
     } else {
         SMALL_BYTES
     });
-    let mut is_complete = read(
-        &mut rest,
-        bytes_max,
-        contents,
-        (home.runtime(), home.directory.salt()),
-        &mut records,
-    )
-    .await?;
+    let source = (home.runtime(), salt);
+    let mut is_complete = read(&mut rest, bytes_max, contents, source, &mut records).await?;
     let mut snapshot = Vec::new();
     if fetch.wanted.is_empty() {
         // The contents may have removals that are not committed.
@@ -135,13 +130,7 @@ pub(super) async fn answer(
         let first = journal.expected.iter().next();
         put(&mut snapshot, first.map_or(journal.mark + 1, |it| it.start));
     } else if is_complete && is_catch_up {
-        snapshot = FileKind::Journal.head(Version::Three);
-        snapshot.extend(
-            replicator
-                .settled()
-                .snapshot(usize::MAX)
-                .record(1, home.directory.salt()),
-        );
+        snapshot = settled_journal(replicator, salt);
     }
     if !label.is_large && records.len() + snapshot.len() >= bytes_max {
         is_complete = false;
@@ -149,6 +138,7 @@ pub(super) async fn answer(
         snapshot.clear();
     }
     let ledger = replicator.ledger();
+    let last = home.group.borrow().last();
     let supply = Supply {
         label,
         place: ledger.place().clone(),
@@ -157,14 +147,19 @@ pub(super) async fn answer(
         mark: ledger.journal().mark,
         bytes: contents.store().bytes(),
         is_serving: replicator.leads(),
-        has_unapplied: replicator
-            .applied()
-            .is_some_and(|it| it < home.group.borrow().last()),
+        has_unapplied: replicator.applied().is_some_and(|it| it < last),
         is_complete,
         snapshot: &snapshot,
         records: &records,
     };
     Ok(Some(supply.encode()))
+}
+
+/// Returns the file of a journal with the committed state.
+fn settled_journal(replicator: &mut Replicator, salt: Salt) -> Vec<u8> {
+    let mut file = FileKind::Journal.head(Version::Three);
+    file.extend(replicator.settled().snapshot(usize::MAX).record(1, salt));
+    file
 }
 
 /// Moves records from `wanted` to `out` until that has `bytes_max` bytes. Returns whether none is

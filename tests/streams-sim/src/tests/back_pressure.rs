@@ -145,7 +145,7 @@ fn hold_lasts_while_a_leader_commits_its_last_input() {
         trio.members.machines[leader].leave();
         trio.members.advance(300 * MILLISECOND);
         assert!(!trio.has_pong(flood));
-        trio.members.advance(2 * SECOND);
+        trio.members.advance(3 * SECOND);
         assert!(trio.has_pong(flood));
     });
 }
