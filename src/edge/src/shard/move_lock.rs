@@ -52,7 +52,7 @@ impl MoveLock {
         self.0.1.notify_all();
     }
 
-    /// Waits for the end of the present plan, which takes at most twice [`WAIT_MAX`], and keeps all
+    /// Waits for the end of the present plan, which takes at most twice `WAIT_MAX`, and keeps all
     /// connections on their shards.
     pub fn prevent_moves(&self) -> NoMoves<'_> {
         let mut state = self.state();
@@ -66,7 +66,7 @@ impl MoveLock {
     }
 
     /// Sends a plan to all `shards`, and waits for the end of its halt or until `stopped`
-    /// disconnects. The plan is dropped if the running queries take longer than [`WAIT_MAX`].
+    /// disconnects. The plan is dropped if the running queries take longer than `WAIT_MAX`.
     pub fn run(&self, shards: &[Handle<Control>], moves: &Arc<[Move]>, stopped: &Receiver<()>) {
         self.without_queries(|| {
             let (running, ended) = bounded::<Infallible>(0);
