@@ -11,12 +11,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread::{self, Thread};
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
-use gnatsd_streams::interface::{Disk, DiskJob, DiskResult, Input, LinkCommand};
+use gnatsd_streams::interface::{DISK_THREADS_MAX, Disk, DiskJob, DiskResult, Input, LinkCommand};
 
 use super::gauges::JobTimes;
-
-/// Most disk threads.
-const THREADS_MAX: usize = 16;
 
 /// Number that no thread has.
 const NOBODY: usize = usize::MAX;
@@ -63,11 +60,11 @@ impl DiskPool {
     ) -> Self {
         DiskPool {
             disk,
-            times: Arc::new(JobTimes::new(THREADS_MAX)),
+            times: Arc::new(JobTimes::new(DISK_THREADS_MAX)),
             threads: Vec::new(),
             idle: Vec::new(),
             waiting: VecDeque::new(),
-            finished: bounded(THREADS_MAX),
+            finished: bounded(DISK_THREADS_MAX),
             mandate: Arc::new(Mandate {
                 holder: AtomicUsize::new(NOBODY),
                 send: Box::new(send),
@@ -137,7 +134,7 @@ impl DiskPool {
 
     /// Starts a further thread if that is possible, and returns its number.
     fn spawn(&mut self) -> Option<usize> {
-        let number = Some(self.threads.len()).filter(|&count| count < THREADS_MAX)?;
+        let number = Some(self.threads.len()).filter(|&count| count < DISK_THREADS_MAX)?;
         let (to, jobs) = bounded::<DiskJob>(1);
         let disk = Arc::clone(&self.disk);
         let times = Arc::clone(&self.times);

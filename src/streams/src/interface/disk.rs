@@ -89,6 +89,9 @@ pub(crate) struct JobOutput {
     pub(crate) claim: fn(&mut dyn Any) -> bool,
 }
 
+/// Most jobs that run at once. The others wait in the order of their ids.
+pub const DISK_THREADS_MAX: usize = 16;
+
 /// Sequence of blocking file operations.
 pub struct DiskJob {
     pub(crate) id: u64,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 
-use crate::interface::{Disk, DiskJob, Nanos};
+use crate::interface::{DISK_THREADS_MAX, Disk, DiskJob, Nanos};
 
 /// What the disk has done between two ticks.
 #[derive(Clone, Copy, Default)]
@@ -82,7 +82,8 @@ impl DiskWatch {
 
     pub(super) fn tick(&mut self) -> DiskSample {
         let mut sample = std::mem::take(&mut self.sample);
-        for job in self.jobs.values_mut() {
+        // A job that waits for a thread shows a busy member, and not a slow disk.
+        for job in self.jobs.values_mut().take(DISK_THREADS_MAX) {
             job.progress.add_to(&mut sample);
             let calls = job.progress.calls.load(Relaxed);
             let is_stalled =
@@ -233,6 +234,17 @@ mod tests {
         assert!(sample.stalled_ticks == 0 && sample.has_synced && !sample.has_failed);
         watch.remove(1);
         assert!(!watch.tick().has_synced);
+    }
+
+    #[test]
+    fn job_that_waits_for_a_thread_is_not_stalled() {
+        let mut watch = DiskWatch::default();
+        let threads = DISK_THREADS_MAX as u64;
+        (0..5 * threads).for_each(|id| drop(job(&mut watch, id, |_| Ok(()))));
+        for round in 0..5 {
+            assert_eq!(watch.tick().stalled_ticks, 0);
+            (0..threads).for_each(|it| watch.remove(round * threads + it));
+        }
     }
 
     #[test]
