@@ -124,14 +124,20 @@ impl<'a> Placer<'a> {
         holders.sort_by_key(|it| (self.drawback(it), self.load(it).leaderships));
     }
 
-    /// Returns other holders for a stream that has never served, if their first one is healthier.
-    pub(super) fn replace_first(&self, entry: &Entry) -> Option<Vec<Member>> {
+    /// Returns other holders for a stream that has never served, if those that it needs are healthier.
+    pub(super) fn replace_holders(&self, entry: &Entry) -> Option<Vec<Member>> {
         // The reservation of the entry itself can stand in the way of a new placement.
         let mut holders = self
             .place(&entry.config, 0)
             .unwrap_or_else(|_| entry.holders.clone());
         self.put_leader_first(&mut holders);
-        (self.drawback(&holders[0]) < self.drawback(&entry.holders[0])).then_some(holders)
+        // A new stream needs its first holder and a majority.
+        let worst_needed = |holders: &[Member]| {
+            let mut drawbacks = Vec::from_iter(holders.iter().map(|it| self.drawback(it)));
+            drawbacks.sort_unstable();
+            drawbacks[holders.len() / 2].max(self.drawback(&holders[0]))
+        };
+        (worst_needed(&holders) < worst_needed(&entry.holders)).then_some(holders)
     }
 
     /// Returns the holders for a new stream of this size. The first one is present, and will lead

@@ -21,7 +21,7 @@ use crate::stream::refuse_if;
 /// Time in which the catalogue learns that a restore has failed.
 const RESTORE_END_TIME: Nanos = SECOND / 2;
 
-/// Most first holders that one creation replaces.
+/// Most placements that one creation replaces.
 const REPLACEMENTS_MAX: usize = 2;
 
 /// Returns whether a deleted stream waits for holders that are present.
@@ -167,8 +167,8 @@ fn plan(desk: &Desk, config: StreamConfig, bytes: u64) -> Result<Entry, ApiError
     ))
 }
 
-/// Commits a new stream, and waits until it serves or fails. If its first holder dies or falls ill
-/// before that, the stream starts again elsewhere. Returns the entry of the last attempt.
+/// Commits a new stream, and waits until it serves or fails. If a holder that it needs dies or
+/// falls ill before that, the stream starts again elsewhere. Returns the entry of the last attempt.
 async fn start(desk: &Desk, mut entry: Entry) -> Result<Entry, ApiError> {
     let cluster = desk.cluster();
     desk.commit(entry.clone()).await;
@@ -178,10 +178,11 @@ async fn start(desk: &Desk, mut entry: Entry) -> Result<Entry, ApiError> {
                 return Some(Ok(None));
             }
             let old = cluster.catalogue().get(entry.id)?;
-            let is_stuck = old.stage < Stage::Live
-                && !cluster.roster().is_prompt(&old.holders[0])
-                && cluster.proposals().is_quiet();
-            let holders = is_stuck.then(|| Placer::new(cluster).replace_first(&old))??;
+            let is_prompt = |it: &&Member| cluster.roster().is_prompt(it);
+            let can_start = is_prompt(&&old.holders[0])
+                && 2 * old.holders.iter().filter(is_prompt).count() > old.holders.len();
+            let is_stuck = old.stage < Stage::Live && !can_start && cluster.proposals().is_quiet();
+            let holders = is_stuck.then(|| Placer::new(cluster).replace_holders(&old))??;
             Some(Ok(Some((old, holders))))
         });
         let Some((old, holders)) = replacement.await? else {
