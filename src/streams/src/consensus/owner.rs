@@ -33,6 +33,8 @@ pub(crate) struct OwnerState {
     /// Term and index of its state, which a retired id leaves behind. `None` while it loads.
     pub(crate) position: Option<LogPosition>,
     pub(crate) catch_up: Option<CatchUpState>,
+    /// Whether it keeps reads for a successor that does not serve yet.
+    pub(crate) relays_reads: bool,
 }
 
 /// The progress of a running catch-up.
@@ -89,6 +91,10 @@ pub(crate) struct OwnerView {
 impl Group {
     pub(crate) fn report(&mut self, state: OwnerState) {
         self.owner = state;
+    }
+
+    pub(crate) fn relays_reads(&self) -> bool {
+        self.owner.relays_reads
     }
 
     #[inline]

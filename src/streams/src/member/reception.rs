@@ -24,12 +24,9 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 /// Returns whether a request may wait for a new leader, because a second execution does no harm. An
 /// ordered consumer that its client has given up ends by itself.
 fn is_repeatable(caller: &Caller) -> bool {
-    let is_call = |start: &str| caller.call().starts_with(start.as_bytes());
     let has = |field: &str| memchr::memmem::find(&caller.body, field.as_bytes()).is_some();
-    ["STREAM.INFO.", "CONSUMER.INFO.", "STREAM.MSG.GET."]
-        .into_iter()
-        .any(is_call)
-        || (is_call("CONSUMER.CREATE.")
+    caller.is_read()
+        || (caller.call().starts_with(b"CONSUMER.CREATE.")
             && has(r#""mem_storage":true"#)
             && has(r#""ack_policy":"none""#)
             && !has("durable_name"))
@@ -126,7 +123,9 @@ impl Reception {
                             }
                         })
         });
+        let is_relayed = |id| groups.get(id).is_some_and(|it| it.relays_reads());
         let own = match existing {
+            Some(entry) if is_relayed(entry.id) && caller.is_read() => Some(Verdict::Stream),
             Some(entry) => holdings
                 .serving_task(entry.id, groups)
                 .map(|_| Verdict::Stream),

@@ -1,6 +1,6 @@
 //! The time between a reign that ends in order and the next one.
 //!
-//! The old leader keeps the direct gets and the ends of its pulls until its successor serves.
+//! The old leader keeps the reads and the ends of its pulls until its successor serves.
 //! It uses no disk meanwhile, because the gets would wait for that.
 
 use super::home::Home;
@@ -8,6 +8,7 @@ use crate::api::{MILLISECOND, SECOND};
 use crate::interface::Nanos;
 use crate::links::Ping;
 use crate::links::protocol::Message;
+use crate::services::Caller;
 use crate::stream::{Relay, Stream};
 
 /// Longest time from the start of a handover until the gets are passed on. It covers both steps of
@@ -52,6 +53,15 @@ impl Handover {
 
     pub(super) fn hold(&mut self, get: Message, home: &Home) {
         self.relay.hold(get, &home.account);
+    }
+
+    pub(super) fn hold_request(&mut self, caller: &Caller) {
+        self.relay.hold_request(caller);
+    }
+
+    /// Returns whether no successor serves yet.
+    pub(super) fn is_vacant(&self) -> bool {
+        matches!(self.phase, Phase::Vacant)
     }
 
     /// Does the steps that are due after the reign. Returns whether the handover must end.

@@ -198,6 +198,11 @@ impl Replica {
                 (Item::Command(it), None) if matches!(*it, Command::Drain) => {
                     stream.gate().send_farewells()
                 }
+                (Item::Command(it), Some(handover)) => {
+                    if let Command::Api(caller, _) = &*it {
+                        handover.hold_request(caller);
+                    }
+                }
                 (Item::Message(to, get), Some(handover))
                     if to.purpose == links::Purpose::DirectGet =>
                 {
@@ -229,6 +234,7 @@ impl Replica {
                 index: place.index,
             }),
             catch_up: self.catch_up.as_ref().map(|it| it.state(&self.home)),
+            relays_reads: self.handover.as_ref().is_some_and(Handover::is_vacant),
         }
     }
 

@@ -57,6 +57,27 @@ impl Caller {
         api::subjects::api_call(&self.subject).unwrap_or_default()
     }
 
+    /// Returns whether the request only reads a stream or a consumer.
+    pub(crate) fn is_read(&self) -> bool {
+        ["STREAM.INFO.", "CONSUMER.INFO.", "STREAM.MSG.GET."]
+            .into_iter()
+            .any(|it| self.call().starts_with(it.as_bytes()))
+    }
+
+    /// Appends the request as an operation for the link of the API, which brings it to all members
+    /// again. The level that it requires has been checked.
+    pub(crate) fn repeat(&self, out: &mut Vec<u8>) {
+        protocol::Message {
+            subject: &self.subject,
+            reply: &self.reply,
+            headers: protocol::Headers::copy(&mut Vec::new(), b"", &[])
+                .text("Request-Info", &self.client)
+                .end(),
+            payload: &self.body,
+        }
+        .publish(out);
+    }
+
     /// Sends the answer as soon as `pings` are confirmed, and publishes its audit in `account`.
     pub(crate) fn answer(&self, account: &Account, answer: Answer, pings: Vec<Ping>) {
         if let Some(purge) = &self.purge {

@@ -156,11 +156,13 @@ impl Imports {
         if plan.subject_len > 0 {
             let reply = plan.push_text(publish.reply.unwrap_or_default());
             plan.add_requests(parts, account, [0..reply.start, reply.clone()], (0, true));
+            // Only the streams have links, and they pass a request on with its true header.
             if let Some(import) = parts
                 .cx
                 .config
                 .accounts
                 .api_of_system(account, plan.subject())
+                && !parts.connections[key].is_link()
             {
                 plan.divert(import, account, reply);
             }

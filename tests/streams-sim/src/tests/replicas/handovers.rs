@@ -94,6 +94,34 @@ fn handover_ends_a_pull_once_and_when_the_next_one_is_served() {
 }
 
 #[test]
+fn no_read_of_the_api_fails_in_a_handover() {
+    for is_leaving in [false, true] {
+        with_members(|members, leader, follower| {
+            call(members, follower, Message::new("s.a", "value"));
+            if is_leaving {
+                members.machines[leader].leave();
+            } else {
+                step_down(members, follower);
+            }
+            let first = members.calls.len();
+            for number in 0..300 {
+                let get = Message::api("STREAM.MSG.GET.S", &json!({"seq": 1}));
+                members.ask(number % 3, get);
+                members.run_turns(3, MILLISECOND);
+            }
+            members.advance(2 * SECOND);
+            for (number, get) in members.calls[first..].iter().enumerate() {
+                let seq = get
+                    .answers
+                    .first()
+                    .map(|it| it.json()["message"]["seq"].take());
+                assert_eq!(seq, Some(json!(1)), "get {number}: {:?}", get.answers);
+            }
+        });
+    }
+}
+
+#[test]
 fn no_get_fails_in_a_handover() {
     for is_leaving in [false, true] {
         with_members(|members, leader, follower| {
