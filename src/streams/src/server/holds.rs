@@ -8,13 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::Streams;
-use crate::api::MILLISECOND;
+use crate::api::{MILLISECOND, SECOND};
 use crate::interface::{Hold, LinkCommand, LinkId, Nanos, RouteCommand};
 use crate::links::{Address, Inlet, Purpose};
 use crate::runtime::TaskId;
 
 /// Time between two repetitions of a [`Hold`], which lasts four times as long.
 const RENEWAL_PERIOD: Nanos = 500 * MILLISECOND;
+
+/// Longest time for which a backlog that does not shrink holds publishers. A held client can use no
+/// other stream either, so a hanging disk must not hold it for long.
+const STUCK_AFTER: Nanos = 8 * SECOND;
+
+/// Bytes by which a backlog must shrink to count as moving.
+const PROGRESS_BYTES: usize = 64 << 10;
 
 /// Backlog in bytes above which a stream refuses requests, and messages unless it can hold their
 /// publishers.
@@ -31,12 +38,22 @@ const HOLDING_INPUT_BYTES_MAX: usize = MESSAGE_BYTES_MAX + (16 << 20);
 /// Largest empty buffer in bytes that the mailbox of a holding stream keeps.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
+/// The hold of one inlet.
+struct HeldInlet {
+    inlet: Rc<Inlet>,
+    /// The time of the next notice, or `None` if the publishers have been released.
+    renew_at: Option<Nanos>,
+    /// The largest backlog since `moved_at`, in bytes.
+    peak: usize,
+    /// The last time at which the backlog has shrunk, or has been small.
+    moved_at: Nanos,
+}
+
 /// The holds of a member.
 #[derive(Default)]
 pub(super) struct Holds {
-    /// The held inlets by the tasks and ids of their addresses, with the times of their next
-    /// notices.
-    inlets: BTreeMap<(TaskId, u64), (Rc<Inlet>, Nanos)>,
+    /// The inlets that are behind, by the tasks and ids of their addresses.
+    inlets: BTreeMap<(TaskId, u64), HeldInlet>,
     /// The links that [lag](crate::interface::LinkEvent::Lags).
     lagging: BTreeSet<LinkId>,
 }
@@ -93,7 +110,12 @@ impl Streams {
             && self.is_behind(&inlet, backlog)
         {
             let key = (address.task, address.id);
-            self.holds.inlets.entry(key).or_insert((inlet, Nanos::MIN));
+            self.holds.inlets.entry(key).or_insert(HeldInlet {
+                inlet,
+                renew_at: None,
+                peak: backlog,
+                moved_at: self.services.runtime().now(),
+            });
         }
     }
 
@@ -116,7 +138,8 @@ impl Streams {
         let links = self.services.links();
         let now = self.services.runtime().now();
         let mut inlets = std::mem::take(&mut self.holds.inlets);
-        inlets.retain(|&(task, id), (inlet, due)| {
+        inlets.retain(|&(task, id), held| {
+            let inlet = &held.inlet;
             let mailbox = self.tasks.mailbox(task);
             let backlog = mailbox
                 .inspect(|it| it.free_large_buffers(KEPT_BYTES_MAX))
@@ -124,13 +147,19 @@ impl Streams {
             let is_behind = backlog.is_some_and(|it| self.is_behind(inlet, it))
                 && links.inlet(task, id).is_some();
             // Nobody subscribes during a handover, so further messages would be lost.
-            let is_held = is_behind || self.groups.is_handing_over(task);
+            let is_wanted = is_behind || self.groups.is_handing_over(task);
             // Without a notice, the hold lasts until the successor has had time to subscribe.
             if self.groups.lacks_reign(task) {
                 return false;
             }
-            if !is_held || *due <= now {
-                *due = now + RENEWAL_PERIOD;
+            let backlog = backlog.unwrap_or(0);
+            held.peak = held.peak.max(backlog);
+            if backlog + PROGRESS_BYTES <= held.peak || backlog <= self.tasks.behind_above() {
+                (held.peak, held.moved_at) = (backlog, now);
+            }
+            let is_held = is_wanted && now < held.moved_at + STUCK_AFTER;
+            if held.renew_at.map_or(is_held, |it| !is_held || it <= now) {
+                held.renew_at = is_held.then_some(now + RENEWAL_PERIOD);
                 let hold = Box::new(Hold {
                     account: inlet.account.clone(),
                     subject: inlet.subject.clone(),
@@ -140,7 +169,7 @@ impl Streams {
                 links.command(LinkCommand::Hold(inlet.link, hold.clone()));
                 routes.push(RouteCommand::Hold(hold));
             }
-            is_held
+            is_wanted
         });
         self.holds.inlets = inlets;
     }

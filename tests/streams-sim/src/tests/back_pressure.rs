@@ -110,9 +110,9 @@ fn stream_without_a_majority_holds_its_publishers_everywhere_and_no_others() {
 #[test]
 fn stream_with_one_replica_renews_its_hold_while_its_disk_hangs() {
     with_trio(2, 1, |trio| {
-        trio.hang_disk(trio.leader, 10);
+        trio.hang_disk(trio.leader, 7);
         let flood = trio.flood((trio.leader + 1) % 3, 24);
-        trio.members.advance(9 * SECOND);
+        trio.members.advance(6 * SECOND);
         assert!(!trio.has_pong(flood));
         // A request is not refused, but waits behind the messages.
         trio.info();
@@ -132,6 +132,22 @@ fn hold_ends_with_the_reign_of_a_leader_whose_disk_hangs_for_ever() {
         trio.members.advance(10 * SECOND);
         assert_eq!(floods.map(|it| trio.has_pong(it)), [true; 2]);
         trio.call(leader, Message::new("s.a", ""));
+    });
+}
+
+#[test]
+fn stream_that_makes_no_progress_releases_its_publishers() {
+    with_trio(6, 1, |trio| {
+        let leader = trio.leader;
+        trio.hang_disk(leader, 3600);
+        let flood = trio.flood((leader + 1) % 3, 24);
+        trio.members.advance(6 * SECOND);
+        assert!(!trio.has_pong(flood));
+        trio.members.advance(3 * SECOND);
+        assert!(trio.has_pong(flood));
+        let later = trio.flood((leader + 2) % 3, 4);
+        trio.members.advance(100 * MILLISECOND);
+        assert!(trio.has_pong(later));
     });
 }
 

@@ -50,7 +50,7 @@ pub(crate) use slow_subjects::{FREE_BYTES, SLOW_SUBJECTS_MAX, STREAM_PREFIX};
 pub(crate) use throttle::Lag;
 pub(crate) use timers::Due;
 pub(crate) use waits::Wait;
-pub(crate) use wires::{Notice, Side, Wire, Wires};
+pub(crate) use wires::{Notice, Receiver, Side, Wire, Wires};
 
 /// Owner of all connections of a shard.
 #[derive(Debug)]

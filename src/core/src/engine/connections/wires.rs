@@ -16,6 +16,15 @@ use crate::proto::route::write::{self, LineStart};
 use crate::proto::route::{Dialect, RouteInfo};
 use crate::time::Time;
 
+/// What a held leaf connection waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Receiver {
+    /// A route or another leaf connection.
+    Server(ConnRef),
+    /// A stream of this server. Its link is on another shard, which says when the wait ends.
+    Stream,
+}
+
 /// What the other server is to this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
@@ -84,7 +93,7 @@ pub(crate) struct Wire {
     /// Start and bytes of the input for which the server has got no receipt.
     pub(crate) unconfirmed: Option<(Time, usize)>,
     /// Receiver for which this leaf connection was last held.
-    pub(crate) held_for: Option<ConnRef>,
+    pub(crate) held_for: Option<Receiver>,
     /// Time from which this leaf connection is not held, until its input has reached a position.
     pub(crate) due_input: (Time, u64),
     /// Bytes in the socket that were unacknowledged after the last probe.

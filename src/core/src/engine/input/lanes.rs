@@ -6,7 +6,7 @@ use crate::engine::context::Context;
 use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach};
 use crate::engine::imports::Imports;
 use crate::engine::leaves::Leaves;
-use crate::engine::output::flush_large;
+use crate::engine::output::{flush_large, handle_lag_notice};
 use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::peers::{Envelope, Notice, Reader, Record};
 use crate::engine::refs::Source;
@@ -381,14 +381,9 @@ fn handle_other(
 }
 
 fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
-    let Parts {
-        cx,
-        connections,
-        peers,
-        ..
-    } = parts;
+    let peers = &mut parts.peers;
     match notice {
-        Notice::Lag(conn, lag) => connections.handle_lag_notice(cx, conn, lag),
+        Notice::Lag(conn, lag) => handle_lag_notice(parts, conn, lag),
         Notice::BatchSize(bytes) => peers.set_batch_bytes(from, bytes),
         Notice::Congestion(changes) => peers.set_congestion(from, changes),
         Notice::Round(report) => peers.record_report(from, report),

@@ -3,12 +3,12 @@
 use std::mem;
 use std::time::Duration;
 
-use super::senders::{check_sender, hold_sender};
+use super::senders::{check_sender, hold_sender, notify_sender};
 use super::slow_leaves::check_notices;
 use super::{flush, resume_publishers};
-use crate::engine::connections::{FREE_BYTES, Lag};
+use crate::engine::connections::{FREE_BYTES, Lag, Receiver};
 use crate::engine::parts::Parts;
-use crate::engine::refs::Origin;
+use crate::engine::refs::{ConnRef, Origin};
 use crate::engine::schedule::prices::FLUSH_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
@@ -53,7 +53,8 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
         }
     }
     if is_leaf {
-        return hold_sender(parts, publisher.conn.key(), key);
+        let receiver = Receiver::Server(parts.connections[key].id());
+        return hold_sender(parts, publisher.conn.key(), receiver);
     }
     // A repeated notice of a stuck server would end the waits for other subscribers.
     if is_new || lag != Lag::Stuck {
@@ -63,10 +64,22 @@ pub(crate) fn slow_down(parts: &mut Parts, publisher: Origin, key: ConnKey, len:
 
 pub(super) fn notify(parts: &mut Parts, publisher: Origin, lag: Lag) {
     match publisher.shard == parts.cx.shard {
-        true => parts
-            .connections
-            .handle_lag_notice(&mut parts.cx, publisher.conn, lag),
+        true => handle_lag_notice(parts, publisher.conn, lag),
         false => parts.peers.notify_publisher(publisher, lag),
+    }
+}
+
+/// Handles a notice about a subscriber of `conn`, which is on this shard.
+pub(crate) fn handle_lag_notice(parts: &mut Parts, conn: ConnRef, lag: Lag) {
+    match parts
+        .connections
+        .find_open(conn)
+        .is_some_and(|it| it.peer.is_leaf())
+    {
+        true => notify_sender(parts, conn.key(), lag),
+        false => parts
+            .connections
+            .handle_lag_notice(&mut parts.cx, conn, lag),
     }
 }
 

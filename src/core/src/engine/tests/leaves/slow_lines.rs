@@ -113,6 +113,37 @@ fn sender_is_read_at_the_pace_of_its_receiver_until_that_is_stuck() {
 }
 
 #[test]
+fn sender_waits_for_the_hold_of_a_stream() {
+    let mut server = Server::with(config(), [remote()]);
+    let hub = server.hub(GNATSD, "");
+    let shard = server.0.test_shard(0);
+    let link = shard.sockets.open();
+    assert!(
+        shard
+            .engine
+            .open_link(link, "$G", crate::link::Pacing::Never, shard.now)
+    );
+    crate::engine::Edge::arm_read(&mut shard.sockets, link);
+    server.send((0, link), "SUB a 1\r\n");
+    for (is_held, read) in [(true, 4..20), (false, 200..201)] {
+        let hold = crate::link::Hold {
+            account: "$G".into(),
+            subject: "a".into(),
+            id: 1,
+            is_held,
+        };
+        let shard = server.0.test_shard(0);
+        shard.engine.hold_publishers(link, &hold, shard.now);
+        for _ in 0..10 {
+            server.send(hub, &burst("a")[..burst("a").len() / 10]);
+        }
+        server.pass_second();
+        let count = server.read_from(hub);
+        assert!(read.contains(&count), "{count}");
+    }
+}
+
+#[test]
 fn wait_of_a_sender_has_a_limit() {
     for (fields, seconds, receipt) in [(GNATSD, 60, "+OK"), ("", 2, "PONG")] {
         let (mut server, hub, leaf) = Server::relaying(fields);

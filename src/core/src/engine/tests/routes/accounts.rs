@@ -438,8 +438,8 @@ fn hold_reaches_the_publishers_of_another_gnatsd_and_is_kept_from_a_nats_server(
         client
     });
     let pongs = |c: &mut Cluster| clients.map(|it| c.received(it).contains("PONG"));
-    assert_eq!(pongs(&mut c), [false, false, true]);
+    assert_eq!(pongs(&mut c), [false, true, true]);
     hold(&mut c, false);
-    assert_eq!(pongs(&mut c), [true, true, false]);
+    assert_eq!(pongs(&mut c), [true, false, false]);
     assert!(!c.on_route(go).contains("+OK "));
 }
