@@ -101,7 +101,10 @@ impl Seating {
         let Facts { peers, wanted, .. } = *facts;
         let members = node.members();
         let is_retired = |seat: &Seat| self.retired.contains(&seat.replica);
-        for member in wanted {
+        // The second voter is needed until the third is promoted. A learner that has waited for the
+        // other one may have died meanwhile, so the one that was heard last goes first.
+        let heard_last = wanted.iter().max_by_key(|it| peers.heard_at(it));
+        for member in heard_last.into_iter().chain(wanted) {
             let Some(sender) = peers.of_member(member).filter(|it| it.has_room) else {
                 continue;
             };

@@ -119,6 +119,31 @@ fn growing_stream_survives_the_death_of_its_first_new_replica() {
 }
 
 #[test]
+fn growing_stream_does_not_first_promote_a_learner_that_has_just_died() {
+    const STEP: i64 = SECOND / 10;
+    let grow = || {
+        let mut cluster = Cluster::found(3, json!({}), settings());
+        load(&mut cluster, "s.a", 300);
+        cluster.network.slow_line = Some((2, SECOND / (128 << 10)));
+        cluster.assign(0..3);
+        cluster
+    };
+    let mut rehearsal = grow();
+    let ends_in_step = |_: &i64| {
+        rehearsal.advance(STEP);
+        rehearsal.reached(Rule::Installed) == 2
+    };
+    let steps = (0..1000).find(ends_in_step).expect("both catch up");
+    let mut cluster = grow();
+    (3..steps).for_each(|_| cluster.advance(STEP));
+    cluster.kill(1);
+    cluster.advance(5 * SECOND);
+    assert_eq!(cluster.request(Message::new("s.a", "x")).json()["seq"], 301);
+    cluster.start(1);
+    cluster.await_health();
+}
+
+#[test]
 fn growing_stream_does_not_wait_for_ever_for_a_dead_member() {
     let mut cluster = Cluster::found(3, json!({}), settings());
     cluster.kill(2);
