@@ -16,9 +16,13 @@ use crate::runtime::TaskId;
 /// Time between two repetitions of a [`Hold`], which lasts four times as long.
 const RENEWAL_PERIOD: Nanos = 500 * MILLISECOND;
 
-/// Longest time for which a backlog that does not shrink holds publishers. A held client can use no
-/// other stream either, so a hanging disk must not hold it for long.
+/// Longest time for which a backlog that does not shrink holds publishers, if a disk hangs or
+/// fails. A held client can use no other stream either.
 const STUCK_AFTER: Nanos = 8 * SECOND;
+
+/// The same if all disks work. A backlog shrinks only when a whole batch is done, which can take
+/// dozens of slow syncs.
+const SLOW_BATCH_TIME: Nanos = 60 * SECOND;
 
 /// Bytes by which a backlog must shrink to count as moving.
 const PROGRESS_BYTES: usize = 64 << 10;
@@ -137,6 +141,10 @@ impl Streams {
         self.check_lagging_links();
         let links = self.services.links();
         let now = self.services.runtime().now();
+        let patience = match self.services.health().can_all_write() {
+            true => SLOW_BATCH_TIME,
+            false => STUCK_AFTER,
+        };
         let mut inlets = std::mem::take(&mut self.holds.inlets);
         inlets.retain(|&(task, id), held| {
             let inlet = &held.inlet;
@@ -157,7 +165,7 @@ impl Streams {
             if backlog + PROGRESS_BYTES <= held.peak || backlog <= self.tasks.behind_above() {
                 (held.peak, held.moved_at) = (backlog, now);
             }
-            let is_held = is_wanted && now < held.moved_at + STUCK_AFTER;
+            let is_held = is_wanted && now < held.moved_at + patience;
             if held.renew_at.map_or(is_held, |it| !is_held || it <= now) {
                 held.renew_at = is_held.then_some(now + RENEWAL_PERIOD);
                 let hold = Box::new(Hold {

@@ -176,6 +176,11 @@ impl MemberHealth {
             .unwrap_or_default()
     }
 
+    /// Returns whether the disks of all present members complete their writes.
+    pub(crate) fn can_all_write(&self) -> bool {
+        self.own.can_write() && self.peers.values().all(|it| it.report.can_write())
+    }
+
     /// Returns the bytes that the disk lacks before replicas take further messages.
     pub(crate) fn missing_bytes(&self) -> u64 {
         self.missing_bytes

@@ -1,8 +1,8 @@
 //! Carries out the [holds](Hold) of streams. They become slow subjects
 //! (`connections/slow_subjects.rs`) of a link here, and of the routes on other servers.
 //!
-//! A hold does not reach the publishers of an account from which the stream's account imports a
-//! stream. The importer could otherwise stop them at will.
+//! A hold reaches neither the publishers of an imported stream nor the responders of an imported
+//! service. The importer could otherwise stop them at will.
 
 use super::holds::notify;
 use super::resume_publishers;
@@ -42,7 +42,8 @@ pub(crate) fn count_for_link(parts: &mut Parts, key: ConnKey, message: &Envelope
     let (origin, subject) = (message.origin, message.subject);
 
     let pending = parts.connections[key].outbox.pending_bytes();
-    let Some(subjects) = parts.connections.slow_subjects_of_link(key) else {
+    let subjects = parts.connections.slow_subjects_of_link(key);
+    let Some(subjects) = subjects.filter(|_| !message.may_be_imported_reply()) else {
         return;
     };
     parts.cx.quota.charge(subjects.count() * subject.len());

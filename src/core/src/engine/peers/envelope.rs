@@ -177,6 +177,12 @@ impl<'a> Envelope<'a> {
             && self.forwarded.is_none()
     }
 
+    /// Returns whether the message may be the reply of a service in another account. The requester
+    /// has then chosen its subject.
+    pub(crate) fn may_be_imported_reply(&self) -> bool {
+        self.is_imported && self.line().reply.is_none()
+    }
+
     /// Returns the length of `tail` up to its first CR LF, including that.
     pub(crate) fn line_len(&self) -> usize {
         match self.shared_body {

@@ -184,7 +184,9 @@ impl Fanout<'_> {
                 (message.origin, message.account),
                 (message.subject, message.body_len),
             );
-            if wire.slow_subjects.add(from, sent, pending, self.cx.now) {
+            if !message.may_be_imported_reply()
+                && wire.slow_subjects.add(from, sent, pending, self.cx.now)
+            {
                 self.note_lag(receivers[0].conn);
             }
         }

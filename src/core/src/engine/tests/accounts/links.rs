@@ -273,9 +273,9 @@ fn hold_stops_only_the_publishers_of_its_subject_until_it_ends_or_lapses() {
         with_streams(&specs, &limits, |s| {
             let link = open_link(s, "A", Pacing::Never, "SUB a.* 1\r\nSUB b 2\r\n");
             hold(s, link, (1, "a.*"), true);
-            let held = [("A", "a.1"), ("P", "a.service")]
+            let held = [("A", "a.1"), ("P", "a.service r")]
                 .map(|(account, subject)| flood(s, account, subject));
-            for (account, subject) in [("A", "b"), ("P", "a.stream")] {
+            for (account, subject) in [("A", "b"), ("P", "a.stream"), ("P", "a.service")] {
                 let other = flood(s, account, subject);
                 assert!(s.received(other).contains("PONG"), "{subject}");
             }
