@@ -124,7 +124,7 @@ impl<'a> Placer<'a> {
         holders.sort_by_key(|it| (self.drawback(it), self.load(it).leaderships));
     }
 
-    /// Returns other holders for a stream that has never served, if those that it needs are healthier.
+    /// Returns other holders for a stream that has never served, if the needed ones are healthier.
     pub(super) fn replace_holders(&self, entry: &Entry) -> Option<Vec<Member>> {
         // The reservation of the entry itself can stand in the way of a new placement.
         let mut holders = self

@@ -163,7 +163,8 @@ impl Streams {
             let backlog = backlog.unwrap_or(0);
             held.peak = held.peak.max(backlog);
             if backlog + PROGRESS_BYTES <= held.peak || backlog <= self.tasks.behind_above() {
-                (held.peak, held.moved_at) = (backlog, now);
+                held.peak = backlog;
+                held.moved_at = now;
             }
             let is_held = is_wanted && now < held.moved_at + patience;
             if held.renew_at.map_or(is_held, |it| !is_held || it <= now) {
