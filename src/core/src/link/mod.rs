@@ -38,8 +38,7 @@ pub enum Pacing {
 
 /// Notice that the publishers of a subject must wait for its stream, or no longer must.
 ///
-/// It also applies to the subjects that the account imports as this one. A hold ends by itself
-/// after 2 s, unless it is repeated.
+/// A hold ends by itself after 2 s, unless the notice is repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
     /// Name of the account of the stream.

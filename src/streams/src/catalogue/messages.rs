@@ -79,7 +79,7 @@ pub(crate) struct Pulse {
     pub(crate) refuses_streams: bool,
     #[serde(default)]
     pub(crate) health: HealthReport,
-    /// Its clock when it has sent this.
+    /// The time on the member's clock when it sent this pulse. Older members send none.
     pub(crate) time_of_day: Option<Nanos>,
     /// Whether its catalogue has all that was committed before its start.
     pub(crate) is_fresh: bool,

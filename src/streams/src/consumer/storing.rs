@@ -2,7 +2,7 @@
 //!
 //! A *watcher* is an ordered consumer in a group. Its client checks the numbers of its deliveries,
 //! and creates a new consumer at a gap. The journal therefore needs no position for each delivery.
-//! It gets an [interrupted](crate::format::Position::interrupt) one with the first delivery, so
+//! The first delivery writes an [interrupted](crate::format::Position::interrupt) position, so
 //! that the client sees a gap under any successor. A planned handover writes the exact position.
 
 use super::Consumer;

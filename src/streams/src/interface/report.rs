@@ -136,7 +136,7 @@ pub struct IllMember {
     pub name: String,
     /// Whether it is the member that reports.
     pub is_own: bool,
-    /// What is wrong with its disk or its clock.
+    /// Why the member is ill, as a text for operators.
     pub reason: &'static str,
 }
 

@@ -1,7 +1,7 @@
 //! The time between a reign that ends in order and the next one.
 //!
 //! The old leader keeps the reads and the ends of its pulls until its successor serves.
-//! It uses no disk meanwhile, because the gets would wait for that.
+//! The old leader starts no disk job meanwhile, because the gets would wait for that job.
 
 use super::home::Home;
 use crate::api::{MILLISECOND, SECOND};

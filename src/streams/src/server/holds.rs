@@ -20,8 +20,8 @@ const RENEWAL_PERIOD: Nanos = 500 * MILLISECOND;
 /// fails. A held client can use no other stream either.
 const STUCK_AFTER: Nanos = 8 * SECOND;
 
-/// The same if all disks work. A backlog shrinks only when a whole batch is done, which can take
-/// dozens of slow syncs.
+/// Longest time for which a backlog that does not shrink holds publishers, if all disks work. A
+/// backlog shrinks only when a whole batch is done, which can take dozens of slow syncs.
 const SLOW_BATCH_TIME: Nanos = 60 * SECOND;
 
 /// Bytes by which a backlog must shrink to count as moving.
@@ -97,7 +97,7 @@ impl Streams {
     pub(super) fn admit_to_backlog(&mut self, address: Address, backlog: usize) -> bool {
         let is_member = self.holds_publishers();
         let usual = match address.purpose {
-            // It drops its messages anyway, unless its turn hangs.
+            // A replica that does not lead drops messages, so only a hanging disk lets them queue.
             Purpose::Publish if self.groups.lacks_reign(address.task) => self.tasks.behind_above(),
             Purpose::Publish if is_member => {
                 self.hold_if_behind(address, backlog);
@@ -154,7 +154,7 @@ impl Streams {
                 .map(|it| it.backlog());
             let is_behind = backlog.is_some_and(|it| self.is_behind(inlet, it))
                 && links.inlet(task, id).is_some();
-            // Nobody subscribes during a handover, so further messages would be lost.
+            // In a handover, no replica takes messages, so those of a released publisher get lost.
             let is_wanted = is_behind || self.groups.is_handing_over(task);
             // Without a notice, the hold lasts until the successor has had time to subscribe.
             if self.groups.lacks_reign(task) {

@@ -126,7 +126,7 @@ impl Store {
         }
     }
 
-    /// Takes all counts from the table of subjects that it has, unless a scan costs less.
+    /// Counts the backlogs from the store's table of subjects, where that costs less than a scan.
     async fn list_subjects(&mut self, tallies: &mut [Tally<'_>]) {
         let has_wildcard = |it: &Tally| it.filter.literals().is_none();
         let shares_pass = tallies.iter().filter(|it| has_wildcard(it)).count() > SEARCHES_MAX;

@@ -112,7 +112,7 @@ pub(super) fn ill_member(world: &mut World, _: usize) {
     ]);
     let leads_catalogue = world.registrar() == Some(victim);
     world.infect(victim, illness);
-    // Nobody knows of the illness yet, so this stream may start on the victim.
+    // The illness is not detected yet, so the new stream Y may be placed on the ill member.
     let early = (illness == Illness::Hanging && !leads_catalogue)
         .then(|| world.ask(victim, Intent::Create("Y", "b")));
     world.publish_for(PROMISED_TIME);
