@@ -128,6 +128,8 @@ struct Unsynced {
 struct Flight {
     /// The state of the stream after the commit, if the commit has promises.
     promised: Option<StreamState>,
+    /// The revision of the catalogue that belongs to that state.
+    revision: u64,
     record_bytes: usize,
 }
 
@@ -142,6 +144,8 @@ pub(crate) struct Committer {
     health_before_outage: Health,
     /// What others know about the stream. Like all output, it shows only committed changes.
     summary: Rc<RefCell<Summary>>,
+    /// The revision that the summary gets when all changes so far are committed.
+    revision: u64,
     /// Whether the stream has files. Without them, every change counts as committed at once.
     has_files: bool,
     /// Highest sequence that the files have.
@@ -166,6 +170,7 @@ impl Committer {
             health: Health::Writable,
             health_before_outage: Health::Writable,
             summary: Rc::new(RefCell::new(summary)),
+            revision: 0,
             has_files: false,
             written: 0,
             journal: JournalEnd::default(),
@@ -370,6 +375,17 @@ impl Committer {
         }
     }
 
+    /// Shows a revision of the catalogue to others as soon as all changes so far are committed.
+    pub(crate) fn show_revision(&mut self, revision: u64, unwritten: &Unwritten) {
+        self.revision = revision;
+        if !self.has_promises(unwritten.record_bytes) {
+            match self.flight.as_mut().filter(|it| it.promised.is_some()) {
+                Some(flight) => flight.revision = revision,
+                None => self.summary.borrow_mut().revision = revision,
+            }
+        }
+    }
+
     /// Returns how long the journal may go without the changes so far, if there are any.
     fn journal_delay(&self, unwritten: &Unwritten) -> Option<Nanos> {
         if unwritten.has_consumer_changes || self.journal.needs_snapshot {
@@ -495,6 +511,7 @@ impl Committer {
         }
         self.flight = Some(Flight {
             promised: has_promises.then_some(state),
+            revision: self.revision,
             record_bytes: unwritten.record_bytes,
         });
     }
@@ -555,12 +572,12 @@ impl Committer {
         commit: &Commit,
         result: &Result<(), CommitError>,
     ) -> Result<(), ApiError> {
-        let promised = self.flight.take().expect("a commit is in flight").promised;
+        let flight = self.flight.take().expect("a commit is in flight");
         if let Some(length) = commit.compacted_length {
             self.journal.tail = Tail::new(1, length);
         }
         let Err(failure) = result else {
-            self.keep_promises(promised);
+            self.keep_promises(flight);
             return Ok(());
         };
         let batch = commit.journal.as_ref().map(|write| write.number);
@@ -568,16 +585,18 @@ impl Committer {
         // The changes in the batch have been taken from the contents, so no later batch has them.
         self.journal.needs_snapshot = true;
         // Without a promise or a postponed sync, the stream keeps its state and writes it later.
-        let keeps_state = promised.is_none() && commit.unsynced.is_none() && self.is_writing();
+        let keeps_state =
+            flight.promised.is_none() && commit.unsynced.is_none() && self.is_writing();
         if keeps_state { Ok(()) } else { Err(error) }
     }
 
     /// Shows the state after a commit or round, and sends the output that has waited for it.
     #[inline]
-    fn keep_promises(&mut self, promised: Option<StreamState>) {
-        if let Some(state) = promised {
+    fn keep_promises(&mut self, flight: Flight) {
+        if let Some(state) = flight.promised {
             self.written = state.last_seq;
             self.summary.borrow_mut().state = state;
+            self.summary.borrow_mut().revision = flight.revision;
             self.gate.end_commit();
         }
     }
@@ -628,6 +647,7 @@ impl Committer {
     /// Forgets the running commit, and sends `error` to each client that waits for a commit.
     pub(crate) fn give_up(&mut self, error: &ApiError) {
         self.flight = None;
+        self.revision = self.summary.borrow().revision;
         self.gate.fail(error);
     }
 

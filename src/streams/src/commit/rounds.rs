@@ -20,6 +20,7 @@ impl Committer {
     /// Ends a reign, or the time before the first one. All output so far is dropped.
     pub(crate) fn resign(&mut self) {
         self.gate.demand_rounds();
+        self.summary.borrow_mut().revision = 0;
         self.give_up(&ApiError::write_failed());
         self.health = Health::Offline {
             reason: "another replica leads".to_owned(),
@@ -74,13 +75,15 @@ impl Committer {
         self.gate.begin_commit(state.last_seq);
         self.flight = Some(Flight {
             promised: Some(state),
+            revision: self.revision,
             record_bytes: unwritten.record_bytes,
         });
     }
 
     /// Sends the output of the running round, which a majority has confirmed.
     pub(crate) fn end_round(&mut self) {
-        let promised = self.flight.take().and_then(|it| it.promised);
-        self.keep_promises(promised);
+        if let Some(flight) = self.flight.take() {
+            self.keep_promises(flight);
+        }
     }
 }

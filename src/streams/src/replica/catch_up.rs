@@ -75,6 +75,14 @@ impl CatchUp {
         self.staged.iter().map(|it| it.bytes).sum()
     }
 
+    /// Notices space that has become free. A leader whose round waits for this replica gives no
+    /// answer until the replica says that it has room.
+    pub(super) async fn look_for_room(&mut self, home: &Home) {
+        if self.fetcher.due() <= home.now() {
+            self.room.look(false, home).await;
+        }
+    }
+
     /// Asks the leader if that is due, and returns the time of the next call.
     pub(super) fn advance(&mut self, home: &Home) -> Nanos {
         let is_full = self.room.missing_bytes(home) > 0;

@@ -444,6 +444,7 @@ impl Replica {
             self.catch_up = Some(CatchUp::start(contents.store().last(), home).await?);
         }
         if let Some(catch_up) = &mut self.catch_up {
+            catch_up.look_for_room(home).await;
             self.timer = self.timer.min(catch_up.advance(home));
         }
         Ok(())

@@ -49,8 +49,14 @@ impl Room {
         contents.config().compression != Compression::None && self.spare_bytes / 2 < supply.bytes
     }
 
-    /// Looks at the free space after a staged segment, or again while the last look lacks some.
+    /// Looks at the free space after an answer of the leader.
     pub(super) async fn measure(&mut self, has_staged: bool, home: &Home) {
+        self.look(has_staged, home).await;
+        self.waste.set(0);
+    }
+
+    /// Looks at the free space after a staged segment, or again while the last look lacks some.
+    pub(super) async fn look(&mut self, has_staged: bool, home: &Home) {
         if has_staged || self.missing_bytes > 0 {
             let free = home.on_disk(|disk, _| disk.free_bytes()).await;
             let headroom = home.account.services().headroom_bytes();
@@ -58,7 +64,6 @@ impl Room {
             let segment = home.runtime().scaled(SEGMENT_BYTES) as u64;
             self.missing_bytes = segment.saturating_sub(self.spare_bytes);
         }
-        self.waste.set(0);
     }
 
     /// Empties the replica if the leader's state fits the disk, but not beside the own one. The

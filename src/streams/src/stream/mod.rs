@@ -789,8 +789,8 @@ impl Stream {
                 .await
                 .or_else(|it| it.split().1)?;
         }
-        self.commit_now().await?;
-        self.committer.summary().borrow_mut().revision = self.contents.revision();
+        self.committer
+            .show_revision(self.contents.revision(), &self.contents.unwritten());
         Ok(())
     }
 
@@ -868,7 +868,7 @@ impl Stream {
         self.writer.replicator_mut().end_reign(fault);
         self.backups.abort(&self.contents, self.committer.gate());
         self.consumers().resign();
-        self.committer.summary().borrow_mut().revision = 0;
+
         std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
         self.intake = Intake::new(self.account.clone(), self.contents.config());
         self.unsubscribe();

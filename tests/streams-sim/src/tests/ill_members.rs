@@ -66,6 +66,22 @@ fn follower_on_a_small_disk_deletes_only_what_its_leader_has_removed() {
 }
 
 #[test]
+fn needed_follower_notices_new_space_while_a_round_waits_for_it() {
+    let mut cluster = with_small_straggler(json!({}), |_| {});
+    cluster.advance(5 * SECOND);
+    cluster.kill(1);
+    let purge = json!({"filter": "s.first"});
+    cluster
+        .server(0)
+        .ask(Message::api("STREAM.PURGE.S", &purge));
+    cluster.advance(10 * SECOND);
+    cluster.server(2).disk().set_capacity(None);
+    cluster.advance(20 * SECOND);
+    let answer = cluster.request(Message::new("s.new", "x"));
+    assert_eq!(answer.json()["seq"], 601);
+}
+
+#[test]
 fn follower_on_a_small_disk_starts_anew_if_its_waste_is_scattered() {
     let mut cluster = with_small_straggler(json!({"max_msgs_per_subject": 399}), |cluster| {
         let purge = json!({"filter": "s.old", "keep": 220});
