@@ -175,7 +175,6 @@ constants! {
     DURABLE_AND_NAME_DIFFER = 400 10132 "Consumer Durable and Name have to be equal if both are provided";
     NOT_A_HOLDER = 400 10040 "peer not a member";
     NOT_A_MEMBER = 400 10044 "server is not a member of the cluster";
-    NO_REPLACEMENT = 503 10075 "peer remap failed";
     MOVE_AND_SCALE = 400 10123 "can not move and scale a stream in a single update";
     MOVE_IN_PROGRESS = 400 10124 "stream move already in progress";
     STREAM_DOWN = 500 10118 "stream is offline";
@@ -295,6 +294,9 @@ constructors! {
     pedantic(reason) = 400 10157 "pedantic mode: {}";
     batch_too_large(limit) = 400 10199 "atomic publish batch is too large: {}";
     no_peers(causes) = 400 10005 "no suitable peers for placement, {}";
+    unavailable(advice) = 503 10008 "JetStream system temporarily unavailable: {}";
+    no_replacement(reason) = 503 10075 "peer remap failed: {}";
+    stream_down(advice) = 500 10118 "stream is offline: {}";
     stream_offline(reason) = 500 10194 "stream is offline: {}";
     invalid_reset(reason) = 400 10204 "invalid reset: {}";
     consumer_offline(reason) = 500 10195 "consumer is offline: {}";

@@ -38,10 +38,12 @@ pub enum Request {
     Stream(String, StreamCall),
     /// `LEADER.STEPDOWN` for a stream, a consumer or the catalogue.
     StepDown(Box<StepDown>),
-    /// `STREAM.PEER.REMOVE` with the name of the stream, and the name or id of its holder.
+    /// `STREAM.PEER.REMOVE` or `EVACUATE` with the stream, and the name or id of its holder.
     RemoveReplica(String, String),
     /// `SERVER.REMOVE` with the name or id of a member.
     RemoveMember(String),
+    /// `SERVER.EVACUATE` with the name or id of a member.
+    EvacuateMember(String),
 }
 
 /// A request for another leader.
@@ -233,6 +235,7 @@ fn cluster_call(tokens: &[&str], body: Body) -> Parsed<Request> {
             placement,
         })))
     };
+    let remove_replica = |stream: &str| Ok(Request::RemoveReplica(stream.into(), body.peer()?));
     match *tokens {
         _ if !body.is_clustered => ("system", Err(ApiError::CLUSTER_REQUIRED)),
         ["META", "LEADER", "STEPDOWN"] => ("meta_leader_stepdown", step_down(None, None)),
@@ -243,16 +246,17 @@ fn cluster_call(tokens: &[&str], body: Body) -> Parsed<Request> {
             "consumer_leader_stepdown",
             step_down(Some(stream), Some(name)),
         ),
-        ["STREAM", "PEER", "REMOVE", stream] => (
-            "stream_remove_peer",
-            body.peer()
-                .map(|it| Request::RemoveReplica(stream.into(), it)),
-        ),
+        ["STREAM", "PEER", "REMOVE", stream] => ("stream_remove_peer", remove_replica(stream)),
+        ["STREAM", "PEER", "EVACUATE", stream] => ("stream_evacuate_peer", remove_replica(stream)),
         ["STREAM", "ACCEPT", name] => (
             "stream_accept",
             body.none(Request::StreamAccept(name.into())),
         ),
         ["SERVER", "REMOVE"] => ("meta_server_remove", body.peer().map(Request::RemoveMember)),
+        ["SERVER", "EVACUATE"] => (
+            "meta_server_evacuate",
+            body.peer().map(Request::EvacuateMember),
+        ),
         _ => ("system", Err(ApiError::UNSUPPORTED_IN_CLUSTER)),
     }
 }

@@ -268,6 +268,20 @@ pub(crate) struct Profile {
     /// Whether its version can read [`Item::Consumer`].
     #[serde(default)]
     pub(crate) knows_deposits: bool,
+    /// The *stop record* of a process that ends in order, sorted by the streams. Until the next
+    /// process has replaced this profile, the member neither votes for these streams nor serves
+    /// one without a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop: Option<Rc<[LogEnd]>>,
+}
+
+/// The last entry of a replica that has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct LogEnd {
+    pub(crate) stream: u64,
+    pub(crate) replica: u64,
+    pub(crate) term: u64,
+    pub(crate) index: u64,
 }
 
 /// The content of a message.

@@ -19,6 +19,8 @@ pub(crate) struct Inventory {
     defined: Vec<(Directory, files::StreamDefinition)>,
     /// The rescue that a crash has interrupted.
     pub(crate) consent: Option<Consent>,
+    /// Whether a stop record of this member may be in the catalogue.
+    pub(crate) has_stop_mark: bool,
     pub(crate) go_store: GoStore,
     takings: Takings,
 }
@@ -74,6 +76,7 @@ impl Inventory {
             go_store,
             takings,
             consent: files::rescue::read(disk, files::rescue::CONSENT)?,
+            has_stop_mark: files::rescue::read(disk, files::rescue::STOP_MARK)?.unwrap_or(false),
         })
     }
 

@@ -83,7 +83,7 @@ pub(crate) struct Pulse {
     pub(crate) time_of_day: Option<Nanos>,
     /// Whether its catalogue has all that was committed before its start.
     pub(crate) is_fresh: bool,
-    /// Whether its replica of the catalogue is on its disk. Only then do others join.
+    /// Whether it has a replica of the catalogue that is not empty. Only then do others join.
     pub(crate) has_files: bool,
     /// Whether it votes in the catalogue.
     pub(crate) has_vote: bool,
@@ -98,6 +98,11 @@ pub(crate) struct Pulse {
     /// Whether its takeover keeps it from founding.
     #[serde(default)]
     pub(crate) is_importing: bool,
+    /// Whether it is about to stop.
+    #[serde(default)]
+    pub(crate) is_leaving: bool,
+    /// Its JetStream domain, which may be empty. Older members send none.
+    pub(crate) domain: Option<String>,
 }
 
 /// A rescue as its requesting member has proposed it.

@@ -8,6 +8,7 @@
 //! | `messages.rs`, `roster.rs` | what members say, and what each has said last |
 //! | `inventory.rs`, `founding.rs` | the store at a start, and the first catalogue |
 //! | `registrar/`, `placement.rs` | the work of the catalogue's leader |
+//! | `remedy.rs` | the commands that a refusal names if members are absent |
 //! | `depositor.rs` | the consumers of streams in memory, on their way to the catalogue |
 //! | `courier.rs` | dead letters between members |
 
@@ -21,6 +22,7 @@ mod messages;
 pub(crate) mod placement;
 mod proposals;
 mod registrar;
+pub(crate) mod remedy;
 mod roster;
 mod shared;
 mod state;
@@ -29,7 +31,7 @@ mod tests;
 
 pub(crate) use self::courier::Courier;
 pub(crate) use self::depositor::Depositor;
-pub(crate) use self::entry::{Entry, Profile, Stage};
+pub(crate) use self::entry::{Entry, LogEnd, Profile, Stage};
 pub(crate) use self::founding::Founding;
 pub(crate) use self::inventory::Inventory;
 pub(crate) use self::keeper::Keeper;

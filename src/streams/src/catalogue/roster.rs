@@ -123,6 +123,17 @@ impl Roster {
         Some(&self.fellows().find(|it| it.accounts != own)?.profile.name)
     }
 
+    /// Returns a member whose JetStream domain differs from that of this one, and that domain.
+    pub(crate) fn with_other_domain(&self) -> Option<(&Member, &str)> {
+        let own = self.pulse(&self.own)?.domain.as_deref()?;
+        self.fellows().find_map(|it| {
+            Some((
+                &it.profile.name,
+                it.domain.as_deref().filter(|it| *it != own)?,
+            ))
+        })
+    }
+
     pub(crate) fn pulse(&self, member: &str) -> Option<&Pulse> {
         Some(&self.words.get(member)?.pulse)
     }

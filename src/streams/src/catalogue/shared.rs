@@ -109,6 +109,15 @@ impl Cluster {
         self.proposals().reign() != 0 && self.catalogue().is_complete()
     }
 
+    /// Returns the members that are down, if the others are no majority of the catalogue.
+    pub(crate) fn missing_majority(&self) -> Option<Vec<Member>> {
+        let catalogue = self.catalogue();
+        let names = catalogue.remaining().map(|it| it.name.clone());
+        let (present, absent): (Vec<_>, Vec<_>) =
+            names.partition(|it| self.roster().is_present(it));
+        (present.len() <= absent.len() && !absent.is_empty()).then_some(absent)
+    }
+
     /// Sends a message to members, which may include this one. All messages to a member keep their
     /// order.
     pub(crate) fn send(&self, members: impl IntoIterator<Item = Member>, message: &Message) {

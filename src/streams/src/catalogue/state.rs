@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::entry::{Entry, Item, Key, Profile, Stage};
+use super::entry::{Entry, Item, Key, LogEnd, Profile, Stage};
 use crate::format::Runs;
 use crate::interface::Member;
 use crate::services::{Account, Deposited};
@@ -48,6 +48,20 @@ impl Catalogue {
 
     pub(crate) fn is_removed(&self, member: &str) -> bool {
         self.members.get(member).is_some_and(|it| it.is_removed)
+    }
+
+    /// Returns the end of a member's log for a stream, if its [stop record](Profile::stop) has one.
+    pub(super) fn log_end(&self, member: &str, stream: u64) -> Option<LogEnd> {
+        let ends = self.members.get(member)?.stop.as_ref()?;
+        Some(ends[ends.binary_search_by_key(&stream, |it| it.stream).ok()?])
+    }
+
+    /// Returns whether a member will not run a stream before it knows the present catalogue.
+    pub(super) fn has_stopped(&self, member: &str, entry: &Entry) -> bool {
+        match entry.has_group {
+            true => self.log_end(member, entry.id).is_some(),
+            false => self.members.get(member).is_some_and(|it| it.stop.is_some()),
+        }
     }
 
     /// Returns the members that are not removed.

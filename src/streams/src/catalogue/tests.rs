@@ -9,16 +9,17 @@ use serde_json::Value;
 
 use super::entry::{Item, Stage};
 use super::messages::{Consent, Message, Progress};
-use crate::files::rescue::{self, CONSENT, REQUEST, request_rescue};
+use crate::files::rescue::{self, CONSENT, REQUEST, STOP_MARK, request_rescue};
 use crate::go_format::Takings;
 use crate::interface::Member;
 use crate::services::Obstacle;
 use crate::simulated::SimulatedDisk;
 
 /// The files with the recorded texts.
-const FILES: [&str; 2] = [
+const FILES: [&str; 3] = [
     include_str!("texts/76a216fd.txt"),
     include_str!("texts/health.txt"),
+    include_str!("texts/stop.txt"),
 ];
 
 /// Asserts that each pattern matches one of the values. It compiles only if the patterns are
@@ -147,8 +148,11 @@ fn recorded_items_of_the_catalogue_keep_all_fields() {
 }
 
 #[test]
-fn recorded_files_of_a_takeover_and_a_rescue_keep_all_fields() {
+fn recorded_files_of_a_member_keep_all_fields() {
     read_all("takeover", |disk| Takings::read(disk).ok());
+    read_all("stopped", |disk| {
+        rescue::read::<bool>(disk, STOP_MARK).ok()?
+    });
     read_all("rescue-consent", |disk| {
         rescue::read::<Consent>(disk, CONSENT).ok()?
     });

@@ -213,7 +213,7 @@ pub fn group_frames(input: &[u8]) {
             4 => drop(puppet.output()),
             5 => drop(trio.deliver(place)),
             6 => puppet.begin_round(Some(rest).filter(|it| !it.is_empty())),
-            7 => puppet.group.step_down(None),
+            7 => _ = puppet.group.step_down(None),
             8 => puppet.restart(&first_checkpoint(place as u64 + 1)),
             _ => trio.settle(),
         }

@@ -178,10 +178,11 @@ impl Leader {
         self.round = effects.map_or_else(|| Round::Read(node.read()), Round::Queued);
     }
 
-    /// Starts a stepdown if a voter can take over. Returns whether one can.
+    /// Starts a stepdown if the `successor`, or else any voter, can take over. Returns whether it
+    /// does.
     pub(super) fn step_down(
         &mut self,
-        preferred: Option<&str>,
+        successor: Option<&str>,
         node: &Node,
         facts: &Facts,
     ) -> bool {
@@ -197,15 +198,13 @@ impl Leader {
                 && wanted.contains(&it.member)
                 && peers.is_fit(it, members)
                 && self.seating.is_current(it, node)
-                && (preferred.is_some() || health.is_relieved_by(&it.member))
+                && successor.map_or(health.is_relieved_by(&it.member), |name| {
+                    name == &*it.member
+                })
         };
         let best = members.voters().filter(is_able).max_by_key(|it| {
             let handicap = health.of(&it.member).handicap();
-            (
-                preferred == Some(&it.member),
-                Reverse(handicap),
-                node.matched(it.replica),
-            )
+            (Reverse(handicap), node.matched(it.replica))
         });
         let Some(best) = best.filter(|_| matches!(self.phase, Phase::New(_) | Phase::Serving))
         else {

@@ -509,17 +509,18 @@ impl Group {
     }
 
     /// Passes the leadership to another voter, if this replica has it.
-    pub(crate) fn step_down(&mut self, preferred: Option<&str>) {
-        if let (Some(node), Some(leader)) = (&self.node, &mut self.leader) {
-            let facts = Facts {
-                peers: &self.peers,
-                wanted: &self.assignment.members,
-                is_held: self.assignment.is_held,
-                health: &self.services.health(),
-                runtime: &self.runtime,
-            };
-            leader.step_down(preferred, node, &facts);
-        }
+    pub(crate) fn step_down(&mut self, successor: Option<&str>) -> bool {
+        let (Some(node), Some(leader)) = (&self.node, &mut self.leader) else {
+            return false;
+        };
+        let facts = Facts {
+            peers: &self.peers,
+            wanted: &self.assignment.members,
+            is_held: self.assignment.is_held,
+            health: &self.services.health(),
+            runtime: &self.runtime,
+        };
+        leader.step_down(successor, node, &facts)
     }
 
     /// Passes the frames so far to `send`. Returns the next write of the log, if one is due. The

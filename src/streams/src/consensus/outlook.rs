@@ -25,14 +25,20 @@ pub(crate) struct Position {
 }
 
 impl Group {
-    /// Returns the position, unless the replica is loading or writing.
-    pub(crate) fn position(&self) -> Option<Position> {
-        let node = self.node.as_ref().filter(|it| it.writes().is_idle())?;
+    /// Returns the last entry, also of a write that runs, unless the replica is loading.
+    pub(crate) fn log_end(&self) -> Option<LogPosition> {
+        let node = self.node.as_ref()?;
         let end = LogPosition {
             term: node.last_term(),
             index: node.last(),
         };
-        let LogPosition { term, index } = self.owner.position?.max(end);
+        Some(self.owner.position?.max(end))
+    }
+
+    /// Returns the position, unless the replica is loading or writing.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let node = self.node.as_ref().filter(|it| it.writes().is_idle())?;
+        let LogPosition { term, index } = self.log_end()?;
         Some(Position {
             term,
             index,

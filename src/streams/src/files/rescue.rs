@@ -1,5 +1,5 @@
 //! The two files of a rescue: the request of the operator, and what a survivor has agreed to.
-//! A takeover stores its JSON in the same way.
+//! A takeover and a stop store their JSON in the same way.
 
 use std::io::{self, ErrorKind};
 
@@ -13,6 +13,7 @@ use crate::interface::Disk;
 
 pub(crate) const REQUEST: &str = "rescue-request";
 pub(crate) const CONSENT: &str = "rescue-consent";
+pub(crate) const STOP_MARK: &str = "stopped";
 
 /// Most bytes of such a file. That of a takeover lists all streams.
 const BYTES_MAX: u64 = 64 << 20;

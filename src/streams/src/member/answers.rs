@@ -125,13 +125,19 @@ pub(super) fn step_down(
                 .get(name)
                 .is_some_and(|it| placement::check_match(cluster, it, wish).is_ok())
     };
-    let successor = others
-        .iter()
-        .filter(|it| is_wanted(&it.name))
-        .max_by_key(|it| (it.current, cluster.runtime().random()))
-        .ok_or(ApiError::no_peers("no other replica matches"))?;
-    local
-        .groups
-        .change(id, |it| it.step_down(Some(&successor.name)));
-    Ok(())
+    let mut candidates =
+        Vec::from_iter(others.iter().map(|it| &it.name).filter(|it| is_wanted(it)));
+    refuse_if(
+        candidates.is_empty(),
+        ApiError::no_peers("no other replica matches"),
+    )?;
+    candidates.sort_by_cached_key(|_| cluster.runtime().random());
+    let mut has_begun = false;
+    local.groups.change(id, |group| {
+        has_begun = candidates.iter().any(|it| group.step_down(Some(it)));
+    });
+    refuse_if(
+        !has_begun,
+        ApiError::no_peers("no matching replica is current and healthy"),
+    )
 }

@@ -9,9 +9,10 @@ use std::io;
 use std::rc::{Rc, Weak};
 
 use super::seat::Seat;
+use super::stop;
 use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
-use crate::catalogue::{Cluster, Depositor, Entry, Holding, Progress, Stage};
-use crate::consensus::{Assignment, Dismissal, Group};
+use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress, Stage};
+use crate::consensus::{Assignment, Dismissal, Group, LogPosition};
 use crate::files::{Builder, Directory};
 use crate::format::Version;
 use crate::interface::{Disk, Mutant, Nanos};
@@ -35,6 +36,8 @@ enum State {
     /// The task has been told to end.
     Ending(TaskId),
     Gone,
+    /// The replica is in the stop record, so this process must not run it again.
+    Stopped,
 }
 
 /// One stream of this member.
@@ -348,7 +351,8 @@ impl Held {
         let may_start = if entry.is_starting() {
             seat.is_fresh() && is_first
         } else {
-            seat.is_fresh() || (entry.has_group && replica.is_some())
+            // The catalogue may take a stop record for the last word of this replica.
+            seat.is_fresh() || (entry.has_group && replica.is_some() && !seat.stop().has_mark())
         };
         self.state = State::Idle;
         // An earlier stream with this name may not have ended yet.
@@ -551,6 +555,26 @@ impl Held {
             self.revising = Rc::downgrade(&revision);
             local.tasks.send(task, Command::Revise(revision));
         }
+    }
+
+    /// Closes a follower for good if the stop record should have it, and returns its last entry.
+    pub(super) fn stop(&mut self, groups: &mut Groups) -> Option<LogEnd> {
+        let stream = self.entry.id;
+        let is_due = matches!(self.state, State::Running(_))
+            && self.entry.stage == Stage::Live
+            && stop::needs_log_end(&self.cluster, &self.entry);
+        let group = groups.get(stream).filter(|it| is_due && !it.is_leader())?;
+        let LogPosition { term, index } = group.log_end()?;
+        let replica = group.replica();
+        drop(group);
+        groups.change(stream, |it| it.dismiss(Dismissal::Unassigned));
+        self.state = State::Stopped;
+        Some(LogEnd {
+            stream,
+            replica,
+            term,
+            index,
+        })
     }
 
     fn dismiss(&mut self, task: TaskId, dismissal: Dismissal, local: &mut Local) {

@@ -8,7 +8,7 @@ use super::advisories;
 use super::held::Held;
 use super::seat::Seat;
 use crate::api::SECOND;
-use crate::catalogue::{Cluster, Depositor, Entry, Holding, Progress};
+use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress};
 use crate::files::Directory;
 use crate::interface::Nanos;
 use crate::runtime::TaskId;
@@ -93,6 +93,14 @@ impl Holdings {
     /// See [`Depositor::confirm`].
     pub(super) fn confirm_deposit(&mut self, id: u64, number: u64) {
         self.depositor.confirm(id, number);
+    }
+
+    /// Closes the replicas for the stop record, and returns that.
+    pub(super) fn stop(&mut self, groups: &mut Groups) -> Vec<LogEnd> {
+        self.held
+            .values_mut()
+            .filter_map(|it| it.0.stop(groups))
+            .collect()
     }
 
     /// See [`Held::is_parting`].

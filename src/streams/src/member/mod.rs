@@ -5,6 +5,8 @@
 //! | `seat.rs` | founding or joining, and the own replica of the catalogue |
 //! | `takeover.rs`, `exchange.rs` | the import of the volumes of nats-servers |
 //! | `rescue.rs` | a new catalogue after a lost majority |
+//! | `blank.rs` | the way out of a cluster whose files nobody has |
+//! | `stop.rs` | what a member that stops leaves in the catalogue |
 //! | `holdings.rs`, `held.rs` | the streams of this member, from their creation to their deletion |
 //! | `reception.rs` | which member answers a request |
 //! | `watch.rs` | streams without leaders, and the bytes on other members |
@@ -13,6 +15,7 @@
 
 mod advisories;
 mod answers;
+mod blank;
 mod exchange;
 mod held;
 mod holdings;
@@ -20,6 +23,7 @@ mod reception;
 mod report;
 mod rescue;
 mod seat;
+mod stop;
 mod takeover;
 mod watch;
 
@@ -118,6 +122,19 @@ impl Agent {
     pub(crate) fn leave(&mut self) {
         self.seat.leave();
         self.has_news = true;
+    }
+
+    /// Begins the stop record, unless no majority could commit it.
+    pub(crate) fn stop(&mut self, groups: &mut Groups) {
+        if self.seat.is_fresh() && self.cluster.missing_majority().is_none() {
+            let ends = self.holdings.stop(groups);
+            self.seat.stop_mut().begin(ends);
+        }
+    }
+
+    /// Returns whether the end of the process should wait for the stop record.
+    pub(crate) fn delays_stop(&self) -> bool {
+        self.seat.stop().is_pending()
     }
 
     /// Returns a request if this member must answer it now.
@@ -247,6 +264,8 @@ impl Agent {
             self.seat.tick(local);
             self.watch.tick(&cluster, local);
         }
+        let is_fresh = self.seat.is_fresh();
+        self.has_news |= self.seat.stop_mut().advance(is_fresh);
         let is_hurried = self.hurry_at <= now;
         if is_hurried {
             self.hurry_at = now + HURRY_PERIOD;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::holdings::Holdings;
 use super::watch::Watch;
 use crate::api::{ApiError, Request, SECOND, subjects};
-use crate::catalogue::{Cluster, Stage};
+use crate::catalogue::{Cluster, Stage, remedy};
 use crate::interface::Nanos;
 use crate::services::{Account, Caller, Unparsed};
 use crate::tasks::Groups;
@@ -147,6 +147,14 @@ impl Reception {
             }
             None => match watch.refusal(&cluster, existing) {
                 Some(error) if is_repeatable(caller) => Verdict::Refuse(error),
+                Some(_)
+                    if subjects::is_for_operators(call) || call.starts_with(b"STREAM.PEER.") =>
+                {
+                    let advice = cluster.missing_majority().map(|it| remedy::rescue(&it));
+                    Verdict::Refuse(
+                        advice.map_or(ApiError::TEMPORARILY_UNAVAILABLE, ApiError::unavailable),
+                    )
+                }
                 // A holder that is cut off may still get its copy, so the outcome is open.
                 Some(_) => Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE),
                 None if may_answer_soon && is_repeatable(caller) => Verdict::Wait,

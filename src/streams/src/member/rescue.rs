@@ -76,6 +76,11 @@ impl Rescue {
         self.consent.as_ref()
     }
 
+    /// Returns whether this member follows no plan, and no job can bring one.
+    pub(super) fn is_idle(&self) -> bool {
+        self.plan.is_none() && self.job.is_none()
+    }
+
     pub(super) fn own_era(&self) -> Option<u64> {
         self.own_era
     }

@@ -8,7 +8,9 @@ use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
 
 use super::advisories;
+use super::blank::Blank;
 use super::rescue::{Rescue, era_of};
+use super::stop::Stop;
 use super::takeover::Takeover;
 use crate::api::{ClusterInfo, PeerInfo, short_hash, subjects};
 use crate::catalogue::{Cluster, Entry, Founding, Inventory, Keeper, Message, Profile, Pulse};
@@ -41,6 +43,9 @@ pub(super) struct Seat {
     founding: Founding,
     rescue: Rescue,
     takeover: Takeover,
+    /// It is `None` if the store had streams at the start.
+    blank: Option<Blank>,
+    stop: Stop,
     /// See [`Inventory::take_offers`].
     offers: Vec<(bool, Entry)>,
     /// Ticks since each member was present.
@@ -60,8 +65,14 @@ impl Seat {
         mut inventory: io::Result<Inventory>,
         local: &mut Local,
     ) -> Self {
+        let is_empty = |it: &Inventory| it.directories.is_empty() && !it.go_store.is_used;
         let mut seat = Self {
             id: 0,
+            blank: inventory.as_ref().is_ok_and(is_empty).then_some(Blank::NEW),
+            stop: Stop::new(
+                cluster.clone(),
+                inventory.as_ref().is_ok_and(|it| it.has_stop_mark),
+            ),
             run: cluster.runtime().random(),
             fault: inventory.as_ref().err().map(io::Error::to_string),
             founding: Founding::default(),
@@ -114,6 +125,14 @@ impl Seat {
 
     pub(super) fn run(&self) -> u64 {
         self.run
+    }
+
+    pub(super) fn stop(&self) -> &Stop {
+        &self.stop
+    }
+
+    pub(super) fn stop_mut(&mut self) -> &mut Stop {
+        &mut self.stop
     }
 
     pub(super) fn rescue(&self) -> &Rescue {
@@ -215,33 +234,17 @@ impl Seat {
 
     /// Joins or founds a catalogue if that is due.
     pub(super) fn tick(&mut self, local: &mut Local) {
+        // A process that only members in lame duck mode have met would outlive them as the only one
+        // with their catalogue, and could then neither serve nor found a new cluster.
         let existing = self
             .cluster
             .roster()
             .pulses()
-            .filter(|it| it.has_files)
+            .filter(|it| it.has_files && !it.is_leaving)
             .map(|it| it.cluster)
             .max();
         if self.id != 0 {
-            for name in self.cluster.catalogue().members().keys() {
-                let ticks = self.absences.entry(name.clone()).or_default();
-                *ticks = if self.cluster.roster().is_present(name) {
-                    0
-                } else {
-                    ticks.saturating_add(1)
-                };
-            }
-            if let Some(id) = self.rescue.tick(self.id, local) {
-                // The new catalogue may pass earlier states.
-                self.run = self.cluster.runtime().random();
-                self.is_fresh = false;
-                self.open(id, &[], local);
-            }
-            local.groups.change(self.id, |it| {
-                if it.other_members().len() >= it.voters().len() {
-                    it.hurry()
-                }
-            });
+            self.tick_as_member(local);
         } else if let Some(id) = existing.filter(|_| self.takes_part() && self.takeover.may_join())
         {
             log::info!("JetStream joins the cluster {id:016x}");
@@ -262,6 +265,36 @@ impl Seat {
                 Printable(founders.join(", ").as_bytes())
             );
         }
+    }
+
+    fn tick_as_member(&mut self, local: &mut Local) {
+        if let Some(blank) = self.blank.as_mut().filter(|_| self.rescue.is_idle()) {
+            if blank.tick(&self.cluster, self.id, local) {
+                self.id = 0;
+            }
+            if self.id == 0 || blank.is_ending() {
+                return;
+            }
+        }
+        for name in self.cluster.catalogue().members().keys() {
+            let ticks = self.absences.entry(name.clone()).or_default();
+            *ticks = if self.cluster.roster().is_present(name) {
+                0
+            } else {
+                ticks.saturating_add(1)
+            };
+        }
+        if let Some(id) = self.rescue.tick(self.id, local) {
+            // The new catalogue may pass earlier states.
+            self.run = self.cluster.runtime().random();
+            self.is_fresh = false;
+            self.open(id, &[], local);
+        }
+        local.groups.change(self.id, |it| {
+            if it.other_members().len() >= it.voters().len() {
+                it.hurry()
+            }
+        });
     }
 
     /// Tells the group of the catalogue which members it should have.
@@ -418,6 +451,7 @@ impl Seat {
                 limits: [options.max_storage, options.max_memory],
                 max_groups: own.max_ha_assets,
                 knows_deposits: true,
+                stop: self.stop.record(),
                 is_removed: self.is_removed()
                     && !cluster
                         .catalogue()
@@ -451,7 +485,7 @@ impl Seat {
             time_of_day: None,
             offers,
             is_fresh: self.is_fresh,
-            has_files: groups.get(self.id).is_some_and(|it| !it.is_closed()),
+            has_files: groups.get(self.id).is_some_and(|it| it.last() > 0),
             has_vote: groups
                 .get(self.id)
                 .is_some_and(|it| it.voters().contains(cluster.own())),
@@ -459,6 +493,8 @@ impl Seat {
             rescue: self.rescue.consent().cloned(),
             awaited_volumes: self.takeover.awaited(),
             is_importing: !self.takeover.may_found(),
+            is_leaving: self.is_leaving,
+            domain: Some(options.domain.clone()),
         }
     }
 

@@ -119,7 +119,7 @@ impl Streams {
         let next_tick = self.run_agent(output).min(self.run_groups(output));
         match self.phase {
             Phase::Loading => self.continue_start(),
-            Phase::Draining if self.tasks.are_quiet() => self.phase = Phase::Drained,
+            Phase::Draining if self.is_drained() => self.phase = Phase::Drained,
             Phase::Stopping if self.tasks.count() == 0 => self.phase = Phase::Stopped,
             _ => {}
         }
@@ -206,6 +206,7 @@ impl Streams {
             Input::Drain => {
                 self.phase = Phase::Draining;
                 self.leave();
+                self.with_agent(|agent, local| agent.stop(local.groups));
                 self.tasks.send_to_all(|| Command::Drain);
             }
             Input::Stop => {
@@ -268,6 +269,10 @@ impl Streams {
     fn leave(&mut self) {
         self.groups.drain();
         self.with_agent(|agent, _| agent.leave());
+    }
+
+    fn is_drained(&self) -> bool {
+        self.tasks.are_quiet() && self.agent.as_ref().is_none_or(|it| !it.delays_stop())
     }
 
     /// Lets the agent of a member work, and returns the time of its next turn.

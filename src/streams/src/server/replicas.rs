@@ -33,7 +33,7 @@ impl Streams {
             }
             GroupInput::StepDown(id, preferred) => self
                 .groups
-                .change(id, |it| it.step_down(preferred.as_deref())),
+                .change(id, |it| _ = it.step_down(preferred.as_deref())),
         }
     }
 

@@ -292,9 +292,10 @@ impl Streams {
                     Handler::AllStreams,
                 ))
             }
-            Request::RemoveReplica(..) | Request::RemoveMember(_) | Request::StreamAccept(_) => {
-                Err(ApiError::CLUSTER_REQUIRED)
-            }
+            Request::RemoveReplica(..)
+            | Request::RemoveMember(_)
+            | Request::EvacuateMember(_)
+            | Request::StreamAccept(_) => Err(ApiError::CLUSTER_REQUIRED),
             Request::AccountPurge(_) => Err(ApiError::bad_request(
                 "only the system account may purge an account",
             )),

@@ -197,7 +197,9 @@ impl Routes {
     fn mistake(&self, key: ConnKey, name: &str, offer: &ChannelOffer) -> Option<String> {
         let own = self.info.channels.as_ref()?;
         let ([own_low, own_high], [low, high]) = (own.versions, offer.versions);
-        let mistake = if offer.domain != own.domain {
+        // The members of one cluster may differ, so that its domain can change one by one.
+        let is_fellow = own.cluster != 0 && own.cluster == offer.cluster;
+        let mistake = if offer.domain != own.domain && !is_fellow {
             let [other, own] = [offer, own].map(|it| shown(it.domain.as_bytes()));
             &format!("has the JetStream domain \"{other}\" instead of \"{own}\"")
         } else if low.max(own_low) > high.min(own_high) {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
+use super::absence;
 use super::desk::Desk;
 use crate::api::{
     Advisory, ApiError, RestoreRequest, SECOND, StreamConfig, StreamEvent, StreamInfo,
@@ -24,10 +25,11 @@ const RESTORE_END_TIME: Nanos = SECOND / 2;
 /// Most placements that one creation replaces.
 const REPLACEMENTS_MAX: usize = 2;
 
-/// Returns whether a deleted stream waits for holders that are present.
+/// Returns whether a deleted stream waits for holders that are present, or for none.
 fn is_ending(desk: &Desk, entry: &Entry) -> bool {
     let absent = desk.cluster().roster().absent(entry).len();
-    entry.stage == Stage::Deleting && absent < entry.holders.len()
+    entry.stage == Stage::Deleting
+        && (absent < entry.holders.len() || !absence::keeps_name(desk.cluster(), entry))
 }
 
 /// Waits until no present holder can serve a deleted stream with this name.
@@ -60,6 +62,23 @@ pub(super) async fn await_live(desk: &Desk, name: &str) -> Result<Rc<Entry>, Api
         .ok_or(ApiError::STREAM_NOT_FOUND)
 }
 
+/// Works like [`await_live`], and also waits for former holders that are deleting their files. They
+/// can take the stream again only after that.
+pub(super) async fn await_movable(desk: &Desk, name: &str) -> Result<Rc<Entry>, ApiError> {
+    let is_deleting = |it: &Member| desk.cluster().roster().is_prompt(it);
+    let is_ready = || {
+        desk.find(name)
+            .is_none_or(|it| !it.dropped.iter().any(is_deleting))
+    };
+    loop {
+        let entry = await_live(desk, name).await?;
+        if is_ready() {
+            return Ok(entry);
+        }
+        desk.wait(|| is_ready().then_some(Ok(()))).await?;
+    }
+}
+
 /// Returns the member that serves a stream with at least the revision of `wanted`, or why none
 /// will.
 fn find_server(desk: &Desk, wanted: &Entry) -> Option<Result<Member, ApiError>> {
@@ -79,7 +98,10 @@ fn find_server(desk: &Desk, wanted: &Entry) -> Option<Result<Member, ApiError>> 
             .holdings(&entry)
             .find_map(|it| Some(Err(ApiError::stream_create(it.1.failure.as_ref()?))));
     } else if roster.absent(&entry).len() == entry.holders.len() && wanted.stage == Stage::Live {
-        return Some(Err(ApiError::STREAM_DOWN));
+        return Some(Err(ApiError::stream_down(absence::advice(
+            desk.cluster(),
+            &entry,
+        ))));
     }
     let (member, holding) = roster.server(&entry)?;
     match (&holding.failure, &holding.progress) {
@@ -147,8 +169,8 @@ async fn await_rival(
     desk.account().check_config(request)?;
     match existing {
         Some(old) if old.stage != Stage::Live => Err(ApiError::stream_create(format!(
-            "a deleted stream keeps this name until {} returns or is removed",
-            old.holders.join(" or ")
+            "a deleted stream keeps this name: {}",
+            absence::advice(desk.cluster(), &old)
         ))),
         _ => Ok(existing),
     }
@@ -273,11 +295,12 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
     // The id and the revision with which the stream has allowed the update.
     let mut allowed = None;
     loop {
-        let old = await_live(desk, &request.config.name).await?;
+        let old = await_movable(desk, &request.config.name).await?;
         refuse_doubt(desk, &old.config.name)?;
         let mut config = request.config.clone();
         config.check_update(&old.config)?;
         desk.account().check_room(&config)?;
+        absence::check_majority(desk.cluster(), &old)?;
         let kept = BTreeSet::from_iter(&config.subjects);
         let old_subjects = old
             .config
@@ -336,8 +359,19 @@ pub(super) async fn delete(desk: &Desk, name: &str) -> Result<Value, ApiError> {
         Some(restoring) => restoring,
         None => await_live(desk, name).await?,
     };
-    desk.commit(old.deleted()).await;
+    let deleted = old.deleted();
+    if absence::keeps_name(desk.cluster(), &deleted) {
+        return Err(ApiError::stream_down(absence::advice(desk.cluster(), &old)));
+    }
+    desk.commit(deleted).await;
     advise(desk, name, StreamEvent::Deleted);
     await_end(desk, name).await?;
-    Ok(json!({ "success": true }))
+    match desk.find(name).filter(|it| it.id == old.id) {
+        // A holder has died meanwhile. The deletion will take effect, so no other error may follow.
+        Some(kept) => Err(ApiError::unavailable(absence::advice(
+            desk.cluster(),
+            &kept,
+        ))),
+        None => Ok(json!({ "success": true })),
+    }
 }

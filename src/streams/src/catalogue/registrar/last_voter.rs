@@ -1,10 +1,14 @@
-//! When one of two voters may go on without the other one, and without a rescue.
+//! When one voter may go on without the others, and without a rescue.
 //!
 //! Each of two voters has all that is committed, unless its log promotes a learner. The other voter
 //! may know that this promotion is committed, and can then commit with the learner alone. The
 //! learner is therefore *barred* first: it retires, unless it has learned of its vote. Each entry
 //! that could be committed with its help tells it of that vote.
+//!
+//! In a larger group, the voter needs [stop records](crate::catalogue::Profile::stop). Each one
+//! counts like a vote in an election, which its member cannot take back.
 
+use crate::catalogue::entry::LogEnd;
 use crate::consensus::Position;
 use crate::interface::Member;
 
@@ -17,9 +21,29 @@ pub(super) enum Step {
     Appoint,
 }
 
+/// Returns whether the voters that a replica knows have no majority without those that are gone.
+pub(super) fn lacks_majority(own: &Position, is_gone: impl Fn(&Member) -> bool) -> bool {
+    let gone = own.voters.iter().filter(|it| is_gone(&it.0)).count();
+    gone > 0 && 2 * gone >= own.voters.len()
+}
+
+/// Returns whether the logs of stopped replicas prove that `own` has all that was committed.
+pub(super) fn is_complete(own: &Position, ends: &[LogEnd]) -> bool {
+    let is_contained = |replica: &&u64| {
+        **replica == own.replica
+            || ends
+                .iter()
+                .any(|it| it.replica == **replica && (it.term, it.index) <= (own.term, own.index))
+    };
+    let voters = Vec::from_iter(own.voters.iter().map(|it| it.1));
+    // Others may know that a later membership is committed, so each one must have its majority.
+    let mut memberships = own.later_voters.iter().chain([&voters]);
+    own.is_voter && memberships.all(|it| 2 * it.iter().filter(is_contained).count() > it.len())
+}
+
 /// Returns the step that is due if the replica `own` has lost its only fellow voter.
 ///
-/// `all` are the stranded replicas. `is_gone` tells whether a member is removed and absent.
+/// `all` are the stranded replicas. `is_gone` tells whether a member is absent and not wanted.
 pub(super) fn next(
     own: &Position,
     all: &[(Position, Member)],
@@ -67,6 +91,39 @@ mod tests {
             ..Position::default()
         };
         (position, member.into())
+    }
+
+    #[test]
+    fn stop_records_count_as_votes_in_each_membership() {
+        let own = |later_voters| Position {
+            term: 5,
+            index: 20,
+            voters: vec![("a".into(), 1), ("b".into(), 2), ("c".into(), 3)],
+            later_voters,
+            ..stranded("a", 1, true).0
+        };
+        let end = |replica, term, index| LogEnd {
+            stream: 1,
+            replica,
+            term,
+            index,
+        };
+        for (later, ends, is_proven) in [
+            (vec![], vec![], false),
+            (vec![], vec![end(2, 5, 20)], true),
+            (vec![], vec![end(2, 4, 30), end(3, 5, 21)], true),
+            (vec![], vec![end(2, 5, 21), end(3, 6, 10)], false),
+            (vec![], vec![end(9, 1, 1)], false),
+            (vec![vec![1, 2, 3, 4]], vec![end(2, 5, 20)], false),
+            (
+                vec![vec![1, 2, 3, 4]],
+                vec![end(2, 5, 20), end(3, 5, 1)],
+                true,
+            ),
+            (vec![vec![]], vec![end(2, 5, 20), end(3, 5, 1)], false),
+        ] {
+            assert_eq!(is_complete(&own(later), &ends), is_proven, "{ends:?}");
+        }
     }
 
     #[test]

@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | `desk.rs` | the waits of a request |
 //! | `changes.rs`, `removals.rs`, `lists.rs` | the requests |
+//! | `absence.rs` | the requests that absent members keep from their effect |
 //! | `deposits.rs` | the consumers of streams in memory |
 //! | `rescue.rs` | new first voters for groups without a majority |
 //! | `stages.rs` | the changes that follow from what the members report |
 
+mod absence;
 mod changes;
 mod deposits;
 mod desk;
@@ -201,6 +203,7 @@ async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Option<Result
         Request::RemoveReplica(stream, peer) => {
             removals::remove_replica(desk, &stream, &peer).await
         }
+        Request::EvacuateMember(peer) => removals::evacuate_member(desk, &peer).await,
         Request::RemoveMember(peer) => removals::remove_member(desk, &peer).await,
     })
 }

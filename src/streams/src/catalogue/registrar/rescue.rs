@@ -1,12 +1,13 @@
 //! New first voters for the streams whose groups have lost their majority for good.
 //!
 //! That can lose messages, so it needs the rescue of an operator. The exception is the
-//! [last voter](last_voter) of two.
+//! [last voter](last_voter), which has all that was committed.
 
 use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
 
+use super::absence::{log_ends, positions};
 use super::last_voter::{self, Step};
 use super::removals::propose_removal;
 use crate::catalogue::entry::{Entry, Item, Stage};
@@ -21,19 +22,6 @@ use crate::services::{Account, StreamName};
 /// elections.
 fn next_era(term: u64) -> u64 {
     (term | u64::from(u32::MAX)).saturating_add(1)
-}
-
-/// Returns the stranded replicas of a stream, the most advanced one last.
-fn positions(cluster: &Cluster, entry: &Entry) -> Vec<(Position, Member)> {
-    let mut all =
-        Vec::from_iter(cluster.roster().holdings(entry).filter_map(
-            |(member, it)| match &it.progress {
-                Progress::Stranded(position) => Some((position.clone(), member.clone())),
-                _ => None,
-            },
-        ));
-    all.sort();
-    all
 }
 
 /// Proposes a replica as the first voter, unless it is about to become that.
@@ -125,20 +113,30 @@ pub(super) fn advance(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) 
     {
         regain_update(cluster, &entry);
         let all = positions(cluster, &entry);
-        let is_gone = |member: &Member| catalogue.is_removed(member) && !roster.is_present(member);
-        let barred = entry.barred.as_ref();
+        let is_gone = |member: &Member| {
+            !roster.is_present(member)
+                && (catalogue.is_removed(member) || entry.leaving.contains(member))
+        };
+        let ends = log_ends(cluster, &entry);
+        let next = |own: &Position| {
+            let is_last =
+                last_voter::lacks_majority(own, is_gone) && last_voter::is_complete(own, &ends);
+            (is_last.then_some(Step::Appoint)).or(last_voter::next(
+                own,
+                &all,
+                entry.barred.as_ref(),
+                is_gone,
+            ))
+        };
         let step = all
             .iter()
             .rev()
             .filter(|it| it.0.term >= entry.era && !roster.is_led(&entry))
-            .find_map(|it| Some((it, last_voter::next(&it.0, &all, barred, is_gone)?)));
+            .find_map(|it| Some((it, next(&it.0)?)));
         match step {
-            Some((last, Step::Appoint)) => appoint(
-                cluster,
-                &entry,
-                last,
-                "which has all that its only other voter had confirmed",
-            ),
+            Some((last, Step::Appoint)) => {
+                appoint(cluster, &entry, last, "which has all that was committed")
+            }
             Some((_, Step::Bar(learner))) => cluster.proposals().put(Item::Stream(Entry {
                 barred: Some(learner),
                 is_moving: true,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::desk::PATIENCE;
 use crate::api::SECOND;
-use crate::catalogue::entry::{Entry, Item, Key, Stage};
+use crate::catalogue::entry::{Entry, Item, Key, Profile, Stage};
 use crate::catalogue::messages::{Holding, Progress};
 use crate::catalogue::placement::Placer;
 use crate::catalogue::shared::Cluster;
@@ -29,14 +29,18 @@ pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
     let mut proposals = cluster.proposals();
     for pulse in cluster.roster().fellows() {
         let known = catalogue.members().get(&pulse.profile.name);
-        if !proposals.is_quiet()
-            || known.is_some_and(|it| {
-                *it == pulse.profile || (it.is_removed && it.run == pulse.profile.run)
-            })
-        {
+        let profile = match known.filter(|it| it.is_removed && it.run == pulse.profile.run) {
+            // Only its next process joins again.
+            Some(removed) => &Profile {
+                stop: pulse.profile.stop.clone(),
+                ..removed.clone()
+            },
+            None => &pulse.profile,
+        };
+        if !proposals.is_quiet() || known == Some(profile) {
             continue;
         } else if known.is_some() || pulse.offers.is_empty() {
-            proposals.put(Item::Member(pulse.profile.clone()));
+            proposals.put(Item::Member(profile.clone()));
             continue;
         }
         for offer in pulse
@@ -202,11 +206,7 @@ fn next<'a>(
         }
         Stage::Deleting | Stage::Deleted => {
             new.holders.retain(|it| !has_no_files(cluster, old, it));
-            let is_awaited =
-                time <= GRACE_TIME && new.holders.iter().any(|it| roster.is_prompt(it));
-            if !(is_awaited || old.could_serve_with(new.holders.len()))
-                || cluster.runtime().has_mutant(Mutant::NameFreedEarly)
-            {
+            if frees_name(cluster, &new, time) {
                 new.stage = Stage::Deleted;
             }
         }
@@ -219,6 +219,16 @@ fn next<'a>(
         "an entry never goes back"
     );
     new
+}
+
+/// Returns whether the remaining holders of a deleted stream can no longer serve it.
+fn frees_name(cluster: &Cluster, entry: &Entry, time: Nanos) -> bool {
+    let roster = cluster.roster();
+    let is_awaited = time <= GRACE_TIME && entry.holders.iter().any(|it| roster.is_prompt(it));
+    let may_serve =
+        |it: &&Member| roster.is_present(it) || !cluster.catalogue().has_stopped(it, entry);
+    !(is_awaited || entry.could_serve_with(entry.holders.iter().filter(may_serve).count()))
+        || cluster.runtime().has_mutant(Mutant::NameFreedEarly)
 }
 
 /// Notes what a live stream has confirmed.

@@ -1,0 +1,117 @@
+//! The [stop record](crate::catalogue::Profile::stop) that a member leaves in the catalogue.
+//!
+//! 1. The member closes the replicas that a smaller cluster could depend on.
+//! 2. If there are any, it syncs a *mark*. With that, its next process starts no replica before its
+//!    catalogue is fresh. Streams without a group always wait for that.
+//! 3. Its pulse has the record, which the registrar commits like any other profile.
+
+use std::io;
+use std::rc::Rc;
+
+use crate::api::MILLISECOND;
+use crate::catalogue::{Cluster, Entry, LogEnd};
+use crate::files::rescue::{self, STOP_MARK};
+use crate::interface::Nanos;
+use crate::runtime::Job;
+
+/// Longest time by which the record delays a stop.
+const RECORD_TIME: Nanos = 400 * MILLISECOND;
+
+/// Fewest members whose catalogue keeps its majority when a stream loses two voters.
+const MEMBERS_MIN: usize = 5;
+
+enum Phase {
+    Running,
+    /// The record waits for the mark, at most until this time.
+    Marking(Rc<[LogEnd]>, Nanos),
+    /// The record waits for its commit, at most until this time.
+    Announced(Rc<[LogEnd]>, Nanos),
+}
+
+/// The last and the next stop of this member.
+pub(super) struct Stop {
+    cluster: Rc<Cluster>,
+    phase: Phase,
+    has_mark: bool,
+    /// A job that writes or removes the mark, and returns whether that exists.
+    job: Option<Job<io::Result<bool>>>,
+}
+
+/// Returns whether the record of a stop can spare a stream its rescue.
+pub(super) fn needs_log_end(cluster: &Cluster, entry: &Entry) -> bool {
+    let catalogue = cluster.catalogue();
+    let removed = entry.holders.iter().filter(|it| catalogue.is_removed(it));
+    entry.holders.len() > 2 && catalogue.remaining().count() + removed.count() >= MEMBERS_MIN
+}
+
+impl Stop {
+    pub(super) fn new(cluster: Rc<Cluster>, has_mark: bool) -> Self {
+        Self {
+            cluster,
+            phase: Phase::Running,
+            has_mark,
+            job: None,
+        }
+    }
+
+    /// Returns whether the catalogue may count on replicas here that do not run.
+    pub(super) fn has_mark(&self) -> bool {
+        self.has_mark
+    }
+
+    /// Returns the record for the pulse.
+    pub(super) fn record(&self) -> Option<Rc<[LogEnd]>> {
+        match &self.phase {
+            Phase::Announced(ends, _) => Some(ends.clone()),
+            _ => None,
+        }
+    }
+
+    /// Begins the stop of a member with a fresh catalogue. These replicas must stay closed.
+    pub(super) fn begin(&mut self, ends: Vec<LogEnd>) {
+        self.phase = Phase::Marking(ends.into(), self.cluster.now() + RECORD_TIME);
+    }
+
+    /// Takes the next step. Returns whether the pulse has changed.
+    pub(super) fn advance(&mut self, is_fresh: bool) -> bool {
+        if let Some(job) = &self.job {
+            let Some(result) = job.take() else {
+                return false;
+            };
+            self.job = None;
+            // A mark that stays only delays a start. Without one, the stop leaves no record.
+            self.has_mark = *result.as_ref().unwrap_or(&false);
+            if result.is_err() {
+                self.phase = Phase::Running;
+            }
+        }
+        match &self.phase {
+            Phase::Running if self.has_mark && is_fresh => self.set_mark(false),
+            Phase::Marking(ends, _) if !ends.is_empty() && !self.has_mark => self.set_mark(true),
+            Phase::Marking(ends, until) => {
+                self.phase = Phase::Announced(ends.clone(), *until);
+                return true;
+            }
+            _ => {}
+        }
+        false
+    }
+
+    fn set_mark(&mut self, exists: bool) {
+        self.job = Some(self.cluster.runtime().spawn(move |disk| {
+            rescue::write(disk, STOP_MARK, exists.then_some(&true)).map(|()| exists)
+        }));
+    }
+
+    /// Returns whether the process should not end yet.
+    pub(super) fn is_pending(&self) -> bool {
+        let (Phase::Marking(_, until) | Phase::Announced(_, until)) = &self.phase else {
+            return false;
+        };
+        let catalogue = self.cluster.catalogue();
+        let profile = catalogue.members().get(self.cluster.own());
+        self.cluster.now() < *until
+            && profile.is_some_and(|it| it.stop.is_none())
+            && self.cluster.missing_majority().is_none()
+    }
+}
