@@ -115,7 +115,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: The catalogue of streams has no leader or is not current{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "If it waits for an election, start a majority of the members with their stores, and check their routes. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
+          description: "Start a majority of the members with their stores, and check their routes. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
 
       - alert: GnatsdStreamFailed
         expr: gnatsd_health_cause{cause="streams_failed"} == 1
@@ -140,6 +140,22 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: A replica on this member is not current{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Stop no other member until it has caught up. If it makes no progress, check the disk and the routes."
+
+      - alert: GnatsdStreamOffline
+        expr: gnatsd_health_cause{cause="stream_offline"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: A stream is offline, because its members are down{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Start the members that hold it. If all are gone for good, remove them, run \"nats stream rm NAME\" in the stream's account, and restore a backup."
+
+      - alert: GnatsdStreamInDoubt
+        expr: gnatsd_health_cause{cause="stream_in_doubt"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: An imported stream waits for a decision{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "As a user of its account, delete it with \"nats stream rm NAME\", or serve it as it is with \"nats request '$JS.API.STREAM.ACCEPT.NAME' ''\". The files of nats-server stay in both cases."
 
       - alert: GnatsdResolverSilent
         expr: gnatsd_health_cause{cause="resolver_silent"} == 1
@@ -187,7 +203,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A member of the cluster is missing{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Clients miss the messages of that server. If it is gone for good, take it out of routes, and reload the configuration. If it had JetStream, first run \"nats server cluster peer-remove NAME\" in the system account."
+          description: "Start {{ $labels.item }}. If it is gone for good, take it out of routes, and reload the configuration. If it had JetStream, first run \"nats server cluster peer-remove {{ $labels.item }}\" in the system account."
 
       - alert: GnatsdRouteDown
         expr: gnatsd_health_cause{cause="route_down"} == 1
@@ -252,14 +268,6 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: A setting keeps clients from their streams{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Give all members the same accounts, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload."
-
-      - alert: GnatsdStreamInDoubt
-        expr: gnatsd_health_cause{cause="stream_in_doubt"} == 1
-        for: 0m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.server_id }}: An imported stream waits for a decision{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "As a user of its account, delete it with \"nats stream rm NAME\", or serve it as it is with \"nats request '$JS.API.STREAM.ACCEPT.NAME' ''\". The files of nats-server stay in both cases."
 
       - alert: GnatsdStrayDirectory
         expr: gnatsd_health_cause{cause="stray_directory"} == 1

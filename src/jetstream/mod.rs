@@ -171,7 +171,7 @@ fn log_options(options: &Options) {
         ),
         Durability::Interval(nanos) => info!(
             "JetStream acknowledges a message before its sync, so a power failure can lose those \
-             of the last {} (sync_interval)",
+             of the last {} (sync_interval). This holds only for streams without replicas",
             duration_text(Duration::from_nanos(nanos.unsigned_abs()))
         ),
     }

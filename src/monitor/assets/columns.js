@@ -6,6 +6,7 @@
 //   share the rest, by the length of their texts.
 // - `minWidth` in rem, for a column without a `width`.
 // - `from`: the narrowest table that shows the column: "medium", "large", "wide" or "full".
+// - `only`: "member" or "single", if only a member with streams or any other server shows it.
 // - `hint`: an explanation of the label.
 
 import { element, printable, setText } from "./dom.js";
@@ -45,6 +46,31 @@ export function state(label, value, tone, options = {}) {
   return { label, value, mount, ...options };
 }
 
+/**
+ * Column of the members that hold a stream. It marks the leader, and those that are down or not
+ * current. A row has `leader` and `replicas`, if they are known.
+ */
+export function holders(label, options = {}) {
+  const value = (row) => row.replicas?.map((it) => it.member).join(", ");
+  const marks = ({ leader, replicas = [] }) =>
+    replicas.map(({ member, is_absent, fault }) => ({
+      className: is_absent ? "badge absent" : fault ? "badge" : member === leader ? "leader" : "",
+      textContent: printable(is_absent ? `${member} down` : member),
+      title: fault && !is_absent ? printable(fault) : "",
+    }));
+  const mount = (cell) => {
+    const list = cell.appendChild(element("div", { className: "members" }));
+    let shown;
+    return (row) => {
+      // An unchanged cell is left alone, so that its tooltip stays.
+      const next = JSON.stringify(marks(row));
+      if (next !== shown) list.replaceChildren(...marks(row).map((it) => element("span", it)));
+      shown = next;
+    };
+  };
+  return { label, value, mount, ...options };
+}
+
 /** Column of numbers. `value` returns a number for `format`, or nothing. */
 export function number(label, value, format, options = {}) {
   const mount = (cell) => (row) => {
@@ -68,7 +94,7 @@ export function share(label, value, options = {}) {
       figure.classList.toggle("zero", !isKnown);
     };
   };
-  return { label, value, mount, minWidth: 7, isDescending: true, ...options };
+  return { label, value, mount, minWidth: 7, isNumber: true, ...options };
 }
 
 /**

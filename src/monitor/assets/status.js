@@ -1,12 +1,13 @@
-// The top of the page: which server this is, its state in one word, and the causes.
+// The top of the page: which server this is, its state in one word, and its problems.
 
 import { byId, element, printable, setTerms, setText } from "./dom.js";
 import { address, clock, count, counted, duration, percent } from "./format.js";
 
-/** Word and colour of each state. The server reports the first three, and the page the others. */
+/** Word and colour of each state. The server reports the first four, and the page the others. */
 const STATES = {
   ok: ["Healthy", "good"],
   degraded: ["Degraded", "warning"],
+  unavailable: ["Unavailable", "bad"],
   draining: ["Draining", "warning"],
   lost: ["Lost", "bad"],
   stalled: ["Stalled", "bad"],
@@ -50,20 +51,25 @@ export function showStatus(snapshot) {
   for (const value of setTerms(byId("troubles"), troubles)) {
     value.classList.toggle("zero", value.textContent === "0");
   }
-  // Of several causes of one kind, only the last shows their remedy.
-  const causes = snapshot.causes.map(({ kind, text }, at, all) => {
-    const { remedy, section } = snapshot.advice[kind];
-    return { text, section, remedy: all[at + 1]?.kind === kind ? "" : remedy };
-  });
   const hints = [slowClients, stuckConsumers, saturatedShards].flatMap((find) => find(snapshot));
-  const notes = [...causes, ...hints];
-  show(snapshot.state, notes.length > 0 ? notes : [{ text: summary(snapshot) }]);
+  const notes = [...snapshot.problems, ...hints];
+  const isUnavailable = snapshot.has_outage && snapshot.state === "degraded";
+  const state = isUnavailable ? "unavailable" : snapshot.state;
+  show(state, notes.length > 0 ? notes : [{ texts: [summary(snapshot)] }], stopAdvice(snapshot));
+}
+
+/** Returns whether a member of a cluster with streams can stop, which an upgrade waits for. */
+function stopAdvice({ jetstream }) {
+  if (!jetstream?.groups.length) return "";
+  return jetstream.needed_for
+    ? `This member cannot stop without an outage: ${jetstream.needed_for}.`
+    : "This member can stop now.";
 }
 
 /** Shows that a poll has failed with `error`. `snapshot` is the last one, if there is one. */
 export function showOutage(error, snapshot) {
   const [state, text] = describeOutage(error);
-  show(state, [{ text }, ...ageOf(snapshot)]);
+  show(state, [{ texts: [text] }, ...ageOf(snapshot)]);
 }
 
 /** Returns the state for a failed poll, and a text. */
@@ -82,7 +88,7 @@ export function showPause(snapshot) {
 }
 
 function ageOf(snapshot) {
-  return snapshot ? [{ text: `The figures are from ${clock(snapshot.now)}.` }] : [];
+  return snapshot ? [{ texts: [`The figures are from ${clock(snapshot.now)}.`] }] : [];
 }
 
 function summary({ totals, routes, server, search }) {
@@ -99,7 +105,7 @@ function slowClients({ connections }) {
   const [{ cid, name }] = slow;
   const one = `The client ${name && name.length <= NAME_LENGTH_MAX ? `“${name}”` : `#${cid}`}`;
   const text = slow.length === 1 ? `${one} reads too slowly.` : "Several clients read too slowly.";
-  return [{ text, section: "connections" }];
+  return [{ texts: [text], section: "connections" }];
 }
 
 function stuckConsumers({ jetstream }) {
@@ -108,29 +114,45 @@ function stuckConsumers({ jetstream }) {
   const isNamed = stuck.length === 1 && stuck[0].name.length <= NAME_LENGTH_MAX;
   const one = isNamed ? `The consumer “${stuck[0].name}”` : "A consumer";
   const who = stuck.length === 1 ? `${one} has` : "Several consumers have";
-  return [{ text: `${who} a backlog, but no progress.`, section: "consumers" }];
+  return [{ texts: [`${who} a backlog, but no progress.`], section: "consumers" }];
 }
 
 function saturatedShards({ history }) {
   const seconds = history.busiest_shard.slice(-SATURATED_SECONDS).filter((busy) => busy > BUSY_MAX);
   const text = `A shard is busy for more than ${percent(BUSY_MAX)} of its time.`;
-  return seconds.length === SATURATED_SECONDS ? [{ text, section: "shards" }] : [];
+  return seconds.length === SATURATED_SECONDS ? [{ texts: [text], section: "shards" }] : [];
 }
 
 /** The notes on the page, as JSON. They are replaced only if they change, which keeps the focus. */
 let shownNotes;
 
-function show(state, notes) {
+function show(state, notes, stop = "") {
   const [word, tone] = STATES[state];
   Object.assign(document.body.dataset, { state, tone });
   setText(byId("state"), word);
+  setText(byId("stop"), stop);
   document.title = `${word} · ${byId("name").textContent}`;
   if (shownNotes === JSON.stringify(notes)) return;
   shownNotes = JSON.stringify(notes);
-  const item = ({ text, section, remedy }) => {
-    const note = element(section ? "a" : "span", { href: `#${section}` }, printable(text));
-    const rest = remedy ? [" ", element("span", { className: "remedy" }, remedy)] : [];
-    return element("li", {}, note, ...rest);
-  };
-  byId("causes").replaceChildren(...notes.map(item));
+  const isOpen = Boolean(byId("causes").querySelector("details[open]"));
+  byId("causes").replaceChildren(...notes.map((note) => noteItem(note, isOpen)));
+}
+
+/** Returns the element for a note. `isOpen` says whether its symptoms are unfolded. */
+function noteItem({ texts, section, remedy, symptoms = [] }, isOpen) {
+  const line = (text) => element("p", {}, printable(text));
+  const link = (text) => element("p", {}, element("a", { href: `#${section}` }, printable(text)));
+  const item = element("li", {}, ...texts.map(section ? link : line));
+  if (remedy) {
+    // Each second part is a command.
+    const parts = printable(remedy).split(/"((?:nats|gnatsd) [^"]*)"/);
+    const nodes = parts.map((part, at) => (at % 2 ? element("code", {}, part) : part));
+    item.className = "problem";
+    item.append(element("p", { className: "remedy" }, ...nodes));
+  }
+  if (symptoms.length > 0) {
+    const label = element("summary", {}, "Details");
+    item.append(element("details", { open: isOpen }, label, ...symptoms.map(line)));
+  }
+  return item;
 }

@@ -30,7 +30,8 @@ export function by(value, isDescending = false) {
  * - `key`: a function that returns what identifies a row,
  * - `order`: the comparison of rows until the user selects a column,
  * - `limit`: the number of rows until the user asks for more,
- * - `isMarked`: a function that returns whether a row needs attention.
+ * - `isMarked`: a function that returns whether a row needs attention,
+ * - `isDown`: a function that returns whether a marked row stands for an outage.
  */
 export class Table {
   #definition;
@@ -114,7 +115,7 @@ export class Table {
   }
 
   #render(rows) {
-    const { key, isMarked, limit } = this.#definition;
+    const { key, isMarked, isDown, limit } = this.#definition;
     const focused = this.#body.contains(document.activeElement) && document.activeElement;
     const previous = this.#shown;
     this.#shown = new Map(rows.map((row) => [key(row), previous.get(key(row)) ?? this.#line()]));
@@ -123,6 +124,7 @@ export class Table {
       const { node, cells } = this.#shown.get(key(row));
       cells.forEach((show) => show(row));
       node.classList.toggle("marked", Boolean(isMarked?.(row)));
+      node.classList.toggle("down", Boolean(isDown?.(row)));
       const occupant = this.#body.children[place] ?? null;
       if (occupant !== node) this.#body.insertBefore(node, occupant);
     });
@@ -144,6 +146,7 @@ export class Table {
   }
 }
 
-function classOf({ isNumber, from }) {
-  return [isNumber && "number", from && `from-${from}`].filter(Boolean).join(" ");
+function classOf({ isNumber, from, only }) {
+  const names = [isNumber && "number", from && `from-${from}`, only && `only-${only}`];
+  return names.filter(Boolean).join(" ");
 }

@@ -1,6 +1,6 @@
 // Which tables the page has, and which rows of a snapshot they show.
 
-import { name, number, share, state, text, word } from "./columns.js";
+import { holders, name, number, share, state, text, word } from "./columns.js";
 import { byId, printable } from "./dom.js";
 import {
   address,
@@ -368,46 +368,118 @@ function listed(rows, total, noun, search) {
   return counted(total, noun) + (rows.length < total ? `, ${exact(rows.length)} ${part}` : "");
 }
 
+/** Returns the word for why a stream does not serve, or nothing. */
+function outage({ failure, leader, replicas }) {
+  if (!replicas || leader) return failure && (replicas?.length ?? 1) === 1 && "failed";
+  return replicas.every(field("is_absent")) ? "offline" : failure ? "failed" : "no leader";
+}
+
 /** Returns the word for what is wrong with a stream, or nothing. */
 const trouble = (row) =>
+  outage(row) ||
   (row.failure && "failed") ||
   (row.has_lost && "damaged") ||
-  (row.origin_error && (/maximum \w+ exceeded$/.test(row.origin_error) ? "full" : "no origin"));
-const isHurt = (row) => Boolean(trouble(row));
+  (row.origin_error && (/maximum \w+ exceeded$/.test(row.origin_error) ? "full" : "no origin")) ||
+  (row.replicas?.some(field("fault")) && "degraded");
+
+/** Returns the place of a row: the catalogue, outages, other trouble, and then the rest. */
+const rank = (row) => (!row.name ? 0 : outage(row) ? 1 : trouble(row) ? 2 : 3);
+
+/** Returns the row of a group, with the figures of the replica that is most behind. */
+function groupRow(group) {
+  const known = (key) => group.replicas.map(field(key)).filter((it) => it != null);
+  const late = group.replicas.filter((it) => it.fault && !it.is_absent);
+  return {
+    ...group,
+    replicas: group.replicas.toSorted(by(field("member"))),
+    faults: late.map((it) => `on ${it.member}, ${it.fault}`).join(" · "),
+    behind: late.some((it) => it.lag == null) ? null : known("lag").sort((a, b) => b - a)[0],
+    progress: known("progress").sort((a, b) => a - b)[0],
+  };
+}
+
+/** Returns a row for each stream of the cluster, with the figures of this server if it has it. */
+function streamRows({ groups, streams }) {
+  const rows = new Map(groups.map((group) => [group.id, groupRow(group)]));
+  for (const stream of streams) rows.set(stream.id, { ...rows.get(stream.id), ...stream });
+  return [...rows.values()];
+}
+
+const SIZE = number("Size", field("bytes"), bytes);
+const STORED = number("In/s", field("rate"), count, {
+  hint: "Messages per second that this server stores",
+});
+const FULL = share("Full", field("full"), {
+  width: 11,
+  hint: "Share of max_bytes or max_msgs that is in use",
+});
+const TO_COPY = number("To copy", field("lag"), count, {
+  hint: "Messages that its mirror or its sources have not copied yet",
+});
+const MESSAGES = number("Messages", field("messages"), count, { width: 7 });
+const STORAGE = word("Storage", (row) => row.storage ?? "", { width: 5.5 });
+const CONSUMERS = number("Consumers", field("consumers"), exact, { width: 7 });
+
+const SINGLE_COLUMNS = [
+  from("wide", STORAGE),
+  from("large", FULL),
+  from("large", TO_COPY),
+  from("wide", CONSUMERS),
+  from("medium", MESSAGES),
+  SIZE,
+  STORED,
+];
+
+const MEMBER_COLUMNS = [
+  text("Leader", field("leader"), { minWidth: 4, from: "medium" }),
+  holders("Members", { minWidth: 8 }),
+  number("Behind", field("behind"), count, {
+    from: "wide",
+    hint: "Messages that the slowest running replica is behind the leader",
+  }),
+  share("Catch-up", field("progress"), {
+    width: 8,
+    from: "wide",
+    hint: "Share of the leader's bytes that the slowest replica has",
+  }),
+  from("full", STORAGE),
+  { ...from("wide", FULL), width: 8 },
+  from("wide", TO_COPY),
+  from("full", CONSUMERS),
+  from("large", MESSAGES),
+  from("medium", SIZE),
+  from("large", STORED),
+];
 
 const streams = ({ searchFor }) => ({
   title: "Streams",
-  limit: 6,
+  limit: 8,
   key: field("id"),
-  order: (a, b) => isHurt(b) - isHurt(a) || b.rate - a.rate || b.bytes - a.bytes,
-  isMarked: isHurt,
+  order: (a, b) =>
+    rank(a) - rank(b) || (b.rate ?? 0) - (a.rate ?? 0) || (b.bytes ?? 0) - (a.bytes ?? 0),
+  isMarked: trouble,
+  isDown: outage,
   columns: [
-    name("Stream", field("name"), {
+    name("Stream", (row) => row.name || "List of streams (meta group)", {
       badge: trouble,
-      remark: (row) => [row.account, row.failure ?? row.origin_error].filter(Boolean).join(" · "),
+      remark: (row) =>
+        [row.account, row.failure ?? row.origin_error ?? row.faults].filter(Boolean).join(" · "),
       onClick: (row) => searchFor(row.name),
     }),
-    word("Storage", (row) => row.storage ?? "", { width: 5.5, from: "wide" }),
-    share("Full", field("full"), {
-      width: 11,
-      from: "large",
-      hint: "Share of max_bytes or max_msgs that is in use",
-    }),
-    number("Lag", field("lag"), count, {
-      from: "large",
-      hint: "Messages that its mirror or its sources have not copied yet",
-    }),
-    number("Consumers", field("consumers"), exact, { width: 7, from: "wide" }),
-    number("Messages", field("messages"), count, { width: 7, from: "medium" }),
-    number("Size", field("bytes"), bytes),
-    number("In/s", field("rate"), count, { hint: "Messages per second that are stored" }),
+    ...SINGLE_COLUMNS.map((column) => ({ ...column, only: "single" })),
+    ...MEMBER_COLUMNS.map((column) => ({ ...column, only: "member" })),
   ],
   select: ({ jetstream: all }, search) => {
     if (!all) return { rows: [], empty: "", isHidden: true };
-    const rows = all.streams.filter((row) => matches(search, row.id, row.account));
+    const isOfMember = all.groups.length > 0;
+    const names = (row) => row.replicas?.map(field("member")) ?? [];
+    const isMatch = (row) => matches(search, row.id, row.account, ...names(row));
+    const rows = streamRows(all).filter(isMatch);
+    const total = isOfMember ? all.cluster_stream_count : all.stream_count;
     const files = `${bytes(all.storage)} of ${bytes(all.max_storage)} in files`;
     const notes = [
-      listed(rows, all.stream_count, "stream", search),
+      listed(rows.filter(field("name")), total, "stream", search),
+      isOfMember && `${exact(all.stream_count)} on this member`,
       `${files}, ${bytes(all.memory)} in memory`,
       all.free != null && `${bytes(all.free)} free on the disk`,
     ];
@@ -415,59 +487,15 @@ const streams = ({ searchFor }) => ({
       rows,
       note: notes.filter(Boolean).join(" · "),
       empty: "There is no stream. “nats stream add” creates one.",
+      isOfMember,
     };
   },
 });
 
-/** Adds the members of a group to its row, and the figures of the replica that is most behind. */
-function groupRow(group) {
-  const known = (key) => group.replicas.map(field(key)).filter((it) => it != null);
-  const late = group.replicas.filter(field("fault"));
-  return {
-    ...group,
-    members: known("member").sort().join(", "),
-    faults: late.map((it) => `${it.member}: ${it.fault}`).join(" · "),
-    trouble: group.leader ? late.length > 0 && "degraded" : "no leader",
-    lag: late.some((it) => it.lag == null) ? null : known("lag").sort((a, b) => b - a)[0],
-    progress: known("progress").sort((a, b) => a - b)[0],
-  };
+/** Says where the backlog of a consumer is shown, if this member does not count it. */
+function backlogPlace({ backlog, leader }) {
+  return backlog == null && leader ? ` · backlog on ${leader}` : "";
 }
-
-const replicas = () => ({
-  title: "Replicas in the cluster",
-  limit: 6,
-  key: field("id"),
-  order: (a, b) => !b.name - !a.name || !a.trouble - !b.trouble,
-  isMarked: field("trouble"),
-  columns: [
-    name("Stream", (row) => row.name || "The catalogue", {
-      badge: field("trouble"),
-      remark: (row) => [row.account, row.faults].filter(Boolean).join(" · "),
-    }),
-    text("Leader", field("leader"), { minWidth: 5 }),
-    text("Members", field("members"), { minWidth: 8, from: "medium" }),
-    number("Lag", field("lag"), count, {
-      from: "large",
-      hint: "Messages that the slowest replica is behind the leader",
-    }),
-    share("Catch-up", field("progress"), {
-      width: 11,
-      from: "large",
-      hint: "Share of the leader's bytes that the slowest replica has",
-    }),
-  ],
-  select: ({ jetstream: all }, search) => {
-    const rows = (all?.groups ?? []).map(groupRow);
-    return {
-      rows: rows.filter((row) => matches(search, row.id, row.account, row.members)),
-      note: all?.needed_for
-        ? `This member cannot stop without an outage: ${all.needed_for}`
-        : "This member can stop now without an outage",
-      empty: "",
-      isHidden: rows.length === 0,
-    };
-  },
-});
 
 const consumers = () => ({
   title: "Consumers",
@@ -478,7 +506,7 @@ const consumers = () => ({
   columns: [
     name("Consumer", field("name"), {
       badge: (row) => (row.is_paused ? "paused" : row.is_stuck && "stuck"),
-      remark: (row) => [row.account, row.stream].filter(Boolean).join("/"),
+      remark: (row) => [row.account, row.stream].filter(Boolean).join("/") + backlogPlace(row),
     }),
     number("Redelivered", field("redelivered"), count, { width: 7, from: "large" }),
     number("Dead", field("dead_letters"), count, {
@@ -501,8 +529,10 @@ const consumers = () => ({
   ],
   select: ({ jetstream: all }, search) => {
     const rows = (all?.consumers ?? []).filter((row) => matches(search, row.id, row.account));
+    const leaders = new Map(all?.groups.map((group) => [group.id, group.leader]));
+    const leader = (row) => leaders.get(row.id.slice(0, row.id.lastIndexOf("/")));
     return {
-      rows,
+      rows: rows.map((row) => ({ ...row, leader: leader(row) })),
       note: all ? listed(rows, all.consumer_count, "consumer", search) : "",
       empty: "No consumer is listed.",
       isHidden: !all?.stream_count,
@@ -548,7 +578,6 @@ export function createTables(actions) {
     shards,
     routes,
     leaves,
-    replicas,
     streams,
     consumers,
     connections,
@@ -565,6 +594,7 @@ export function createTables(actions) {
     for (const [section, table, select] of tables) {
       const content = select(snapshot, search);
       section.hidden = Boolean(content.isHidden);
+      section.classList.toggle("of-member", Boolean(content.isOfMember));
       table.show(search ? { ...content, empty: "Nothing matches the search." } : content);
     }
   };

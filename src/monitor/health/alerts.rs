@@ -22,6 +22,11 @@ fn rules() -> String {
         };
         let item = "{{ with $labels.item }} ({{ . }}){{ end }}";
         let summary = format!("{{{{ $labels.server_id }}}}: {}{item}.", kind.heading());
+        // The item of other kinds is no plain name, or a client has chosen it.
+        let description = match kind.name {
+            "member_missing" => kind.remedy.replace("NAME", "{{ $labels.item }}"),
+            _ => kind.remedy.to_owned(),
+        };
         text += &format!(
             "
       - alert: {alert}
@@ -32,7 +37,7 @@ fn rules() -> String {
           summary: {summary:?}
           description: {:?}
 ",
-            kind.name, kind.remedy
+            kind.name, description
         );
     }
     text

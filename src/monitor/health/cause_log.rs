@@ -6,7 +6,8 @@ use gnatsd_core::quote::Printable;
 use gnatsd_core::time::Time;
 use log::Level;
 
-use super::kind::{Cause, Gravity};
+use super::KINDS;
+use super::kind::{Cause, Gravity, OTHERS};
 
 /// A cause that has not ended.
 #[derive(Debug)]
@@ -43,7 +44,18 @@ impl CauseLog {
             }
             self.0.insert(key, open);
         }
-        for ((kind, item), _) in ended.iter().filter(|(_, open)| open.is_logged) {
+        for ((kind, item), open) in ended.into_iter().filter(|(_, open)| open.is_logged) {
+            // The streams that were counted may have got names, and a graver cause may hide this
+            // one. Neither is a repair.
+            let goes_on = |it: &Cause| match &*item {
+                "" => false,
+                OTHERS => it.kind.name == kind,
+                _ => it.item == item && rank(it.kind.name) < rank(kind),
+            };
+            if causes.iter().any(goes_on) {
+                self.0.insert((kind, item), open);
+                continue;
+            }
             let colon = if item.is_empty() { "" } else { ": " };
             let item = Printable(item.as_bytes());
             lines.push((Level::Info, format!("Resolved ({kind}){colon}{item}")));
@@ -52,23 +64,49 @@ impl CauseLog {
     }
 }
 
+/// Returns the place of a kind in [`KINDS`], where the gravest are first.
+fn rank(kind: &str) -> Option<usize> {
+    KINDS.iter().position(|it| it.name == kind)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::monitor::health::KINDS;
+
+    fn cause(kind: &str, item: &str) -> Cause {
+        Cause {
+            kind: &KINDS[rank(kind).unwrap()],
+            item: item.into(),
+            text: format!("{item} is lost."),
+            remedy: format!("Start {item}."),
+            role: Default::default(),
+        }
+    }
+
+    #[test]
+    fn cause_that_becomes_a_graver_one_is_resolved_only_with_that() {
+        for (first, second) in [
+            (("replica_behind", "S"), ("stream_leaderless", "S")),
+            (("other_member_ill", "n3"), ("member_missing", "n3")),
+            (("replica_missing", OTHERS), ("replica_missing", "S")),
+        ] {
+            let mut log = CauseLog::default();
+            let mut at = |second, causes: &[Cause]| {
+                log.changes(causes, Time::ZERO + Duration::from_secs(second))
+            };
+            at(0, &[cause(first.0, first.1)]);
+            assert_eq!(at(5, &[cause(first.0, first.1)]).len(), 1);
+            assert_eq!(at(6, &[cause(second.0, second.1)]), []);
+            let end = format!("Resolved ({}): {}", first.0, first.1);
+            assert_eq!(at(7, &[]), [(Level::Info, end)]);
+        }
+    }
 
     #[test]
     fn lasting_cause_is_logged_once_and_a_passing_one_not_at_all() {
-        let missing = |item: &str| Cause {
-            kind: KINDS
-                .iter()
-                .find(|kind| kind.name == "member_missing")
-                .unwrap(),
-            item: item.into(),
-            text: format!("{item} is lost."),
-        };
+        let missing = |item: &str| cause("member_missing", item);
         let mut log = CauseLog::default();
         let mut at = |second, items: &[&str]| {
             let causes = Vec::from_iter(items.iter().map(|item| missing(item)));
@@ -77,7 +115,7 @@ mod tests {
         assert_eq!(at(0, &["a\n", "b"]), []);
         assert_eq!(at(4, &["a\n"]), []);
         let lines = at(5, &["a\n", "b"]);
-        let start = "Degraded (member_missing): a\\n is lost. Clients miss";
+        let start = "Degraded (member_missing): a\\n is lost. Start a\\n.";
         assert!(
             matches!(&lines[..], [(Level::Warn, line)] if line.starts_with(start)),
             "{lines:?}"

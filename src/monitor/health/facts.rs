@@ -8,7 +8,7 @@ use gnatsd_core::engine::snapshot::{Drops, RemoteSnapshot};
 use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
 use gnatsd_logins::resolver::Facts as ResolverFacts;
-use gnatsd_streams::interface::{ClusterReport, Report};
+use gnatsd_streams::interface::{ClusterReport, IllPart, Report};
 
 use crate::jetstream::StreamsHandle;
 use crate::monitor::ActiveConfig;
@@ -40,6 +40,14 @@ pub(super) struct Facts<'a> {
     pub(super) has_report: bool,
     /// Messages that the stream thread has refused.
     pub(super) refused: Events,
+}
+
+impl Facts<'_> {
+    /// Returns the part that makes this member ill.
+    pub(super) fn own_illness(&self) -> Option<IllPart> {
+        let own = self.cluster.ill_members.iter().find(|it| it.is_own);
+        own.map(|it| it.part)
+    }
 }
 
 /// What the shards have reported.

@@ -5,12 +5,13 @@ use std::time::Duration;
 use gnatsd_core::quote::Printable;
 
 use super::facts::Facts;
+use super::root::Root;
 use crate::monitor::format;
 
 /// Number of causes of one kind that are named. One more cause counts the others.
 const NAMED_MAX: usize = 5;
 /// Item of the cause that counts the others.
-const OTHERS: &str = "(other)";
+pub(super) const OTHERS: &str = "(other)";
 /// Value of [`Kind::log_after`] for the causes that are not logged at once.
 pub(super) const A_WHILE: Duration = Duration::from_secs(5);
 
@@ -25,7 +26,7 @@ pub(in crate::monitor) enum Gravity {
     StreamDown,
     /// A member has no working catalogue. `/healthz?js-meta-only=true` fails.
     CatalogueDown,
-    /// The server takes no clients yet. `/healthz?js-server-only=true` fails.
+    /// The server should get no clients, but needs no restart. `?js-server-only=true` fails.
     NotReady,
     /// The server does not do its job. `/healthz?js-enabled-only=true` fails.
     Down,
@@ -39,10 +40,12 @@ pub(in crate::monitor) struct Kind {
     /// Name for programs.
     pub(in crate::monitor) name: &'static str,
     pub(in crate::monitor) gravity: Gravity,
+    /// Whether streams do not serve during such a cause, unless its [`Role`] says otherwise.
+    pub(super) is_outage: bool,
     /// Short phrase that says what is wrong. Anybody may read it in `/healthz`.
     pub(in crate::monitor) title: &'static str,
     /// What the operator can do, in sentences. It is empty for a planned phase of the server, whose
-    /// start has a log line of its own.
+    /// start has a log line of its own. A [`Cause`] can have a more exact one, with real names.
     pub(in crate::monitor) remedy: &'static str,
     /// Id of the section of the start page with the details, or an empty string.
     pub(in crate::monitor) section: &'static str,
@@ -61,6 +64,7 @@ impl Kind {
     pub(super) const NEW: Kind = Kind {
         name: "",
         gravity: Gravity::Warning,
+        is_outage: false,
         title: "",
         remedy: "",
         section: "",
@@ -80,19 +84,31 @@ impl Kind {
         first.to_uppercase() + rest
     }
 
-    /// Returns the causes of this kind.
-    pub(super) fn causes(&'static self, facts: &Facts<'_>) -> impl Iterator<Item = Cause> + use<> {
-        let mut found = Found::default();
-        (self.find)(facts, &mut found);
-        if found.unnamed > 0 {
-            let text = format!("Further cases in which {}: {}.", self.title, found.unnamed);
-            found.named.push((OTHERS.to_owned(), text));
-        }
-        found.named.into_iter().map(move |(item, text)| Cause {
+    /// Returns the causes of this kind. `named` has the items that the last call has named, and
+    /// receives those of this call. An item thus stays named until its cause ends.
+    pub(super) fn causes(
+        &'static self,
+        facts: &Facts<'_>,
+        root: Option<&Root>,
+        named: &mut Vec<String>,
+    ) -> Vec<Cause> {
+        let mut found = Found {
             kind: self,
-            item,
-            text,
-        })
+            kept: std::mem::take(named),
+            named: Vec::new(),
+            unnamed: 0,
+            role_of_unnamed: None,
+            verbs: None,
+        };
+        (self.find)(facts, &mut found);
+        let mut causes = found.finish(named);
+        for cause in causes.iter_mut().filter(|it| it.role.is_symptom) {
+            match root {
+                Some(root) => cause.remedy.clone_from(&root.remedy),
+                None => cause.role.is_symptom = false,
+            }
+        }
+        causes
     }
 }
 
@@ -104,13 +120,30 @@ pub(in crate::monitor) struct Cause {
     pub(in crate::monitor) item: String,
     /// Sentence for people. It can have names that clients have chosen.
     pub(in crate::monitor) text: String,
+    /// What the operator can do about this cause.
+    pub(in crate::monitor) remedy: String,
+    pub(super) role: Role,
+}
+
+/// What a cause means beside the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Role {
+    /// Whether a stream, or the catalogue, does not serve.
+    pub(super) is_outage: bool,
+    /// Whether the [`Root`] explains the cause, which then has its remedy.
+    pub(super) is_symptom: bool,
 }
 
 impl Cause {
     /// Returns the text and the remedy on one line, without control characters.
     pub(in crate::monitor) fn line(&self) -> String {
-        format!("{} {}", Printable(self.text.as_bytes()), self.kind.remedy)
+        Printable(format!("{} {}", self.text, self.remedy).as_bytes()).to_string()
     }
+}
+
+/// Returns whether one of these causes keeps a stream, or the catalogue, from serving.
+pub(in crate::monitor) fn has_outage(causes: &[Cause]) -> bool {
+    causes.iter().any(|it| it.role.is_outage)
 }
 
 /// Returns the state of a server with these causes in one word.
@@ -124,14 +157,33 @@ pub(in crate::monitor) fn state(causes: &[Cause]) -> &'static str {
 }
 
 /// Causes of one kind, as far as they have been found.
-#[derive(Default)]
 pub(super) struct Found {
-    /// Item and text of each cause.
-    named: Vec<(String, String)>,
+    kind: &'static Kind,
+    /// Items that were named before. They come before all new ones.
+    kept: Vec<String>,
+    /// The causes that may be named.
+    named: Vec<Cause>,
     unnamed: usize,
+    /// An outage if one of the unnamed causes is, and a symptom if all are.
+    role_of_unnamed: Option<Role>,
+    /// If the items are streams: what one of them does, and what several do.
+    pub(super) verbs: Option<[&'static str; 2]>,
 }
 
 impl Found {
+    /// Returns the role that the causes of this kind have by default.
+    pub(super) fn role(&self) -> Role {
+        Role {
+            is_outage: self.kind.is_outage,
+            is_symptom: false,
+        }
+    }
+
+    /// Returns the remedy of this kind, in which capitals stand for names.
+    pub(super) fn remedy(&self) -> &'static str {
+        self.kind.remedy
+    }
+
     /// Adds a cause that concerns the whole server, if it is present.
     pub(super) fn add_if(&mut self, is_present: bool, text: &str) {
         if is_present {
@@ -141,16 +193,75 @@ impl Found {
 
     /// Adds a cause that concerns `item`. Of those with the same item, only the first is named.
     pub(super) fn add(&mut self, item: &str, text: String) {
+        self.add_symptom_if(false, item, text);
+    }
+
+    /// Works like [`add`](Self::add) for a cause that the [`Root`] may explain.
+    pub(super) fn add_symptom_if(&mut self, is_symptom: bool, item: &str, text: String) {
+        let role = Role {
+            is_symptom,
+            ..self.role()
+        };
+        let remedy = self.kind.remedy;
+        self.add_with(item, role, || (text, remedy.to_owned()));
+    }
+
+    /// Adds a cause with a role. `describe` returns its text and its remedy, if they are needed.
+    pub(super) fn add_with(
+        &mut self,
+        item: &str,
+        role: Role,
+        describe: impl FnOnce() -> (String, String),
+    ) {
         let item = format::cut(item);
-        if self.named.len() < NAMED_MAX && self.named.iter().all(|(known, _)| *known != item) {
-            self.named.push((item.into_owned(), text));
+        let has_room = self.named.len() < NAMED_MAX || self.kept.iter().any(|it| *it == item);
+        if has_room && self.named.iter().all(|it| it.item != item) {
+            let (text, remedy) = describe();
+            self.named.push(Cause {
+                kind: self.kind,
+                item: item.into_owned(),
+                text,
+                remedy,
+                role,
+            });
         } else {
-            self.unnamed += 1;
+            self.count_unnamed(role);
         }
     }
 
     /// Counts causes whose items are not known.
     pub(super) fn add_unnamed(&mut self, count: usize) {
         self.unnamed += count;
+    }
+
+    fn count_unnamed(&mut self, role: Role) {
+        self.unnamed += 1;
+        let all = self.role_of_unnamed.get_or_insert(role);
+        all.is_outage |= role.is_outage;
+        all.is_symptom &= role.is_symptom;
+    }
+
+    /// Returns the named causes, and one that counts the others. `items` receives the names.
+    fn finish(mut self, items: &mut Vec<String>) -> Vec<Cause> {
+        let mut causes = std::mem::take(&mut self.named);
+        causes.sort_by_key(|it| !self.kept.contains(&it.item));
+        for displaced in causes.split_off(causes.len().min(NAMED_MAX)) {
+            self.count_unnamed(displaced.role);
+        }
+        items.extend(causes.iter().map(|it| it.item.clone()));
+        let text = match (self.unnamed, self.verbs) {
+            (0, _) => return causes,
+            (1, Some([verb, _])) => format!("1 more stream {verb}."),
+            (count, Some([_, verb])) => format!("{count} more streams {verb}."),
+            (count, None) => format!("{}: {count} more.", self.kind.heading()),
+        };
+        causes.push(Cause {
+            kind: self.kind,
+            item: OTHERS.to_owned(),
+            text,
+            remedy: self.kind.remedy.to_owned(),
+            role: self.role_of_unnamed.unwrap_or(self.role()),
+        });
+        causes
     }
 }

@@ -9,6 +9,8 @@
 //! - `causes/` has [`KINDS`], with one entry for each kind of cause. Nothing else decides whether
 //!   the server is well. `kind.rs` defines an entry and the effects of its [`Gravity`].
 //! - `facts.rs` has what the parts report, and `probes.rs` finds a part that has stopped answering.
+//! - `root.rs` describes the members that are down or ill, which explain many causes at once.
+//!   `problems.rs` puts the causes together for people, with that root in place of its symptoms.
 //! - `cause_log.rs` logs the changes. `alerts.rs` writes the rules for Prometheus.
 //!
 //! Only [`Health::check`] and the methods that observe wait for other threads. All others use the
@@ -21,9 +23,13 @@ mod causes;
 mod facts;
 mod kind;
 mod probes;
+mod problems;
+mod root;
 #[cfg(test)]
 mod tests;
+mod texts;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -40,8 +46,10 @@ use crate::jetstream::StreamsHandle;
 use cause_log::CauseLog;
 pub(super) use causes::{KINDS, unexplained_routes};
 use facts::{Events, Facts, ShardFacts};
-pub(super) use kind::{Cause, Gravity, state};
+pub(super) use kind::{Cause, Gravity, has_outage, state};
 use probes::Probes;
+use problems::Problem;
+use root::Root;
 
 /// Finds the causes of a server.
 pub struct Health {
@@ -67,6 +75,8 @@ struct Answers {
     report: Option<Report>,
     refused: Events,
     stream_probes: Probes<Report>,
+    /// The items that each kind of cause has named last.
+    named: HashMap<&'static str, Vec<String>>,
 }
 
 impl Health {
@@ -127,10 +137,10 @@ impl Health {
 
     /// Returns the state of the server in one line, for a service manager.
     pub fn status(&self) -> String {
-        let causes = self.causes();
-        match causes.as_slice() {
+        let (causes, problems) = self.problems();
+        match problems.as_slice() {
             [] => "Serving clients".to_owned(),
-            [first, ..] if first.kind.is_planned() => first.kind.heading(),
+            _ if causes[0].kind.is_planned() => causes[0].kind.heading(),
             [only] => format!("Degraded: {}", only.line()),
             [first, rest @ ..] => {
                 format!("Degraded: {} Further causes: {}.", first.line(), rest.len())
@@ -176,6 +186,17 @@ impl Health {
 
     /// Returns the causes that have at least this gravity, with the gravest first.
     pub(super) fn causes_from(&self, least: Gravity) -> Vec<Cause> {
+        self.find(least).0
+    }
+
+    /// Returns all causes, and the problems that they amount to. The gravest are first.
+    pub(super) fn problems(&self) -> (Vec<Cause>, Vec<Problem>) {
+        let (causes, root) = self.find(Gravity::Warning);
+        let problems = problems::of(&causes, root.as_ref());
+        (causes, problems)
+    }
+
+    fn find(&self, least: Gravity) -> (Vec<Cause>, Option<Root>) {
         let config = self.config.read();
         let now = self.clock.now();
         let is_stopping = self.is_stopping.load(Relaxed);
@@ -200,8 +221,15 @@ impl Health {
             has_report: answers.report.is_some(),
             refused: answers.refused,
         };
+        // No graver cause is a symptom, so the probes of readiness and liveness need no root.
+        let root = (least < Gravity::NotReady).then(|| Root::find(&facts));
+        let root = root.flatten();
         let kinds = KINDS.iter().filter(|kind| kind.gravity >= least);
-        kinds.flat_map(|kind| kind.causes(&facts)).collect()
+        let causes = kinds.flat_map(|kind| {
+            let named = answers.named.entry(kind.name).or_default();
+            kind.causes(&facts, root.as_ref(), named)
+        });
+        (causes.collect(), root)
     }
 
     /// Renews the answers of all parts. A part that does not answer in time gets a probe, and is

@@ -9,10 +9,22 @@ import tempfile
 import urllib.parse
 from collections.abc import Iterator
 
+import members
 from browser import TIMEOUT_MS, chromium, watch
 from installs import npm_packages
 from playwright.sync_api import Browser, Locator, Page, Response, expect
-from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, call, flood, new_stream
+from sample_clients import (
+    HOSTILE_NAMES,
+    Client,
+    Stream,
+    Traffic,
+    add_stream,
+    authorization,
+    call,
+    flood,
+    new_consumer,
+    new_stream,
+)
 from sample_servers import cluster, configured, wait_for
 from server_process import Server
 
@@ -403,7 +415,7 @@ def trouble_is_found_among_many_streams(browser: Browser, program: str) -> None:
         call(server, [new_stream(f"IDLE{number}", storage="memory") for number in range(1000, 2100)])
         call(server, [new_stream("SMALL", max_msgs=4), ("SMALL", "x"), new_stream("COPY", mirror={"name": "GONE"})])
         with Client(server, "watcher"), opened(browser, server) as page:
-            expect(page.locator("#causes")).to_contain_text(re.compile("COPY cannot copy .* Make its origin available"))
+            expect(page.locator("#causes")).to_contain_text(re.compile("COPY cannot copy .*Make its origin available"))
             expect(page.locator("#streams .head")).to_contain_text(re.compile("1,103 streams, 1,000 .* free on"))
             expect(page.locator("#streams .marked .title")).to_have_text(["COPY"])
             expect(rows(page, "streams").filter(has_text="SMALL")).to_contain_text("25 %")
@@ -412,6 +424,43 @@ def trouble_is_found_among_many_streams(browser: Browser, program: str) -> None:
             assert_fits(page)
             page.fill("#search", "idle2099")
             expect(titles(page, "streams")).to_have_text(["IDLE2099"])
+
+
+def member_shows_the_root_of_a_failure_on_its_first_screen(browser: Browser, program: str) -> None:
+    def expect_root(word: str, text: str, command: str) -> None:
+        expect(page.locator("#causes .problem a")).to_have_text([text])
+        expect(page.locator("#state")).to_have_text(word)
+        expect(page.locator("#causes code")).to_contain_text(command)
+        page.set_viewport_size({"width": PHONE[0], "height": PHONE[1]})
+        expect(page.locator("#causes .remedy")).to_be_in_viewport(ratio=1)
+        assert_accessible(page)
+        assert_fits(page)
+
+    with tempfile.TemporaryDirectory() as folder, members.cluster([program, "--cores", "1"], folder) as servers:
+        own, second, third = servers
+        members.api(own, "STREAM.CREATE.JOBS", {"name": "JOBS", "num_replicas": 3})
+        members.api(own, "STREAM.CREATE.<b&lt;", {"name": "<b&lt;", "placement": {"tags": ["n1"]}})
+        call(own, [new_consumer("JOBS", "worker"), *[("JOBS", "job")] * 7])
+        leader = members.leader(own, "STREAM.INFO.JOBS")
+        with opened(browser, servers[leader - 1]) as page:
+            expect(rows(page, "consumers")).to_contain_text(f"backlog on n{leader}")
+            expect(rows(page, "consumers").locator("td").nth(4)).to_have_text("\N{EN DASH}")
+        with Client(own, "watcher"), opened(browser, own) as page:
+            expect(page.locator(".state #stop")).to_have_text("This member can stop now.")
+            expect(titles(page, "streams")).to_have_text(["List of streams (meta group)", "JOBS", "<b&lt;"])
+            third.stop()
+            expect_root("Degraded", "n2 is down. 1 stream runs on two of three replicas.", "peer-remove n2")
+            expect(rows(page, "streams").filter(has_text="JOBS").locator(".absent")).to_have_text("n2 down")
+            expect(page.locator("#streams .down")).to_have_count(0)
+            second.stop()
+            text = "n1 and n2 are down. JOBS has no leader. <b&lt; is offline. No stream can be created or changed."
+            expect_root("Unavailable", text, f"gnatsd -c {folder}/n0.conf --rescue n1,n2")
+            expect(page.locator("#streams .down")).to_have_count(3)
+            page.get_by_text("Details").click()
+            expect(page.locator("#causes details")).to_contain_text("needs n1 or n2 to elect a leader")
+            second.start()
+            third.start()
+            expect(page.locator("#state")).to_have_text("Healthy")
 
 
 def page_works_with_a_base_path_and_a_login(browser: Browser, program: str) -> None:
@@ -439,6 +488,7 @@ CHECKS = [
     accounts_stay_apart_and_each_text_finds_its_row,
     streams_show_their_size_and_consumers_their_backlog,
     trouble_is_found_among_many_streams,
+    member_shows_the_root_of_a_failure_on_its_first_screen,
     page_works_with_a_base_path_and_a_login,
 ]
 

@@ -100,6 +100,12 @@ fn new_store_lies_inside_of_jetstream_and_an_old_one_stays_outside() {
 fn only_a_server_that_stores_streams_has_threads_and_files_for_them() {
     for (conf, flag, line, stores) in [
         ("", "-js", "after its sync", true),
+        (
+            "jetstream { sync_interval: '2m' }",
+            "-js",
+            "only for streams without replicas",
+            true,
+        ),
         ("", "-js=false", "Server is ready", false),
         (
             "cluster { listen: '127.0.0.1:-1' }",

@@ -268,9 +268,12 @@ fn page_and_metrics_say_whether_a_member_can_stop() {
         it["groups"][2]["name"] == "ONE" && it["groups"][2]["leader"] == "n1"
     });
     all.truncate(2);
-    expect(&all[0], Some("the catalogue would keep 1 of 3 voters"));
+    expect(
+        &all[0],
+        Some("the list of streams would keep 1 of 3 voters"),
+    );
     wait_page(&all[0], |it| {
-        it["groups"][0]["replicas"][2]["fault"] == "it is absent"
+        it["groups"][0]["replicas"][2]["is_absent"] == true
     });
 }
 

@@ -49,7 +49,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 49] = [
+const CASES: [(&str, Case); 50] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -69,6 +69,7 @@ const CASES: [(&str, Case); 49] = [
     ("cluster_founding", members::founding),
     ("catalogue_unavailable", members::lost_majority),
     ("stream_leaderless", members::lost_majority),
+    ("stream_offline", members::lost_holder),
     ("replica_behind", members::behind),
     ("replica_missing", members::lost_follower),
     ("member_ill", |cause| {

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use gnatsd_config::UnservedStreams;
+use gnatsd_streams::interface::IllPart;
 
-use super::texts::sentence;
 use crate::monitor::health::facts::Facts;
-use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind};
+use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind, Role};
+use crate::monitor::health::texts::{election_remedy, file_argument, sentence};
 
 pub(super) const JETSTREAM_IN_CLUSTER: Kind = Kind {
     name: "jetstream_in_cluster",
     gravity: Gravity::Down,
+    is_outage: true,
     title: "JetStream is enabled, but a member of a cluster stores no streams",
     remedy: "To store them here, set server_name, cluster.name and routes, or remove the \
              cluster block, and restart. If nats-server members store them, \
@@ -22,7 +24,9 @@ pub(super) const JETSTREAM_IN_CLUSTER: Kind = Kind {
 
 pub(super) const MEMBER_SUPERSEDED: Kind = Kind {
     name: "member_superseded",
-    gravity: Gravity::CatalogueDown,
+    // No JetStream answers its clients. A restart changes nothing, so the liveness probe passes.
+    gravity: Gravity::NotReady,
+    is_outage: true,
     title: "the cluster was rescued without this member",
     remedy: "Stop this member, move all directories named *.replica out of its store, and \
              start it. They may have messages that the cluster has lost.",
@@ -47,11 +51,13 @@ pub(super) const MEMBER_REMOVED: Kind = Kind {
         let text = "This member was removed from its cluster, so it gives up its streams.";
         found.add_if(facts.cluster.is_removed, text);
     },
+    ..Kind::NEW
 };
 
 pub(super) const RESCUE_PENDING: Kind = Kind {
     name: "rescue_pending",
     gravity: Gravity::CatalogueDown,
+    is_outage: true,
     title: "a rescue of the cluster is not complete",
     remedy: "Start all members that are not lost. If a further one is lost, name all lost \
              ones in \"gnatsd -c FILE --rescue NAME,NAME\", and reload.",
@@ -60,7 +66,9 @@ pub(super) const RESCUE_PENDING: Kind = Kind {
     alert: Some(("GnatsdRescuePending", "1m")),
     find: |facts, found| {
         if let Some(reason) = &facts.cluster.rescue {
-            found.add("", sentence("The rescue is not complete", reason));
+            let text = sentence("The rescue is not complete", reason);
+            let remedy = found.remedy().replace("FILE", &file_argument(facts));
+            found.add_with("", found.role(), || (text, remedy));
         }
     },
 };
@@ -83,11 +91,13 @@ pub(super) const CLUSTER_CONFLICT: Kind = Kind {
             );
         }
     },
+    ..Kind::NEW
 };
 
 pub(super) const IMPORT_PENDING: Kind = Kind {
     name: "import_pending",
     gravity: Gravity::CatalogueDown,
+    is_outage: true,
     title: "the streams of nats-server are not imported yet",
     remedy: "If nats-servers still run, stop them all, and start gnatsd on each of their stores. \
              Otherwise wait. The files of nats-server stay unchanged.",
@@ -115,6 +125,7 @@ pub(super) const IMPORT_PENDING: Kind = Kind {
 pub(super) const CLUSTER_FOUNDING: Kind = Kind {
     name: "cluster_founding",
     gravity: Gravity::CatalogueDown,
+    is_outage: true,
     title: "the cluster is not founded yet",
     remedy: "Start all servers in routes, at least two of them with JetStream, or correct \
              the routes.",
@@ -132,23 +143,16 @@ pub(super) const CLUSTER_FOUNDING: Kind = Kind {
 pub(super) const CATALOGUE_UNAVAILABLE: Kind = Kind {
     name: "catalogue_unavailable",
     gravity: Gravity::CatalogueDown,
+    is_outage: true,
     title: "the catalogue of streams has no leader or is not current",
-    remedy: "If it waits for an election, start a majority of the members with their stores, \
-             and check their routes. Only if a majority is lost for good, run \"gnatsd -c \
+    remedy: "Start a majority of the members with their stores, and check their routes. \
+             Only if a majority is lost for good, run \"gnatsd -c \
              FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose \
              messages.",
     section: "routes",
     log_after: A_WHILE,
     alert: Some(("GnatsdCatalogueUnavailable", "1m")),
-    find: |facts, found| {
-        if let Some(reason) = &facts.cluster.catalogue {
-            let mut text = sentence("The catalogue of streams is not ready", reason);
-            if facts.report.is_disk_full {
-                text += " Free space first: a full disk needs no rescue.";
-            }
-            found.add("", text);
-        }
-    },
+    find: unavailable_catalogue,
 };
 
 pub(super) const MEMBER_ILL: Kind = Kind {
@@ -162,9 +166,10 @@ pub(super) const MEMBER_ILL: Kind = Kind {
     alert: Some(("GnatsdMemberIll", "1m")),
     find: |facts, found| {
         for member in facts.cluster.ill_members.iter().filter(|it| it.is_own) {
-            found.add("", sentence("This member is ill", member.reason));
+            found.add_symptom_if(true, "", sentence("This member is ill", member.reason));
         }
     },
+    ..Kind::NEW
 };
 
 pub(super) const OTHER_MEMBER_ILL: Kind = Kind {
@@ -177,10 +182,11 @@ pub(super) const OTHER_MEMBER_ILL: Kind = Kind {
     alert: Some(("GnatsdOtherMemberIll", "5m")),
     find: |facts, found| {
         for member in facts.cluster.ill_members.iter().filter(|it| !it.is_own) {
-            let reason = format!("on {}, {}", member.name, member.reason);
-            found.add(&member.name, sentence("Another member is ill", &reason));
+            let text = sentence(&format!("The member {} is ill", member.name), member.reason);
+            found.add_symptom_if(true, &member.name, text);
         }
     },
+    ..Kind::NEW
 };
 
 pub(super) const CLUSTER_SETTINGS: Kind = Kind {
@@ -219,7 +225,33 @@ pub(super) const STRAY_DIRECTORY: Kind = Kind {
             );
         }
     },
+    ..Kind::NEW
 };
+
+fn unavailable_catalogue(facts: &Facts<'_>, found: &mut Found) {
+    let cluster = facts.cluster;
+    let Some(reason) = &cluster.catalogue else {
+        return;
+    };
+    let mut text = sentence("The catalogue of streams is not ready", reason);
+    if facts.report.is_disk_full {
+        text += " Free space first: a full disk needs no rescue.";
+    }
+    let has_ill_disk = facts.own_illness().is_some_and(|it| it != IllPart::Clock);
+    let lacks_member = cluster.absent_members.iter().any(|it| !it.is_removed);
+    let is_outage = cluster.is_catalogue_leaderless;
+    let role = Role {
+        is_outage,
+        is_symptom: has_ill_disk || (is_outage && lacks_member),
+    };
+    let remedy = match is_outage {
+        true => election_remedy(facts),
+        false => {
+            "Wait until it has caught up. If that lasts, check the disk and the routes.".into()
+        }
+    };
+    found.add_with("", role, || (text, remedy));
+}
 
 fn member_without_streams(facts: &Facts<'_>, found: &mut Found) {
     let options = &facts.config.options;

@@ -3,10 +3,10 @@
 use gnatsd_logins::resolver::DISK_TIMEOUT;
 use jiff::Timestamp;
 
-use super::texts::account_name;
 use crate::monitor::format::cut;
 use crate::monitor::health::facts::Facts;
 use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind};
+use crate::monitor::health::texts::account_name;
 
 /// Time before its expiry from which a certificate is a cause, in seconds.
 const CERTIFICATE_TIME_S: i64 = 30 * 24 * 60 * 60;

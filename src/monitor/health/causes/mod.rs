@@ -13,7 +13,6 @@ mod peers;
 mod server;
 mod store;
 mod streams;
-mod texts;
 
 pub(in crate::monitor) use self::peers::unexplained_routes;
 use super::kind::Kind;
@@ -38,6 +37,8 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     streams::STREAMS_FAILED,
     streams::STREAM_LEADERLESS,
     streams::REPLICA_BEHIND,
+    streams::STREAM_OFFLINE,
+    streams::STREAM_IN_DOUBT,
     logins::RESOLVER_SILENT,
     catalogue::MEMBER_ILL,
     store::DISK_FULL,
@@ -52,7 +53,6 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     catalogue::OTHER_MEMBER_ILL,
     streams::REPLICA_MISSING,
     catalogue::CLUSTER_SETTINGS,
-    streams::STREAM_IN_DOUBT,
     catalogue::STRAY_DIRECTORY,
     store::ACCOUNT_UNSERVED,
     store::STORAGE_LIMIT,
@@ -76,6 +76,7 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
+    use crate::monitor::health::Gravity;
 
     #[test]
     fn kinds_are_complete_unique_and_ordered_by_gravity() {
@@ -86,6 +87,8 @@ mod tests {
             assert!(!kind.name.is_empty() && !kind.title.is_empty(), "{kind:?}");
             let needs_alert = !kind.is_planned() && kind.name != "shard_silent";
             assert_eq!(kind.alert.is_some(), needs_alert, "{kind:?}");
+            let is_critical = kind.gravity >= Gravity::Critical;
+            assert!(is_critical || !kind.is_outage, "{kind:?}");
         }
     }
 }

@@ -5,22 +5,23 @@ use std::collections::{BTreeMap, HashSet};
 use gnatsd_core::route::{DownRoute, MemberState, Membership};
 use gnatsd_host::text::host_port;
 
-use super::texts::sentence_end;
 use crate::monitor::format::cut;
 use crate::monitor::health::facts::{EVENT_TIME, Facts};
 use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind};
+use crate::monitor::health::texts::sentence_end;
 
 pub(super) const MEMBER_MISSING: Kind = Kind {
     name: "member_missing",
     gravity: Gravity::Critical,
     title: "a member of the cluster is missing",
-    remedy: "Clients miss the messages of that server. If it is gone for good, take it out \
-             of routes, and reload the configuration. If it had JetStream, first run \"nats \
-             server cluster peer-remove NAME\" in the system account.",
+    remedy: "Start NAME. If it is gone for good, take it out of routes, and reload the \
+             configuration. If it had JetStream, first run \"nats server cluster peer-remove \
+             NAME\" in the system account.",
     section: "routes",
     log_after: A_WHILE,
     alert: Some(("GnatsdMemberMissing", "1m")),
     find: missing_members,
+    ..Kind::NEW
 };
 
 pub(super) const ROUTE_DOWN: Kind = Kind {
@@ -38,6 +39,7 @@ pub(super) const ROUTE_DOWN: Kind = Kind {
             found.add(&url, format!("The route to {url} is down{end}"));
         }
     },
+    ..Kind::NEW
 };
 
 pub(super) const REMOTE_DOWN: Kind = Kind {
@@ -49,6 +51,7 @@ pub(super) const REMOTE_DOWN: Kind = Kind {
     log_after: A_WHILE,
     alert: Some(("GnatsdRemoteDown", "2m")),
     find: down_remotes,
+    ..Kind::NEW
 };
 
 pub(super) const HUB_SILENT: Kind = Kind {
@@ -60,6 +63,7 @@ pub(super) const HUB_SILENT: Kind = Kind {
     log_after: A_WHILE,
     alert: Some(("GnatsdHubSilent", "1m")),
     find: silent_hubs,
+    ..Kind::NEW
 };
 
 pub(super) const MESSAGES_DROPPED: Kind = Kind {
@@ -71,6 +75,7 @@ pub(super) const MESSAGES_DROPPED: Kind = Kind {
     log_after: A_WHILE,
     alert: Some(("GnatsdMessagesDropped", "0m")),
     find: dropped_messages,
+    ..Kind::NEW
 };
 
 /// Returns the configured routes that are down, except those that a lost member explains.
@@ -98,7 +103,7 @@ fn missing_members(facts: &Facts<'_>, found: &mut Found) {
         // does.
         let is_dialled = member.state == MemberState::Unreachable || !member.urls.is_empty();
         let end = sentence_end(member.last_error.as_deref().filter(|_| is_dialled));
-        found.add(name, format!("The member {name}{place} {what}{end}"));
+        found.add_symptom_if(true, name, format!("The member {name}{place} {what}{end}"));
     }
 }
 

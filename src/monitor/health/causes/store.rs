@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use gnatsd_config::UnservedStreams;
+use gnatsd_streams::interface::IllPart;
 
 use super::limits::{LIMIT_PERCENT, is_near};
-use super::texts::account_name;
 use crate::jetstream::SLOW_JOB;
 use crate::monitor::format::cut;
 use crate::monitor::health::facts::{EVENT_TIME, Facts};
 use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind};
+use crate::monitor::health::texts::account_name;
 
 pub(super) const STREAMS_SILENT: Kind = Kind {
     name: "streams_silent",
     gravity: Gravity::Hung,
+    is_outage: true,
     title: "the stream thread does not answer",
     remedy: "It is frozen, or gets no CPU time. Restart the server if that lasts.",
     alert: Some(("GnatsdStreamsSilent", "0m")),
@@ -27,6 +29,7 @@ pub(super) const STREAMS_SILENT: Kind = Kind {
 pub(super) const JETSTREAM_ENCRYPTED: Kind = Kind {
     name: "jetstream_encrypted",
     gravity: Gravity::Down,
+    is_outage: true,
     title: "JetStream is off, because its files cannot be encrypted",
     remedy: "Remove the key and the cipher from the jetstream block, use an encrypted volume, \
              and restart the server.",
@@ -43,6 +46,7 @@ pub(super) const JETSTREAM_ENCRYPTED: Kind = Kind {
 pub(super) const STORE_UNREADABLE: Kind = Kind {
     name: "store_unreadable",
     gravity: Gravity::Down,
+    is_outage: true,
     title: "JetStream cannot read its store",
     remedy: "The log has the reason. Repair the store directory, and restart the server.",
     alert: Some(("GnatsdStoreUnreadable", "0m")),
@@ -82,8 +86,11 @@ pub(super) const DISK_FULL: Kind = Kind {
     alert: Some(("GnatsdDiskFull", "0m")),
     find: |facts, found| {
         let text = "The disk is full, so streams on this server take no messages.";
-        found.add_if(facts.report.is_disk_full, text);
+        if facts.report.is_disk_full {
+            found.add_symptom_if(facts.own_illness() == Some(IllPart::Space), "", text.into());
+        }
     },
+    ..Kind::NEW
 };
 
 pub(super) const DISK_SLOW: Kind = Kind {
@@ -100,7 +107,7 @@ pub(super) const DISK_SLOW: Kind = Kind {
             && facts.streams.is_some_and(|it| it.is_disk_slow())
         {
             let text = format!("A disk job has taken more than {SLOW_JOB:?}, so publishers wait.");
-            found.add("", text);
+            found.add_symptom_if(facts.own_illness() == Some(IllPart::Disk), "", text);
         }
     },
     ..Kind::NEW
@@ -122,6 +129,7 @@ pub(super) const MESSAGES_LOST: Kind = Kind {
             );
         }
     },
+    ..Kind::NEW
 };
 
 pub(super) const ACCOUNT_UNSERVED: Kind = Kind {

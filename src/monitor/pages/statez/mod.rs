@@ -450,9 +450,10 @@ fn search(request: &Request<'_>, sample: &Sample, text: &[u8]) -> Result<Vec<u8>
     Ok(lists(request, reading, &open, &newest(closed), jetstream)?)
 }
 
-/// Encodes the current `state`, its `causes`, and the `advice` for their kinds.
+/// Encodes the current `state`, the `problems` that the page shows, their `causes`, and the general
+/// `advice` for the kinds of those.
 fn state(request: &Request<'_>) -> serde_json::Result<Vec<u8>> {
-    let causes = request.pages.health.causes();
+    let (causes, problems) = request.pages.health.problems();
     let mut rows = Vec::new();
     let mut advice = BTreeMap::new();
     for health::Cause { kind, text, .. } in &causes {
@@ -462,8 +463,13 @@ fn state(request: &Request<'_>) -> serde_json::Result<Vec<u8>> {
             json!({"remedy": kind.remedy, "section": kind.section}),
         );
     }
-    let state = health::state(&causes);
-    serde_json::to_vec(&json!({"state": state, "causes": rows, "advice": advice}))
+    serde_json::to_vec(&json!({
+        "state": health::state(&causes),
+        "has_outage": health::has_outage(&causes),
+        "problems": problems,
+        "causes": rows,
+        "advice": advice,
+    }))
 }
 
 /// Encodes the fields that are always current: `now`, and `history` with the points after the time

@@ -36,6 +36,8 @@ pub(super) struct StreamReading {
 #[derive(Debug, Serialize)]
 struct Totals {
     stream_count: u64,
+    /// On a member: number of the streams in the whole cluster.
+    cluster_stream_count: Option<usize>,
     consumer_count: u64,
     storage: u64,
     max_storage: u64,
@@ -54,6 +56,8 @@ struct GroupRow {
     /// Name of the stream, or an empty string for the catalogue.
     name: String,
     leader: Option<String>,
+    bytes: Option<u64>,
+    consumers: Option<u64>,
     replicas: Vec<ReplicaReport>,
 }
 
@@ -70,7 +74,8 @@ struct StreamRow {
     consumers: u64,
     /// Highest share of a limit of the stream that is in use. `None` without limits.
     full: Option<f64>,
-    /// Messages that its mirror or sources have not copied yet. `None` without origins.
+    /// Messages that its mirror or sources have not copied yet. `None` without origins, and on a
+    /// follower.
     lag: Option<u64>,
     has_lost: bool,
     failure: Option<String>,
@@ -88,10 +93,12 @@ struct ConsumerRow {
     account: Option<String>,
     stream: String,
     name: String,
-    backlog: u64,
+    /// `None` on a follower, because only the leader counts it.
+    backlog: Option<u64>,
     unacknowledged: u64,
     redelivered: u64,
-    dead_letters: u64,
+    /// `None` on a follower.
+    dead_letters: Option<u64>,
     is_paused: bool,
     /// Time in which it has had open messages but no progress, as far as that is known.
     waiting_ms: Nanos,
@@ -126,7 +133,9 @@ impl Wait {
             .active_at
             .max(delivered_at)
             .max(consumer.created);
-        let is_waiting = watched::open_messages(consumer) > 0 && !consumer.is_paused;
+        // A follower does not know the time of the last progress.
+        let is_waiting =
+            watched::open_messages(consumer) > 0 && !consumer.is_paused && !stream.is_follower;
         let continued = before.filter(|wait| wait.progress_at == progress_at);
         // No open message is younger than the last one of the stream.
         let since = progress_at.max(stream.last_time);
@@ -195,6 +204,7 @@ impl StreamReading {
             at: varz.now,
             totals: Some(Totals {
                 stream_count: report.usage.streams,
+                cluster_stream_count: report.cluster.as_ref().map(|it| it.stream_count),
                 consumer_count: report.usage.consumers,
                 storage: report.usage.storage,
                 max_storage: handle.options().max_storage,
@@ -251,6 +261,8 @@ impl GroupRow {
             account: account.map(|it| it.1),
             name: group.stream.clone(),
             leader: group.leader.clone(),
+            bytes: group.bytes,
+            consumers: group.consumers,
             replicas: group.replicas.clone(),
         }
     }
@@ -285,7 +297,8 @@ impl StreamRow {
                 .origins
                 .iter()
                 .map(|it| it.lag)
-                .reduce(u64::saturating_add),
+                .reduce(u64::saturating_add)
+                .filter(|_| !stream.is_follower),
             has_lost: stream.has_lost,
             failure: stream.failure.as_deref().map(cut),
             origin_error: origin_error.as_deref().map(cut),
@@ -309,10 +322,10 @@ impl ConsumerRow {
             account: account.map(|it| it.1),
             stream: stream.name.clone(),
             name: consumer.name.clone(),
-            backlog: consumer.pending,
+            backlog: (!stream.is_follower).then_some(consumer.pending),
             unacknowledged: consumer.unacknowledged,
             redelivered: consumer.redelivered,
-            dead_letters: consumer.dead_letters,
+            dead_letters: (!stream.is_follower).then_some(consumer.dead_letters),
             is_paused: consumer.is_paused,
             waiting_ms: 0,
             is_stuck: false,
@@ -363,5 +376,22 @@ mod tests {
         assert_eq!(since(&consumer, 200), Some(400));
         consumer.is_paused = true;
         assert_eq!(since(&consumer, 200), None);
+    }
+
+    #[test]
+    fn follower_gives_no_figure_that_only_the_leader_knows() {
+        let stream = StreamReport {
+            is_follower: true,
+            origins: vec![OriginReport::default()],
+            ..StreamReport::default()
+        };
+        let consumer = ConsumerReport {
+            unacknowledged: 1,
+            ..ConsumerReport::default()
+        };
+        let row = ConsumerRow::new(None, &stream, &consumer);
+        assert_eq!([row.backlog, row.dead_letters], [None; 2]);
+        assert_eq!(StreamRow::new(None, &stream).lag, None);
+        assert_eq!(Wait::of(&consumer, &stream, None), None);
     }
 }

@@ -373,6 +373,7 @@ impl Consumer {
             account: context.account().name().to_owned(),
             stream: context.stream().name.clone(),
             reason: format!("{name} cannot store them on {subject}, because {cause}"),
+            ..StreamFault::default()
         }
     }
 

@@ -21,9 +21,9 @@ pub use gnatsd_core::stream_limits::{
 pub use group::{Assignment, GroupInput, Pledge, ReplicaStatus, Seat};
 pub use options::{ClusterOptions, Mutant, Options, Setup, Site};
 pub use report::{
-    AccountReport, ClusterReport, ConsumerPosition, ConsumerReport, GroupReport, IllMember,
-    OriginReport, ReplicaReport, Report, ReportPlace, ReportRequest, StreamFault, StreamFaults,
-    StreamReport, Usage,
+    AbsentMember, AccountReport, ClusterReport, ConsumerPosition, ConsumerReport, GroupReport,
+    IllMember, IllPart, OriginReport, ReplicaReport, Report, ReportPlace, ReportRequest,
+    StreamFault, StreamFaults, StreamReport, Usage, join_names,
 };
 pub use rules::Rule;
 

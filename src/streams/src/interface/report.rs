@@ -1,5 +1,7 @@
 //! State of the streams for monitoring.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 use super::{AccountLimits, Nanos};
@@ -110,10 +112,23 @@ pub struct ClusterReport {
     pub conflicts: Vec<String>,
     /// The present members that are ill, which can include this one.
     pub ill_members: Vec<IllMember>,
+    /// The members that are not present, ordered by name.
+    pub absent_members: Vec<AbsentMember>,
+    /// Whether the catalogue or a stream lacks a majority that no removal of a member brings back.
+    pub needs_rescue: bool,
+    /// Number of the streams that have a leader, but lack the replica of an absent or ill member.
+    /// The key has the numbers of their current replicas and of all their replicas.
+    pub reduced: BTreeMap<(usize, usize), usize>,
+    /// The streams whose only replica is on a member with an ill disk.
+    pub on_ill_disks: StreamFaults,
     /// A setting that keeps some clients from their streams.
     pub obstacle: Option<String>,
     /// Why this member is no current voter in a catalogue that has a leader.
     pub catalogue: Option<String>,
+    /// Whether that reason is the lack of a leader.
+    pub is_catalogue_leaderless: bool,
+    /// The streams of other members that do not serve, because too many holders are absent.
+    pub offline: StreamFaults,
     /// The own replicas that have no leader.
     pub leaderless: StreamFaults,
     /// The other own streams and replicas that are not current.
@@ -124,6 +139,8 @@ pub struct ClusterReport {
     pub strays: Vec<String>,
     /// Why a stop of this member would cause or prolong an outage. It names only the first group.
     pub needed_for: Option<String>,
+    /// Number of the streams in the whole cluster.
+    pub stream_count: usize,
     /// If streams are listed: the catalogue, and then up to 1000 streams of the whole cluster.
     /// Those with a fault are first, and then those on this member.
     pub overview: Vec<GroupReport>,
@@ -138,6 +155,36 @@ pub struct IllMember {
     pub is_own: bool,
     /// Why the member is ill, as a text for operators.
     pub reason: &'static str,
+    /// What an operator must repair.
+    pub part: IllPart,
+}
+
+/// The part of a member that makes it ill.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IllPart {
+    /// The disk fails, hangs or is slow.
+    Disk,
+    /// The disk is nearly full.
+    Space,
+    /// The clock is wrong.
+    Clock,
+}
+
+/// A member that is not connected to this one, or has been silent for seconds.
+#[derive(Clone, Debug)]
+pub struct AbsentMember {
+    /// Name of the member.
+    pub name: String,
+    /// Whether it was removed. Such a member is listed only while a stream is offline without it.
+    pub is_removed: bool,
+}
+
+/// Joins names for a sentence, such as `a, b or c`. `word` stands before the last one.
+pub fn join_names(names: &[impl AsRef<str>], word: &str) -> String {
+    match &Vec::from_iter(names.iter().map(AsRef::as_ref))[..] {
+        [first @ .., last] if !first.is_empty() => format!("{} {word} {last}", first.join(", ")),
+        one => one.concat(),
+    }
 }
 
 /// The catalogue or a stream, as its holders have reported it within the last seconds.
@@ -149,6 +196,10 @@ pub struct GroupReport {
     pub stream: String,
     /// The member that serves it.
     pub leader: Option<String>,
+    /// Bytes of its messages, if it has a leader.
+    pub bytes: Option<u64>,
+    /// Number of its consumers, if it has a leader.
+    pub consumers: Option<u64>,
     /// All copies, including that of the leader.
     pub replicas: Vec<ReplicaReport>,
 }
@@ -158,6 +209,8 @@ pub struct GroupReport {
 pub struct ReplicaReport {
     /// Name of the member.
     pub member: String,
+    /// Whether the member is not present.
+    pub is_absent: bool,
     /// Why the copy is not current.
     pub fault: Option<String>,
     /// Sequences that it is behind the leader, if that is known. A current copy has 0.
@@ -197,28 +250,34 @@ impl Report {
 pub struct StreamFaults {
     /// Number of these streams.
     pub count: usize,
-    /// The first few of them.
+    /// The first 10 000 of them.
     pub first: Vec<StreamFault>,
 }
 
-/// Number of streams that a report names for each kind of fault.
-const NAMED_FAULTS_MAX: usize = 16;
+/// Number of streams that a report names for each kind of fault. It is high, because a reader takes
+/// the fault of a stream that is no longer named for ended.
+const NAMED_FAULTS_MAX: usize = 10_000;
 
 impl StreamFaults {
     pub(crate) fn add(&mut self, account: &str, stream: &str, reason: &str) {
+        self.push(StreamFault {
+            account: account.to_owned(),
+            stream: stream.to_owned(),
+            reason: reason.to_owned(),
+            ..StreamFault::default()
+        });
+    }
+
+    pub(crate) fn push(&mut self, fault: StreamFault) {
         self.count += 1;
         if self.first.len() < NAMED_FAULTS_MAX {
-            self.first.push(StreamFault {
-                account: account.to_owned(),
-                stream: stream.to_owned(),
-                reason: reason.to_owned(),
-            });
+            self.first.push(fault);
         }
     }
 }
 
 /// A stream with a fault.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct StreamFault {
     /// Name of the account.
     pub account: String,
@@ -226,6 +285,10 @@ pub struct StreamFault {
     pub stream: String,
     /// The error, as a text for people.
     pub reason: String,
+    /// Whether an absent or ill member explains the fault.
+    pub is_symptom: bool,
+    /// For a failed replica: whether another member serves the stream.
+    pub is_served_elsewhere: bool,
 }
 
 /// Resources that an account or the whole server uses.

@@ -8,8 +8,10 @@ use crate::api::short_hash;
 use crate::catalogue::{Entry, Founding, Progress, Roster, Stage};
 use crate::consensus::group_name;
 use crate::interface::{
-    ClusterReport, GroupReport, IllMember, Member, ReplicaReport, StreamReport,
+    AbsentMember, ClusterReport, GroupReport, IllMember, IllPart, Member, ReplicaReport,
+    StreamFault, StreamReport, join_names,
 };
+use crate::services::Ailment;
 use crate::tasks::Groups;
 
 /// Most streams in the overview.
@@ -18,7 +20,7 @@ const OVERVIEW_MAX: usize = 1000;
 /// Returns why a member has no current copy of a stream. `None` stands for the catalogue.
 fn fault<'a>(roster: &'a Roster, member: &str, entry: Option<&Entry>) -> Option<&'a str> {
     let Some(pulse) = roster.pulse(member) else {
-        return Some("it is absent");
+        return Some("it is down");
     };
     let Some(entry) = entry else {
         return (!pulse.is_current).then_some("it is not current");
@@ -41,6 +43,7 @@ fn stream_overview(roster: &Roster, entry: &Entry) -> GroupReport {
         let pair = roster.holding(member, entry.id).zip(server.map(|it| it.1));
         ReplicaReport {
             member: member.to_string(),
+            is_absent: !roster.is_present(member),
             fault: fault.map(str::to_owned),
             // Members report at different times, so the sequences of current copies differ, too.
             lag: pair
@@ -55,7 +58,86 @@ fn stream_overview(roster: &Roster, entry: &Entry) -> GroupReport {
         account: entry.account.clone(),
         stream: entry.config.name.clone(),
         leader: server.map(|it| it.0.to_string()),
+        bytes: server.map(|it| it.1.bytes),
+        consumers: server.map(|it| it.1.consumers),
         replicas: entry.holders.iter().map(replica).collect(),
+    }
+}
+
+/// Returns the absent ones of these voters, and how many of them a majority needs.
+fn shortfall<'a>(roster: &Roster, voters: &'a [Member]) -> (Vec<&'a Member>, usize) {
+    let mut absent = Vec::from_iter(voters.iter().filter(|it| !roster.is_present(it)));
+    absent.sort();
+    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - absent.len());
+    let needed = needed.min(absent.len());
+    (absent, needed)
+}
+
+/// Says why a group with this [`shortfall`] has no leader.
+fn without_leader((absent, needed): (Vec<&Member>, usize)) -> String {
+    let names = match needed {
+        0 => return "its election has no result yet".to_owned(),
+        1 => join_names(&absent, "or"),
+        _ if needed == absent.len() => join_names(&absent, "and"),
+        _ => format!("{needed} of {}", join_names(&absent, "and")),
+    };
+    format!("it needs {names} to elect a leader")
+}
+
+/// Says that these members are down.
+fn are_down(members: &[&Member]) -> String {
+    let verb = if members.len() == 1 { "is" } else { "are" };
+    format!("{} {verb} down", join_names(members, "and"))
+}
+
+fn stream_fault(entry: &Entry, reason: String, is_symptom: bool) -> StreamFault {
+    StreamFault {
+        account: entry.account.clone(),
+        stream: entry.config.name.clone(),
+        reason,
+        is_symptom,
+        is_served_elsewhere: false,
+    }
+}
+
+/// Returns whether a member is absent without a removal, or has an ill disk.
+fn is_impaired(report: &ClusterReport, member: &str) -> bool {
+    let mut absent = report.absent_members.iter().filter(|it| !it.is_removed);
+    let ill = report.ill_members.iter();
+    let mut ill = ill.filter(|it| it.part != IllPart::Clock);
+    absent.any(|it| it.name == member) || ill.any(|it| it.name == member)
+}
+
+/// Adds what absent and ill holders mean for a stream. `is_own` says whether this member has it.
+fn add_impact(roster: &Roster, entry: &Entry, is_own: bool, report: &mut ClusterReport) {
+    let holders = &entry.holders;
+    let (absent, needed) = shortfall(roster, holders);
+    let is_symptom = holders.iter().any(|it| is_impaired(report, it));
+    let is_gone = absent.len() == holders.len();
+    if needed > 0 && !roster.is_led(entry) {
+        // The last of two voters goes on when the other one is removed.
+        report.needs_rescue |= is_symptom && !is_gone && holders.len() > 2;
+        if !is_own {
+            let fault = stream_fault(entry, are_down(&absent), is_symptom || is_gone);
+            report.offline.push(fault);
+        }
+        for name in absent.iter().filter(|_| is_gone).map(ToString::to_string) {
+            if report.absent_members.iter().all(|it| it.name != name) {
+                let is_removed = true;
+                report
+                    .absent_members
+                    .push(AbsentMember { name, is_removed });
+            }
+        }
+    } else if is_symptom && holders.len() == 1 {
+        let fault = stream_fault(entry, String::new(), true);
+        report.on_ill_disks.push(fault);
+    } else if is_symptom && roster.is_led(entry) {
+        let is_current = |it: &&Member| fault(roster, it, Some(entry)).is_none();
+        let current = holders.iter().filter(is_current).count();
+        if current < holders.len() {
+            *report.reduced.entry((current, holders.len())).or_default() += 1;
+        }
     }
 }
 
@@ -65,6 +147,7 @@ impl Agent {
         if report.is_superseded || (report.is_removed && report.groups <= 1) {
             // This member has left the cluster. Reporting a lost majority would invite a rescue.
             report.catalogue = None;
+            report.needs_rescue = false;
             return report;
         }
         let catalogue = self.cluster.catalogue();
@@ -76,10 +159,21 @@ impl Agent {
                 entry.doubt.as_deref().unwrap_or_default(),
             );
         }
+        report.stream_count = live.len() + report.doubts.count;
+        let absent = catalogue
+            .remaining()
+            .filter(|it| it.name != *self.cluster.own())
+            .filter(|it| !self.cluster.roster().is_present(&it.name));
+        report.absent_members.extend(absent.map(|it| AbsentMember {
+            name: it.name.to_string(),
+            is_removed: false,
+        }));
+        let is_own = |entry: &Entry| entry.holders.contains(self.cluster.own());
         for entry in &live {
+            add_impact(&self.cluster.roster(), entry, is_own(entry), &mut report);
             self.add_faults(entry, groups, &mut report);
         }
-        let is_own = |entry: &Entry| entry.holders.contains(self.cluster.own());
+        report.absent_members.sort_by(|a, b| a.name.cmp(&b.name));
         report.needed_for = self.need(None, groups).or_else(|| {
             live.iter()
                 .filter(|it| is_own(it))
@@ -93,6 +187,7 @@ impl Agent {
             });
             let members = catalogue.remaining().map(|it| ReplicaReport {
                 member: it.name.to_string(),
+                is_absent: !roster.is_present(&it.name),
                 fault: fault(&roster, &it.name, None).map(str::to_owned),
                 ..ReplicaReport::default()
             });
@@ -126,7 +221,7 @@ impl Agent {
         if !voters.contains(own) || 2 * current > voters.len() {
             return None;
         }
-        let name = entry.map_or("the catalogue".to_owned(), |it| {
+        let name = entry.map_or("the list of streams".to_owned(), |it| {
             format!("the stream {}", it.config.name)
         });
         Some(match voters.len() {
@@ -152,16 +247,14 @@ impl Agent {
         let founding = self
             .founding(groups)
             .filter(|_| self.seat.fault().is_none() && !self.seat.is_guest());
-        let lag = groups
-            .get(self.seat.id())
-            .filter(|_| founding.is_none())
-            .and_then(|it| match it.lag() {
-                _ if group.leader.is_empty() && !groups.lack_room() => {
-                    Some(self.without_leader(it.other_members().iter()))
-                }
-                None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),
-                lag => it.failure().or(lag).map(str::to_owned),
-            });
+        let replica = groups.get(self.seat.id()).filter(|_| founding.is_none());
+        let voters = replica.as_ref().map(|it| it.voters()).unwrap_or_default();
+        let is_leaderless = replica.is_some() && group.leader.is_empty() && !groups.lack_room();
+        let lag = replica.and_then(|it| match it.lag() {
+            _ if is_leaderless => Some(without_leader(shortfall(&cluster.roster(), &voters))),
+            None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),
+            lag => it.failure().or(lag).map(str::to_owned),
+        });
         ClusterReport {
             meta,
             is_leader: cluster.is_leader(),
@@ -178,6 +271,8 @@ impl Agent {
                 .cloned()
                 .collect(),
             catalogue: lag,
+            is_catalogue_leaderless: is_leaderless,
+            needs_rescue: shortfall(&cluster.roster(), &voters).1 > 0,
             rescue: self.seat.rescue().wait(self.seat.id(), groups),
             is_removed: self.seat.is_removed(),
             obstacle: self.obstacle(),
@@ -197,10 +292,16 @@ impl Agent {
     fn ill_members(&self) -> Vec<IllMember> {
         let roster = self.cluster.roster();
         let ill = roster.fellows().filter_map(|it| {
+            let ailment = it.health.ailment()?;
             Some(IllMember {
                 name: it.profile.name.to_string(),
                 is_own: it.profile.name == *self.cluster.own(),
-                reason: it.health.ailment()?.describe(),
+                reason: ailment.describe(),
+                part: match ailment {
+                    Ailment::Failing | Ailment::Hanging | Ailment::Slow => IllPart::Disk,
+                    Ailment::Full => IllPart::Space,
+                    Ailment::Clock => IllPart::Clock,
+                },
             })
         });
         ill.collect()
@@ -252,20 +353,6 @@ impl Agent {
             .map(|it| format!("the founder {it}"))
     }
 
-    /// Says why a group with these members has no leader.
-    fn without_leader<'a>(&self, members: impl Iterator<Item = &'a Member>) -> String {
-        match Vec::from_iter(
-            members
-                .filter(|it| !self.cluster.roster().is_present(it))
-                .cloned(),
-        )
-        .join(", ")
-        {
-            absent if absent.is_empty() => "its election has no result yet".to_owned(),
-            absent => format!("its election misses {absent}"),
-        }
-    }
-
     /// Returns why the copy of a stream on this member is not ready, and whether it lacks a leader.
     fn lag(&self, entry: &Entry, groups: &Groups) -> Option<(String, bool)> {
         let holding = self.holdings.observe(entry.id, groups)?;
@@ -281,7 +368,10 @@ impl Agent {
                 if !is_served
                     && (group.heard_leader().is_none() || !self.cluster.roster().is_led(entry)) =>
             {
-                return Some((self.without_leader(entry.holders.iter()), true));
+                let voters = Some(group.voters()).filter(|it| !it.is_empty());
+                let voters = voters.as_ref().unwrap_or(&entry.holders);
+                let shortfall = shortfall(&self.cluster.roster(), voters);
+                return Some((without_leader(shortfall), true));
             }
             Some(group) => group.lag()?,
             None if !self.seat.is_fresh() => "it waits for the catalogue",
@@ -292,39 +382,52 @@ impl Agent {
     }
 
     fn add_faults(&self, entry: &Entry, groups: &Groups, report: &mut ClusterReport) {
-        if let Some((reason, is_leaderless)) = self.lag(entry, groups) {
-            let faults = if is_leaderless {
-                &mut report.leaderless
-            } else {
-                &mut report.behind
-            };
-            faults.add(&entry.account, &entry.config.name, &reason);
+        let is_symptom = entry.holders.iter().any(|it| is_impaired(report, it));
+        match self.lag(entry, groups) {
+            Some((reason, true)) => report
+                .leaderless
+                .push(stream_fault(entry, reason, is_symptom)),
+            Some((reason, false)) => {
+                // Without a majority, the catalogue lets no stream start.
+                let waits = report.needs_rescue && !self.seat.is_fresh();
+                let is_symptom = waits || is_impaired(report, self.cluster.own());
+                report.behind.push(stream_fault(entry, reason, is_symptom));
+            }
+            None => {}
         }
-        let absent = self.cluster.roster().absent(entry);
+        let roster = self.cluster.roster();
+        let (absent, _) = shortfall(&roster, &entry.holders);
         let peers = groups
             .get(entry.id)
             .filter(|it| it.is_leader())
             .map(|it| it.describe().replicas)
             .unwrap_or_default();
-        let reason = match peers.iter().find(|it| !it.current) {
-            _ if absent.len() == entry.holders.len() => {
-                format!("it is offline without {}", absent.join(", "))
-            }
-            _ if !absent.is_empty() => format!("it misses {}", absent.join(", ")),
-            Some(peer) => format!(
-                "on {}, {}",
-                peer.name,
-                fault(&self.cluster.roster(), &peer.name, Some(entry))
-                    .unwrap_or("it is not current")
+        let (reason, is_symptom) = match peers.iter().find(|it| !it.current) {
+            _ if !absent.is_empty() => (
+                are_down(&absent),
+                is_symptom || absent.len() == entry.holders.len(),
             ),
+            Some(peer) => {
+                let fault = fault(&roster, &peer.name, Some(entry)).unwrap_or("it is not current");
+                let reason = format!("on {}, {fault}", peer.name);
+                (reason, is_impaired(report, &peer.name))
+            }
             None if entry.wanted().len() < entry.config.replicas() => {
-                "no further member can take a replica".to_owned()
+                ("no further member can take a replica".to_owned(), false)
             }
             None => return,
         };
         report
             .degraded
-            .add(&entry.account, &entry.config.name, &reason);
+            .push(stream_fault(entry, reason, is_symptom));
+    }
+
+    /// Returns whether another member serves the stream that has this fault here.
+    pub(crate) fn is_served_elsewhere(&self, fault: &StreamFault) -> bool {
+        let roster = self.cluster.roster();
+        let entry = self.cluster.catalogue().find(&fault.account, &fault.stream);
+        let server = entry.as_ref().and_then(|it| roster.server(it));
+        server.is_some_and(|(member, it)| member != self.cluster.own() && it.failure.is_none())
     }
 
     /// Adds the group of a stream to its report.
@@ -333,6 +436,26 @@ impl Agent {
             stream.group = group_name(entry.id);
             stream.is_follower = self.holdings.serving_task(entry.id, groups).is_none();
             stream.lag = self.lag(&entry, groups).map(|it| it.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn election_names_whom_a_majority_needs() {
+        let members = ["n3", "n2", "n4"].map(Member::from);
+        let absent = Vec::from_iter(&members);
+        for (count, needed, text) in [
+            (1, 0, "its election has no result yet"),
+            (1, 1, "it needs n3 to elect a leader"),
+            (2, 1, "it needs n3 or n2 to elect a leader"),
+            (2, 2, "it needs n3 and n2 to elect a leader"),
+            (3, 2, "it needs 2 of n3, n2 and n4 to elect a leader"),
+        ] {
+            assert_eq!(without_leader((absent[..count].to_vec(), needed)), text);
         }
     }
 }

@@ -50,6 +50,11 @@ impl Streams {
             }
             add_faults(&account, &self.tasks, &mut report);
         }
+        if let Some(agent) = &self.agent {
+            for fault in &mut report.failures.first {
+                fault.is_served_elsewhere = agent.is_served_elsewhere(fault);
+            }
+        }
         self.add_dead_letters(&mut report);
         report
     }

@@ -64,6 +64,26 @@ fn lose_one(count: usize, cause: &str, effect: Effect) {
     all[leader].expect_end(cause);
 }
 
+/// Kills the only holder of a stream, and watches another member.
+pub(super) fn lost_holder(cause: &str) {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let mut all = found(&members, 3, json!({"placement": {"tags": ["n2"]}}));
+    // The watched member must know of the stream.
+    wait_until(TIMEOUT, "the stream", || {
+        all[0].get("/statez").json()["jetstream"]["groups"][1]["leader"] == "n2"
+    });
+    all[2].server.kill();
+    let start_of_line = "Degraded (stream_offline): The stream R is offline: n2 is down. Start n2.";
+    all[0].server.wait_log(start_of_line, TIMEOUT);
+    all[0].expect(cause, Effect::None);
+    let page = all[0].get("/statez").json();
+    assert_eq!(page["has_outage"], true);
+    let texts = json!(["n2 is down. R is offline."]);
+    assert_eq!(page["problems"][0]["texts"], texts, "{page}");
+    all[2] = start(&members, 2, "");
+    all[0].expect_end(cause);
+}
+
 /// Lets the disk of the first member hang, and watches the member `watched`.
 pub(super) fn ill(cause: &str, watched: usize, effect: Effect) {
     let members = Members::new(Driver::Epoll, 1, 3);
@@ -76,6 +96,9 @@ pub(super) fn ill(cause: &str, watched: usize, effect: Effect) {
             metrics(&all[0].server)["health_cause{cause=\"member_ill\"}"] > 0.0
         });
         all[watched].expect_among_others(cause, effect);
+        let page = all[watched].get("/statez").json();
+        let root = page["problems"][0]["texts"][0].as_str().unwrap();
+        assert!(root.starts_with("n0 is ill: its disk"), "{root}");
         drop(frozen);
         all[watched].expect_end(cause);
     }

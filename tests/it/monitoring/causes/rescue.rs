@@ -36,7 +36,7 @@ pub(super) fn superseded(cause: &str) {
     survivor.server.signal(Signal::HUP);
     survivor.server.wait_log(COMPLETED, TIMEOUT);
     let watched = start(&members, 1);
-    watched.expect(cause, Effect::StreamDown);
+    watched.expect(cause, Effect::NotReady);
     rescue(&members, 1, "n0");
     watched.server.signal(Signal::HUP);
     watched

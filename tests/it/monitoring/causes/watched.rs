@@ -105,7 +105,11 @@ impl Watched {
             return assert_eq!(statuses, [503; 2]);
         }
         let shown = self.expect_on_pages(cause, "degraded");
-        assert!(shown["remedy"].as_str().unwrap().ends_with(end), "{shown}");
+        let mut remedies = shown.as_array().unwrap().iter().map(|it| &it["remedy"]);
+        assert!(
+            remedies.any(|it| it.as_str().unwrap().ends_with(end)),
+            "{shown}"
+        );
         let rule = format!("expr: gnatsd_health_cause{{cause={cause:?}}} == 1");
         assert!(fs::read_to_string(RULES).unwrap().contains(&rule), "{rule}");
     }
@@ -124,7 +128,7 @@ impl Watched {
         assert_eq!(self.expect_probes(effect), title);
     }
 
-    /// Expects a cause on the page and in the metrics. Returns the advice of the page.
+    /// Expects a cause on the page and in the metrics. Returns the problems of the page.
     pub(super) fn expect_on_pages(&self, cause: &str, state: &str) -> Value {
         let page = self.get("/statez").json();
         assert_eq!(page["state"], state);
@@ -135,7 +139,8 @@ impl Watched {
         );
         let mut causes = page["causes"].as_array().unwrap().iter();
         assert!(causes.any(|it| it["kind"] == cause), "{cause}");
-        page["advice"][cause].clone()
+        assert!(page["advice"][cause]["remedy"].is_string(), "{cause}");
+        page["problems"].clone()
     }
 
     /// Waits until a fault has gone everywhere.
