@@ -99,8 +99,9 @@ pub(super) const REPLICA_MISSING: Kind = Kind {
     find: |facts, found| {
         let verbs = ["lacks a replica", "lack a replica"];
         // An absent member gives the remedy of the root in place of this one.
-        let remedy = "Stop no member until the replica is current. If too few members are left, \
-                      add one, or run \"nats stream edit NAME --replicas N\" with a lower number.";
+        let remedy = "If a replica is behind, stop no member until it is current. If too few \
+                      members are left, add one, or run \"nats stream edit NAME --replicas N\" \
+                      with a lower number.";
         let faults = &facts.cluster.degraded;
         add_streams_with(facts, faults, verbs, found, |it| with_name(remedy, it));
     },

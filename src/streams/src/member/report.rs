@@ -113,7 +113,8 @@ fn add_impact(roster: &Roster, entry: &Entry, is_own: bool, report: &mut Cluster
     let holders = &entry.holders;
     let (absent, needed) = shortfall(roster, holders);
     let is_symptom = holders.iter().any(|it| is_impaired(report, it));
-    let is_gone = absent.len() == holders.len();
+    // Before its first pulse, this member is absent from its own roster.
+    let is_gone = !is_own && absent.len() == holders.len();
     if needed > 0 && !roster.is_led(entry) {
         // The last of two voters goes on when the other one is removed.
         report.needs_rescue |= is_symptom && !is_gone && holders.len() > 2;

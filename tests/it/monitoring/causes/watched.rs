@@ -162,14 +162,14 @@ impl Watched {
         self.expect_probes(Effect::None);
     }
 
-    /// Expects that exactly the probes of this effect fail. Returns the error of the first.
+    /// Expects that exactly the probes of this effect fail. Returns the detailed error.
     fn expect_probes(&self, effect: Effect) -> String {
         for (at, probe) in PROBES.into_iter().enumerate() {
             let response = self.get(probe);
             let status = if at < effect as usize { 503 } else { 200 };
             assert_eq!(response.status, status, "{probe}: {}", response.text());
         }
-        let error = &self.get(PROBES[0]).json()["error"];
+        let error = &self.get("/healthz?details=true").json()["error"];
         error.as_str().unwrap_or_default().to_owned()
     }
 
