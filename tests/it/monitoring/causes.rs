@@ -78,6 +78,7 @@ const CASES: [(&str, Case); 50] = [
     ("other_member_ill", |cause| {
         members::ill(cause, 1, Effect::None)
     }),
+    ("other_server_refused", members::outsider),
     ("cluster_settings", rescue::other_accounts),
     ("stream_in_doubt", members::doubt),
     ("stray_directory", members::stray),

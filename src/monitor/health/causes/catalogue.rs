@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use gnatsd_config::UnservedStreams;
-use gnatsd_streams::interface::IllPart;
+use gnatsd_streams::interface::{IllPart, LostFiles, join_names};
 
 use crate::monitor::health::facts::Facts;
 use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind, Role};
@@ -88,6 +88,24 @@ pub(super) const CLUSTER_CONFLICT: Kind = Kind {
             found.add(
                 conflict,
                 sentence("There is a conflict in the cluster", conflict),
+            );
+        }
+    },
+    ..Kind::NEW
+};
+
+pub(super) const OTHER_SERVER_REFUSED: Kind = Kind {
+    name: "other_server_refused",
+    title: "another server cannot be a member, and the majority goes on without it",
+    remedy: "Correct that server, and restart it. It needs gnatsd, its own server_name and \
+             store, and the domain of the others.",
+    section: "routes",
+    alert: Some(("GnatsdOtherServerRefused", "5m")),
+    find: |facts, found| {
+        for conflict in &facts.cluster.outsiders {
+            found.add(
+                conflict,
+                sentence("The cluster goes on without a server", conflict),
             );
         }
     },
@@ -192,8 +210,8 @@ pub(super) const OTHER_MEMBER_ILL: Kind = Kind {
 pub(super) const CLUSTER_SETTINGS: Kind = Kind {
     name: "cluster_settings",
     title: "a setting keeps clients from their streams",
-    remedy: "Give all members the same accounts, let the routes pass $JS.>, _R_.>, the \
-             inboxes and the subjects of the streams, and reload.",
+    remedy: "Give all members the same accounts and domain, let the routes pass $JS.>, _R_.>, \
+             the inboxes and the subjects of the streams, and reload.",
     section: "routes",
     log_after: A_WHILE,
     alert: Some(("GnatsdClusterSettings", "5m")),
@@ -233,6 +251,9 @@ fn unavailable_catalogue(facts: &Facts<'_>, found: &mut Found) {
     let Some(reason) = &cluster.catalogue else {
         return;
     };
+    if let Some(lost) = &cluster.lost_files {
+        return add_lost_files(facts, lost, found);
+    }
     let mut text = sentence("The catalogue of streams is not ready", reason);
     if facts.report.is_disk_full {
         text += " Free space first: a full disk needs no rescue.";
@@ -251,6 +272,20 @@ fn unavailable_catalogue(facts: &Facts<'_>, found: &mut Found) {
         }
     };
     found.add_with("", role, || (text, remedy));
+}
+
+fn add_lost_files(facts: &Facts<'_>, lost: &LostFiles, found: &mut Found) {
+    let names = join_names(&lost.members, "and");
+    let reason = format!("the store is empty on {names}, so it has no majority");
+    let remedy = format!(
+        "If a volume is missing, mount it, and restart that member. If the files are lost, run \
+         \"gnatsd -c {} --rescue=\" on {} with that server's flags, and reload it. That can lose \
+         messages.",
+        file_argument(facts),
+        lost.keeper
+    );
+    let text = sentence("The catalogue of streams is not ready", &reason);
+    found.add_with("", found.role(), || (text, remedy));
 }
 
 fn member_without_streams(facts: &Facts<'_>, found: &mut Found) {

@@ -52,6 +52,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     logins::CERTIFICATE_EXPIRED,
     catalogue::OTHER_MEMBER_ILL,
     streams::REPLICA_MISSING,
+    catalogue::OTHER_SERVER_REFUSED,
     catalogue::CLUSTER_SETTINGS,
     catalogue::STRAY_DIRECTORY,
     store::ACCOUNT_UNSERVED,

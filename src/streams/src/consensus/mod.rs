@@ -508,7 +508,8 @@ impl Group {
         self.change_node(|node, _| node.abort_transfer());
     }
 
-    /// Passes the leadership to another voter, if this replica has it.
+    /// Begins to pass the leadership to a fit voter, if this replica has it. Returns whether it
+    /// does.
     pub(crate) fn step_down(&mut self, successor: Option<&str>) -> bool {
         let (Some(node), Some(leader)) = (&self.node, &mut self.leader) else {
             return false;

@@ -88,6 +88,11 @@ impl Group {
         self.owner.position.is_some_and(|it| it.term >= era)
     }
 
+    /// Returns whether the group has gone on from another replica since a term.
+    pub(crate) fn has_era_after(&self, term: u64) -> bool {
+        term < self.assignment.era
+    }
+
     pub(crate) fn is_stranded(&self) -> bool {
         self.leaderless_ticks >= STRANDED_TICKS
     }

@@ -22,7 +22,7 @@ pub use group::{Assignment, GroupInput, Pledge, ReplicaStatus, Seat};
 pub use options::{ClusterOptions, Mutant, Options, Setup, Site};
 pub use report::{
     AbsentMember, AccountReport, ClusterReport, ConsumerPosition, ConsumerReport, GroupReport,
-    IllMember, IllPart, OriginReport, ReplicaReport, Report, ReportPlace, ReportRequest,
+    IllMember, IllPart, LostFiles, OriginReport, ReplicaReport, Report, ReportPlace, ReportRequest,
     StreamFault, StreamFaults, StreamReport, Usage, join_names,
 };
 pub use rules::Rule;

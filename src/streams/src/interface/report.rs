@@ -110,6 +110,10 @@ pub struct ClusterReport {
     pub is_superseded: bool,
     /// Mistakes in the configuration or the stores of this member or of others.
     pub conflicts: Vec<String>,
+    /// The conflicts in which this member has a majority on its side. They are not in `conflicts`.
+    pub outsiders: Vec<String>,
+    /// The members whose empty stores keep the catalogue from electing a leader.
+    pub lost_files: Option<LostFiles>,
     /// The present members that are ill, which can include this one.
     pub ill_members: Vec<IllMember>,
     /// The members that are not present, ordered by name.
@@ -157,6 +161,15 @@ pub struct IllMember {
     pub reason: &'static str,
     /// What an operator must repair.
     pub part: IllPart,
+}
+
+/// Members that run, but have no files of their cluster.
+#[derive(Clone, Debug)]
+pub struct LostFiles {
+    /// Their names.
+    pub members: Vec<String>,
+    /// A member that has its files.
+    pub keeper: String,
 }
 
 /// The part of a member that makes it ill.

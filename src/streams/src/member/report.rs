@@ -5,10 +5,10 @@ use serde_json::json;
 
 use super::Agent;
 use crate::api::short_hash;
-use crate::catalogue::{Entry, Founding, Progress, Roster, Stage};
+use crate::catalogue::{Cluster, Entry, Founding, Progress, Roster, Stage, needs_rescue};
 use crate::consensus::group_name;
 use crate::interface::{
-    AbsentMember, ClusterReport, GroupReport, IllMember, IllPart, Member, ReplicaReport,
+    AbsentMember, ClusterReport, GroupReport, IllMember, IllPart, LostFiles, Member, ReplicaReport,
     StreamFault, StreamReport, join_names,
 };
 use crate::services::Ailment;
@@ -109,15 +109,15 @@ fn is_impaired(report: &ClusterReport, member: &str) -> bool {
 }
 
 /// Adds what absent and ill holders mean for a stream. `is_own` says whether this member has it.
-fn add_impact(roster: &Roster, entry: &Entry, is_own: bool, report: &mut ClusterReport) {
+fn add_impact(cluster: &Cluster, entry: &Entry, is_own: bool, report: &mut ClusterReport) {
+    let roster = &*cluster.roster();
     let holders = &entry.holders;
     let (absent, needed) = shortfall(roster, holders);
     let is_symptom = holders.iter().any(|it| is_impaired(report, it));
     // Before its first pulse, this member is absent from its own roster.
     let is_gone = !is_own && absent.len() == holders.len();
     if needed > 0 && !roster.is_led(entry) {
-        // The last of two voters goes on when the other one is removed.
-        report.needs_rescue |= is_symptom && !is_gone && holders.len() > 2;
+        report.needs_rescue |= needs_rescue(cluster, entry, &roster.absent(entry));
         if !is_own {
             let fault = stream_fault(entry, are_down(&absent), is_symptom || is_gone);
             report.offline.push(fault);
@@ -171,7 +171,7 @@ impl Agent {
         }));
         let is_own = |entry: &Entry| entry.holders.contains(self.cluster.own());
         for entry in &live {
-            add_impact(&self.cluster.roster(), entry, is_own(entry), &mut report);
+            add_impact(&self.cluster, entry, is_own(entry), &mut report);
             self.add_faults(entry, groups, &mut report);
         }
         report.absent_members.sort_by(|a, b| a.name.cmp(&b.name));
@@ -256,6 +256,12 @@ impl Agent {
             None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),
             lag => it.failure().or(lag).map(str::to_owned),
         });
+        let lacks_majority = shortfall(&cluster.roster(), &voters).1 > 0;
+        // Each side of a conflict sees it, and the one with the majority is right.
+        let (conflicts, outsiders) = match lacks_majority || voters.is_empty() {
+            true => (view.conflicts, Vec::new()),
+            false => (Vec::new(), view.conflicts),
+        };
         ClusterReport {
             meta,
             is_leader: cluster.is_leader(),
@@ -265,29 +271,43 @@ impl Agent {
             handovers: groups.iter().filter(|it| it.is_stepping_down()).count() as u64,
             takeover: self.seat.takeover().status(),
             founding,
-            conflicts: view
-                .conflicts
-                .iter()
-                .chain(self.seat.fault())
-                .cloned()
+            conflicts: conflicts
+                .into_iter()
+                .chain(self.seat.fault().cloned())
                 .collect(),
+            outsiders,
+            lost_files: self.lost_files().filter(|_| is_leaderless),
             catalogue: lag,
             is_catalogue_leaderless: is_leaderless,
-            needs_rescue: shortfall(&cluster.roster(), &voters).1 > 0,
+            needs_rescue: lacks_majority,
             rescue: self.seat.rescue().wait(self.seat.id(), groups),
             is_removed: self.seat.is_removed(),
             obstacle: self.obstacle(),
             ill_members: self.ill_members(),
             is_superseded: self.seat.is_superseded(),
-            strays: self
-                .holdings
-                .strays()
-                .values()
-                .filter(|_| self.seat.is_fresh())
-                .map(|it| it.path().to_owned())
-                .collect(),
+            strays: self.strays(),
             ..ClusterReport::default()
         }
+    }
+
+    fn strays(&self) -> Vec<String> {
+        let all = self
+            .holdings
+            .strays()
+            .values()
+            .filter(|_| self.seat.is_fresh());
+        all.map(|it| it.path().to_owned()).collect()
+    }
+
+    /// Returns the members with empty stores, if they are half or more.
+    fn lost_files(&self) -> Option<LostFiles> {
+        let roster = self.cluster.roster();
+        let (kept, empty): (Vec<_>, Vec<_>) = roster.fellows().partition(|it| it.has_files);
+        let keeper = kept.first().filter(|_| empty.len() >= kept.len())?;
+        Some(LostFiles {
+            members: empty.iter().map(|it| it.profile.name.to_string()).collect(),
+            keeper: keeper.profile.name.to_string(),
+        })
     }
 
     fn ill_members(&self) -> Vec<IllMember> {
@@ -311,6 +331,9 @@ impl Agent {
     fn obstacle(&self) -> Option<String> {
         if let Some(member) = self.cluster.roster().with_other_accounts() {
             return Some(format!("{member} has JetStream for other accounts"));
+        }
+        if let Some((member, domain)) = self.cluster.roster().with_other_domain() {
+            return Some(format!("{member} has the JetStream domain \"{domain}\""));
         }
         let routes = Permissions::new(
             self.cluster

@@ -98,10 +98,15 @@ impl Loading {
             if group.replica() != checkpoint.replica
                 && (checkpoint.index > 0 || !content.is_empty())
             {
-                log::warn!(
-                    "{} has no log that fits its files, and joins its group as a learner",
-                    contents.name()
-                );
+                let name = contents.name();
+                match group.has_era_after(checkpoint.term) {
+                    true => log::info!(
+                        "{name} joins its group again, which goes on from another replica"
+                    ),
+                    false => log::warn!(
+                        "{name} has no log that fits its files, and joins its group as a learner"
+                    ),
+                }
             }
         }
         if let Some(found) = found {

@@ -43,6 +43,20 @@ pub(super) fn conflict(cause: &str) {
     watched.expect_end(cause);
 }
 
+/// Starts a third server with another domain beside two members.
+pub(super) fn outsider(cause: &str) {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let mut all = found(&members, 3, json!({"num_replicas": 3}));
+    all[2].server.kill();
+    std::fs::remove_dir_all(members.store(2)).unwrap();
+    all[2] = start(&members, 2, "domain: wrong");
+    all[0].expect_among_others(cause, Effect::None);
+    all[2].expect_among_others("cluster_conflict", Effect::StreamDown);
+    all[2].server.kill();
+    all[2] = start(&members, 2, "");
+    all[0].expect_end(cause);
+}
+
 pub(super) fn lost_majority(cause: &str) {
     lose_one(2, cause, Effect::StreamDown);
 }

@@ -77,14 +77,15 @@ impl<'a> Hosts<'a> {
         self.cluster.processes[process].shared.borrow_mut()
     }
 
-    /// Starts a server.
-    pub fn start(&mut self, host: usize) {
+    /// Starts a server with a JetStream domain, which may be empty.
+    pub fn start(&mut self, host: usize, domain: &str) {
         let accounts = Accounts::compile(self.accounts.clone(), &Accounts::default());
         self.wake().start(host, false, |config| {
             config.accounts = Arc::new(accounts.expect("valid accounts"));
             config.auth.is_required = true;
             config.auth.timeout = config.limits.ping_interval;
             config.info.jetstream = true;
+            config.info.domain = domain.to_owned();
             config.info.server_name = format!("n{host}");
             config.limits = Limits {
                 ping_interval: config.limits.ping_interval,

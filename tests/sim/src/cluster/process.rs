@@ -140,7 +140,7 @@ impl Process {
                 .base_config
                 .info
                 .jetstream
-                .then(|| ChannelOffer::new("")),
+                .then(|| ChannelOffer::new(&self.base_config.info.domain)),
             via: true,
             imports: true,
             ..RouteInfo::default()

@@ -4,10 +4,16 @@ use std::sync::Arc;
 
 use gnatsd_sim::{Hosts, MemberEvent};
 use gnatsd_streams::Streams;
-use gnatsd_streams::interface::{Frame, Input, Nanos, Options, Phase, RouteCommand, RouteEvent};
+use gnatsd_streams::interface::{
+    Frame, Input, Nanos, Options, Phase, ReportRequest, RouteCommand, RouteEvent,
+};
 use gnatsd_streams::simulated::{Random, SimulatedDisk};
 
 use crate::server::{MILLISECOND, Process, Settings};
+
+/// Longest waits of a stopping server for its successors, and then for its last answers.
+pub(super) const HANDOVER_TIME: Nanos = 2500 * MILLISECOND;
+const DRAIN_TIME: Nanos = 500 * MILLISECOND;
 
 /// The frames that a member loses, as if its queue were full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +39,10 @@ pub(crate) struct Machine {
     pub(crate) cluster: u64,
     pub(crate) loss: Loss,
     pub(crate) is_leaving: bool,
+    /// Time at which a running stop takes its next step at the latest.
+    pub(super) stop_at: Option<Nanos>,
+    /// The JetStream domain of the next start.
+    pub(crate) domain: &'static str,
     /// Time until which the stream thread does not run.
     pub(crate) paused_until: Nanos,
     /// Time until which no disk job runs.
@@ -53,6 +63,8 @@ impl Machine {
             cluster: 0,
             loss: Loss::None,
             is_leaving: false,
+            stop_at: None,
+            domain: "",
             paused_until: 0,
             disk_busy_until: 0,
             disk_delay: 0,
@@ -91,6 +103,7 @@ impl Machine {
         self.view = None;
         self.cluster = 0;
         self.is_leaving = false;
+        self.stop_at = None;
         self.paused_until = 0;
     }
 
@@ -108,6 +121,28 @@ impl Machine {
         if let Some(process) = &mut self.process {
             process.input.push(Input::Leave);
             self.is_leaving = true;
+        }
+    }
+
+    /// Does what the main thread does in a stop. Returns whether the process ends now.
+    pub(super) fn advance_stop(&mut self, now: Nanos) -> bool {
+        let (Some(stop_at), Some(process)) = (self.stop_at, &mut self.process) else {
+            return false;
+        };
+        if process.has_input() || now < self.paused_until {
+            return false;
+        }
+        match process.streams.phase() {
+            Phase::Running => {
+                let report = process.streams.report(&ReportRequest::default());
+                if stop_at <= now || report.cluster.is_none_or(|it| it.handovers == 0) {
+                    process.input.push(Input::Drain);
+                    self.stop_at = Some(now + DRAIN_TIME);
+                }
+                false
+            }
+            Phase::Draining => stop_at <= now,
+            _ => true,
         }
     }
 

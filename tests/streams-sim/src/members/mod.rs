@@ -13,7 +13,7 @@ use gnatsd_streams::simulated::Random;
 pub(crate) use self::calls::Call;
 use self::calls::Connection;
 pub(crate) use self::machine::Loss;
-use self::machine::Machine;
+use self::machine::{HANDOVER_TIME, Machine};
 use crate::message::Message;
 use crate::router::SYSTEM_ACCOUNT;
 use crate::server::Settings;
@@ -95,7 +95,8 @@ impl<'a> Members<'a> {
             tags: vec![settings.name.clone()],
             ..ClusterOptions::default()
         });
-        self.hosts.start(member);
+        settings.options.domain = self.machines[member].domain.to_owned();
+        self.hosts.start(member, &settings.options.domain);
         self.machines[member].start(&settings, &mut self.random);
     }
 
@@ -108,6 +109,21 @@ impl<'a> Members<'a> {
         if loses_power {
             self.machines[member].disk().lose_power();
         }
+    }
+
+    /// Sends SIGTERM to members, which then hand over, drain and end.
+    pub(crate) fn begin_stop(&mut self, members: &[usize]) {
+        for &member in members {
+            self.note(format_args!("n{member} gets SIGTERM"));
+            self.machines[member].leave();
+            self.machines[member].stop_at = Some(self.now() + HANDOVER_TIME);
+        }
+    }
+
+    /// Works until no member is in the middle of its stop.
+    pub(crate) fn await_stops(&mut self) {
+        let have_ended = |it: &Self| it.machines.iter().all(|it| it.stop_at.is_none());
+        assert!(self.run_until(HANDOVER_TIME * 8, have_ended), "a stop ends");
     }
 
     /// Lets no thread of a member run for some time. This replaces an earlier pause.
@@ -123,9 +139,14 @@ impl<'a> Members<'a> {
             duration(time)
         ));
         for other in self.all().filter(|it| *it != member) {
-            self.hosts.block(member, other, duration(time));
-            self.hosts.block(other, member, duration(time));
+            self.cut(member, other, time);
         }
+    }
+
+    /// Holds back all data between two members for some time.
+    pub(crate) fn cut(&mut self, member: usize, other: usize, time: Nanos) {
+        self.hosts.block(member, other, duration(time));
+        self.hosts.block(other, member, duration(time));
     }
 
     /// Returns the report of a running member, which lists one stream or none.
@@ -180,6 +201,10 @@ impl<'a> Members<'a> {
                     let loses_power = self.random.chance(60);
                     self.kill(member, loses_power);
                 }
+            }
+            if self.machines[member].advance_stop(now) {
+                is_busy = true;
+                self.kill(member, false);
             }
         }
         is_busy

@@ -7,6 +7,7 @@ mod advisories;
 mod back_pressure;
 mod backups;
 mod batches;
+mod changes_of_clusters;
 mod clock;
 mod compression;
 mod copies;

@@ -34,7 +34,7 @@ pub(super) fn log_ends(cluster: &Cluster, entry: &Entry) -> Vec<LogEnd> {
 }
 
 /// Returns whether only a rescue could help the other replicas of a stream if `gone` never return.
-pub(super) fn needs_rescue(cluster: &Cluster, entry: &Entry, gone: &[Member]) -> bool {
+pub(crate) fn needs_rescue(cluster: &Cluster, entry: &Entry, gone: &[Member]) -> bool {
     let ends = log_ends(cluster, entry);
     let stranded = positions(cluster, entry);
     let mut voters = stranded.iter().map(|it| &it.0).filter(|it| it.is_voter);

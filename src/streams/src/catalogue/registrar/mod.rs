@@ -29,6 +29,7 @@ use std::task::{Context, Waker};
 
 use serde_json::Value;
 
+pub(crate) use self::absence::needs_rescue;
 use self::deposits::Deposits;
 use self::desk::{Desk, Surveys};
 use self::stages::Stages;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::record::{Intent, KEPT, PURGED, Verdict};
 use super::world::{Theme, World};
-use super::{illness, procedures, rescue};
+use super::{changes, illness, procedures, rescue};
 use crate::members::{Loss, duration};
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
@@ -177,6 +177,37 @@ const ILLNESSES: &[Plot] = &[
     ),
 ];
 
+/// Further plots that take the place of some strikes: changes of the cluster itself.
+const CHANGES: &[Plot] = &[
+    (
+        "smaller clusters",
+        |it| it.members.all().len() == 5,
+        changes::smaller_cluster,
+    ),
+    ("evacuations", |_| true, changes::evacuation),
+    (
+        "dead replicas of two",
+        |it| it.theme == Theme::Log && it.replicas[0] == 2 && it.members.all().len() > 2,
+        changes::dead_replica_of_two,
+    ),
+    (
+        "counts in a row",
+        |it| it.theme != Theme::Names,
+        changes::counts_in_a_row,
+    ),
+    (
+        "deletions after a stop",
+        |it| it.theme == Theme::Names && it.members.all().len() > 2,
+        changes::deletion_after_a_stop,
+    ),
+    ("new domains", |_| true, changes::new_domain),
+    (
+        "wrong members",
+        |it| it.fewest_replicas > 2,
+        changes::wrong_member,
+    ),
+];
+
 /// Returns the plot that finds a mutant. Its search skips the histories that start otherwise.
 pub(super) fn plot_against(mutant: Mutant) -> Option<&'static str> {
     Some(match mutant {
@@ -243,7 +274,16 @@ impl World<'_> {
         }
         // These choices leave all others of the history as they are.
         let mut random = Random::new(!self.random.clone().number());
-        (random.chance(40) && illness::is_possible(self)).then(|| random.pick(ILLNESSES))
+        if random.chance(40) && illness::is_possible(self) {
+            return Some(random.pick(ILLNESSES));
+        }
+        // Few clusters are large enough for the first one.
+        let changes = Vec::from_iter(CHANGES.iter().filter(|it| it.1(self)));
+        match random.below(10) {
+            0..6 if CHANGES[0].1(self) => Some(CHANGES[0]),
+            0..3 => Some(*random.pick(&changes)),
+            _ => None,
+        }
     }
 
     /// Runs a plot if the history still allows it, and else a strike.

@@ -33,9 +33,36 @@ impl World<'_> {
                 let time = self.millis(&[10, 500, 3000]);
                 self.members.advance(time);
             }
+            4 if self.intents.is_empty() => self.replace_all(),
             _ => {}
         }
         self.recover();
+    }
+
+    /// Replaces all members of a new cluster by empty ones, which still meet the last old ones.
+    fn replace_all(&mut self) {
+        self.count("clusters that start empty again");
+        self.recover();
+        let all = Vec::from_iter(self.members.all());
+        if self.random.chance(50) {
+            self.members.machines.iter_mut().for_each(|it| it.leave());
+        } else {
+            // The new ones join the last old one, which has no majority.
+            all[..all.len() - 1]
+                .iter()
+                .for_each(|it| self.members.kill(*it, false));
+        }
+        for member in all {
+            let time = self.millis(&[10, 500, 4000]);
+            self.members.advance(time);
+            self.empty_disk(member);
+        }
+        self.catalogue = None;
+        let time = self.millis(&[0, 3000, 3200, 5500]);
+        self.members.advance(time);
+        self.members.run_turns(self.random.below(400), SECOND);
+        let victim = self.any();
+        self.strike(victim);
     }
 
     /// Gives a member the disk of a single server with the first stream.

@@ -1,5 +1,6 @@
 //! Random histories of a whole cluster.
 
+mod changes;
 mod episodes;
 mod founding;
 mod illness;

@@ -9,12 +9,12 @@ use super::world::{Theme, World};
 use crate::message::Message;
 use crate::server::SECOND;
 
-const NOT_A_HOLDER: Verdict = Verdict::Refused(10040);
-const NOT_A_MEMBER: Verdict = Verdict::Refused(10044);
+pub(super) const NOT_A_HOLDER: Verdict = Verdict::Refused(10040);
+pub(super) const NOT_A_MEMBER: Verdict = Verdict::Refused(10044);
 
 impl World<'_> {
     /// Sends a request, with a fault in its work. Returns its number.
-    fn ask_with_fault(&mut self, intent: Intent) -> usize {
+    pub(super) fn ask_with_fault(&mut self, intent: Intent) -> usize {
         self.burst();
         let member = self.any_remaining();
         let number = self.ask(member, intent);
@@ -26,14 +26,14 @@ impl World<'_> {
     }
 
     /// Repeats a request until it succeeds, or is `refused` because an earlier one has.
-    fn complete(&mut self, number: usize, refused: Option<Verdict>) {
+    pub(super) fn complete(&mut self, number: usize, refused: Option<Verdict>) {
         if self.record(number).verdict != Verdict::Done {
             self.insist(&self.intents[number].0.clone(), refused);
         }
     }
 
     /// Returns the directories with this start on the remaining members, except reported strays.
-    fn directories(&self, start: &str) -> BTreeSet<(usize, String)> {
+    pub(super) fn directories(&self, start: &str) -> BTreeSet<(usize, String)> {
         let mut all = BTreeSet::new();
         for member in self.remaining() {
             let strays = self.cluster_report(member).strays;
@@ -48,7 +48,7 @@ impl World<'_> {
     }
 
     /// Waits until `S` has as many directories as it should, and none on the `former` holder.
-    fn await_holders(&mut self, former: Option<usize>) {
+    pub(super) fn await_holders(&mut self, former: Option<usize>) {
         let count = self.replicas[0].min(self.members.all().len() - former.iter().len());
         self.await_that("a stream gets its new holders", |world| {
             let all = world.directories("A.S.");
@@ -67,7 +67,7 @@ impl World<'_> {
     }
 
     /// Chooses another number of replicas for the first stream.
-    fn change_count(&mut self) {
+    pub(super) fn change_count(&mut self) {
         let count = 1 + self.any_but(self.first_replicas() - 1);
         self.set_first_replicas(count);
     }
@@ -169,7 +169,7 @@ pub(super) fn other_placement(world: &mut World, leader: usize) {
     }
 }
 
-fn removal(call: &str, member: usize) -> Intent {
+pub(super) fn removal(call: &str, member: usize) -> Intent {
     Intent::Other(Message::api(call, &json!({"peer": format!("n{member}")})))
 }
 
@@ -187,7 +187,7 @@ pub(super) fn removed_running_member(world: &mut World, _: usize) {
     let member = world.victim();
     world.removed.push(member);
     world.ask_with_fault(removal("SERVER.REMOVE", member));
-    if world.cluster_report(member).is_removed && world.has_replicated_log() {
+    if world.cluster_report(member).is_removed && world.theme != Theme::Names {
         world.await_holders(Some(member));
     }
     world.recover();

@@ -263,6 +263,7 @@ impl<'a> World<'a> {
                 it.founding.or(it.catalogue).or(it.rescue).is_none()
                     && it.handovers == 0
                     && it.conflicts.is_empty()
+                    && it.outsiders.is_empty()
                     && it.ill_members.is_empty()
                     && !it.is_removed
                     && !it.is_superseded
