@@ -120,7 +120,13 @@ pub(super) fn restore(archive: &[u8]) -> io::Result<(SimulatedDisk, Directory)> 
     };
     let upload = Upload::new(2);
     upload.write(&disk, 0, archive)?;
-    let result = upload.unpack(&disk, Some(&directory), &definition, 1 << 20, u64::MAX);
+    let result = upload.unpack(
+        &disk,
+        Some(&directory),
+        &definition,
+        1 << 20,
+        Default::default(),
+    );
     upload.remove(&disk);
     verify(&disk, result.is_ok().then_some(&directory));
     result.map(|_| (disk, directory))

@@ -10,6 +10,7 @@ use crate::api::ApiError;
 use crate::files::{Directory, ROOT, StreamDefinition};
 use crate::format::Salt;
 use crate::interface::Disk;
+use crate::services::ConsumerTiers;
 
 /// Size from which a batch of messages for a stream in memory is full.
 const BATCH_BYTES: usize = 512 << 10;
@@ -61,7 +62,7 @@ impl Upload {
         directory: Option<&Directory>,
         definition: &StreamDefinition,
         mut room: u64,
-        consumers_max: u64,
+        tiers: ConsumerTiers,
     ) -> io::Result<Unpacked> {
         // The blocks in a tar archive also have removed messages.
         let plain_max = room.saturating_mul(4).saturating_add(CONSUMERS_BYTES_MAX);
@@ -85,7 +86,7 @@ impl Upload {
                 },
             )?;
             ensure(
-                content.limited_consumers() as u64 <= consumers_max,
+                tiers.admit(content.limited_consumers()),
                 &ApiError::MAX_CONSUMERS.description,
             )?;
             Ok(content)

@@ -206,8 +206,7 @@ impl Restore {
         let runtime = self.account.runtime();
         let upload = self.upload.clone();
         let room = self.room();
-        let consumers_max = self.account.limits().max_consumers;
-        let consumers_max = consumers_max.filter(|max| *max > 0).unwrap_or(u64::MAX);
+        let tiers = self.account.tiers().for_consumers(&definition.config);
         let directory = (self.config.storage == Storage::File).then(|| {
             Directory::new(
                 self.account.name(),
@@ -218,8 +217,7 @@ impl Restore {
             )
         });
         let job = runtime.spawn(move |disk| {
-            let unpacked =
-                upload.unpack(disk, directory.as_ref(), &definition, room, consumers_max)?;
+            let unpacked = upload.unpack(disk, directory.as_ref(), &definition, room, tiers)?;
             upload.remove(disk);
             let files = directory.map(|directory| {
                 let found = files::open(disk, &directory, Trust::AsTheyAre);

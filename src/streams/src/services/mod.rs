@@ -25,7 +25,7 @@ pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
 use self::quotas::Quotas;
 pub(crate) use self::receipts::Receipts;
-pub(crate) use self::tiers::RemoteBytes;
+pub(crate) use self::tiers::{ConsumerTiers, RemoteBytes};
 use crate::api::{Advisory, Storage};
 use crate::interface::{LinkId, Options, Quota, Setup};
 use crate::links::Links;

@@ -1,12 +1,12 @@
 //! The limits and totals of an account for each number of replicas, which is a *tier*.
 //!
 //! Plain limits count the bytes of each replica, in all tiers together. Those of a JWT's tier count
-//! its own streams, each once.
+//! its own streams, each once. A consumer counts in the tier of the replicas that it asks for.
 
 use std::cell::Cell;
 
 use super::Totals;
-use crate::api::{Storage, StreamConfig};
+use crate::api::{ConsumerConfig, Retention, Storage, StreamConfig};
 use crate::interface::{AccountLimits, Quota};
 
 /// Bytes of the streams that have no replica on this server, by tier and kind of storage.
@@ -29,6 +29,57 @@ impl Tier {
                 Storage::Memory => it.max_memory,
             })
             .unwrap_or(u64::MAX)
+    }
+}
+
+/// The limits of an account for the consumers of one stream.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ConsumerTiers {
+    /// The limits of each tier that has its own.
+    separate: [Option<AccountLimits>; 5],
+    /// The limits of the stream's tier.
+    of_stream: AccountLimits,
+    /// Number of replicas of the stream.
+    replicas: usize,
+    retention: Retention,
+}
+
+impl ConsumerTiers {
+    /// Returns the number of replicas in whose tier a consumer counts. That is the tier of its
+    /// stream if the account lacks the one that nats-server selects.
+    pub(crate) fn tier(&self, consumer: &ConsumerConfig) -> usize {
+        let asked = match usize::try_from(consumer.num_replicas) {
+            _ if consumer.feeds_copy() => self.replicas,
+            Ok(0) if !consumer.is_durable() && self.retention == Retention::Limits => 1,
+            Ok(count @ 1..) => count.min(self.replicas),
+            _ => self.replicas,
+        };
+        self.separate_limits(asked).map_or(self.replicas, |_| asked)
+    }
+
+    fn separate_limits(&self, tier: usize) -> Option<AccountLimits> {
+        *self.separate.get(tier.checked_sub(1)?)?
+    }
+
+    /// Returns the limits that apply to a consumer.
+    pub(crate) fn limits(&self, consumer: &ConsumerConfig) -> AccountLimits {
+        self.separate_limits(self.tier(consumer))
+            .unwrap_or(self.of_stream)
+    }
+
+    /// Returns the most consumers that the stream may have in the tier of this one.
+    pub(crate) fn count_max(&self, consumer: &ConsumerConfig) -> Option<u64> {
+        self.limits(consumer).max_consumers.filter(|max| *max > 0)
+    }
+
+    /// Returns whether no tier has too many of `all` consumers.
+    pub(crate) fn admit<'a>(&self, mut all: impl Iterator<Item = &'a ConsumerConfig>) -> bool {
+        let mut counts = [0; 6];
+        all.all(|consumer| {
+            let count = &mut counts[self.tier(consumer)];
+            *count += 1;
+            self.count_max(consumer).is_none_or(|max| *count <= max)
+        })
     }
 }
 
@@ -78,6 +129,17 @@ impl Tiers {
     /// Returns the limits for a stream, or `None` if the account lacks its tier.
     pub(crate) fn limits(&self, config: &StreamConfig) -> Option<AccountLimits> {
         self.tiers[config.replicas() - 1].limits.get()
+    }
+
+    /// Returns the limits for the consumers of a stream.
+    pub(crate) fn for_consumers(&self, stream: &StreamConfig) -> ConsumerTiers {
+        let separate = |tier: &Tier| tier.limits.get().filter(|_| self.are_separate.get());
+        ConsumerTiers {
+            separate: self.tiers.each_ref().map(separate),
+            of_stream: self.limits(stream).unwrap_or_default(),
+            replicas: stream.replicas(),
+            retention: stream.retention,
+        }
     }
 
     /// Returns whether two streams count for the same limits.

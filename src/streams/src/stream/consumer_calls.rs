@@ -123,7 +123,7 @@ impl ConsumerCalls<'_> {
     fn check_config(&self, config: &mut ConsumerConfig, pedantic: bool) -> Result<(), ApiError> {
         let stream = self.contents.config();
         let server = self.account.services().options().limits;
-        let account = self.account.tiers().limits(stream).unwrap_or_default();
+        let account = self.account.tiers().for_consumers(stream).limits(config);
         config.check(pedantic, &server, &account, stream)?;
         config.check_dead_letters(stream)?;
         config.check_replicas(stream)
@@ -241,6 +241,11 @@ impl ConsumerCalls<'_> {
         refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;
         self.check_partition(&config).await?;
         config.check_update(&old.config, old.push_bound)?;
+        let tiers = self.account.tiers().for_consumers(self.contents.config());
+        refuse_if(
+            tiers.tier(&config) != tiers.tier(&old.config) && self.is_tier_full(&config),
+            ApiError::MAX_CONSUMERS,
+        )?;
         self.update(id, config).await?;
         Ok(self.info(id).await)
     }
@@ -301,16 +306,13 @@ impl ConsumerCalls<'_> {
         let stream = self.contents.config();
         let consumers = self.contents.consumers();
         let server = self.account.services().options().limits;
-        let limits = [
-            stream.max_consumers.try_into().ok(),
-            self.account
-                .tiers()
-                .limits(self.contents.config())
-                .unwrap_or_default()
-                .max_consumers,
-        ];
-        let limits = limits.into_iter().flatten().filter(|limit| *limit > 0);
-        let limit = limits.min().or(server.default_max_consumers);
+        let of_account = self.account.tiers().for_consumers(stream).count_max(config);
+        let own = u64::try_from(stream.max_consumers)
+            .ok()
+            .filter(|it| *it > 0);
+        let limit = own.or(server
+            .default_max_consumers
+            .filter(|_| of_account.is_none()));
         let count = if config.feeds_copy() {
             consumers
                 .feeding_count()
@@ -318,8 +320,10 @@ impl ConsumerCalls<'_> {
         } else {
             consumers.ordinary_count()
         };
+        let reaches = |limit: Option<u64>| limit.is_some_and(|limit| count as u64 >= limit);
         refuse_if(
-            limit.is_some_and(|limit| count as u64 >= limit),
+            reaches(limit)
+                || reaches(of_account) && (config.feeds_copy() || self.is_tier_full(config)),
             ApiError::MAX_CONSUMERS,
         )?;
         if stream.retention == Retention::WorkQueue && !config.feeds_copy() {
@@ -337,6 +341,16 @@ impl ConsumerCalls<'_> {
             )?;
         }
         Ok(())
+    }
+
+    /// Returns whether the tier of an ordinary consumer has no room for a further one.
+    fn is_tier_full(&self, config: &ConsumerConfig) -> bool {
+        let tiers = self.account.tiers().for_consumers(self.contents.config());
+        let tier = tiers.tier(config);
+        let all = self.contents.consumers().visible().map(Consumer::config);
+        let same = all.filter(|it| !it.feeds_copy() && tiers.tier(it) == tier);
+        let max = tiers.count_max(config);
+        max.is_some_and(|max| same.count() as u64 >= max)
     }
 
     /// Returns whether the server chooses `inactive_threshold`. nats-server refuses to create such

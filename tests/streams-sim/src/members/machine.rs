@@ -103,6 +103,14 @@ impl Machine {
         }
     }
 
+    /// Gives the streams an input, if the member runs.
+    #[cfg(test)]
+    pub(crate) fn push(&mut self, input: Input) {
+        if let Some(process) = &mut self.process {
+            process.input.extend([input]);
+        }
+    }
+
     /// Tells the streams that the member will stop.
     pub(crate) fn leave(&mut self) {
         if let Some(process) = &mut self.process {

@@ -48,6 +48,7 @@ mod rollbacks;
 mod scans;
 mod schedules;
 mod summaries;
+mod tiers;
 mod ways_in;
 
 use serde_json::{Value, json};

@@ -310,13 +310,11 @@ impl Content {
         }
     }
 
-    /// Returns the number of consumers that count against a limit.
-    pub(super) fn limited_consumers(&self) -> usize {
-        let feeding = self
-            .consumers
-            .values()
-            .filter(|it| it.definition.config.sourcing);
-        self.consumers.len() - feeding.count().min(FEEDING_CONSUMERS)
+    /// Returns the consumers that count against a limit.
+    pub(super) fn limited_consumers(&self) -> impl Iterator<Item = &ConsumerConfig> {
+        let all = || self.consumers.values().map(|it| &it.definition.config);
+        let feeding = all().filter(|it| it.sourcing).skip(FEEDING_CONSUMERS);
+        all().filter(|it| !it.sourcing).chain(feeding)
     }
 
     /// Checks and adds a consumer. The last sequence must be known, because no consumer may be
