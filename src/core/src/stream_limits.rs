@@ -41,6 +41,8 @@ pub struct BatchLimits {
     pub max_inflight_per_stream: u64,
     /// Most open batches of the server.
     pub max_inflight_total: u64,
+    /// Whether one account may take all of these places. That holds for a configured number.
+    pub is_total_for_any_account: bool,
     /// Time without a message after which an open batch is abandoned.
     pub timeout: Nanos,
 }
@@ -51,6 +53,7 @@ impl Default for BatchLimits {
             max_msgs: 1000,
             max_inflight_per_stream: 50,
             max_inflight_total: 1000,
+            is_total_for_any_account: false,
             timeout: 10_000_000_000,
         }
     }

@@ -446,18 +446,25 @@ pub(crate) const BATCH: &[Opt<BatchLimits>] = &[
     },
     Opt {
         keys: &["max_inflight_total"],
-        about: "Open batches of the server.",
-        default: "1000",
+        about: "Open batches of the server. 0 means 1000, of which one of several accounts gets half \
+                of the free ones, but at least those of one stream.",
+        default: "0",
         is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|limits, value| {
-            limits.max_inflight_total = count(value)?.unwrap_or(limits.max_inflight_total);
+            if let Some(total) = count(value)? {
+                limits.max_inflight_total = total;
+                limits.is_total_for_any_account = true;
+            }
             Ok(())
         }),
         #[cfg(test)]
         tests: &[reads(
             "jetstream { limits { batch { max_inflight_total: 7 } } }",
-            |o| of(o).limits.batch.max_inflight_total == 7,
+            |o| {
+                let batch = of(o).limits.batch;
+                batch.max_inflight_total == 7 && batch.is_total_for_any_account
+            },
         )],
         ..Opt::NEW
     },

@@ -138,13 +138,13 @@ impl OpenBatches {
         let free = limits
             .max_inflight_total
             .saturating_sub(count.server.others());
-        // Among several accounts, each leaves as many places free as it takes.
-        let has_neighbours = account.services().options().accounts.len() > 1;
-        let kept_free = if has_neighbours {
-            count.account.others()
-        } else {
-            0
-        };
+        // Among several accounts, each leaves as many places free as it takes. That never lowers a
+        // configured limit.
+        let taken = count.account.others();
+        let must_share = account.services().options().accounts.len() > 1
+            && !limits.is_total_for_any_account
+            && taken >= limits.max_inflight_per_stream;
+        let kept_free = if must_share { taken } else { 0 };
         refuse_if(
             self.0.len() as u64 >= limits.max_inflight_per_stream || free <= kept_free,
             ApiError::TOO_MANY_BATCHES,

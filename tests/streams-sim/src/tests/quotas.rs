@@ -1,5 +1,7 @@
 //! What an account with a quota can occupy beside its messages.
 
+use gnatsd_streams::interface::BatchLimits;
+
 use super::*;
 use crate::client::atomic_batch;
 
@@ -95,25 +97,44 @@ fn batches_do_not_pass_the_quota_together() {
     assert_eq!(server.report().usage.messages, 1000);
 }
 
-#[test]
-fn one_account_cannot_take_all_open_batches() {
+/// Returns how many batches the accounts `A` and `B` can open in turn, each in three streams, if
+/// the server has 8 places.
+fn open_batches(max_inflight_per_stream: u64, is_total_for_any_account: bool) -> [usize; 2] {
     let mut server = Server::default();
-    server.reload(|options| options.limits.batch.max_inflight_total = 8);
-    for (account, expected) in [("A", 4), ("B", 2)] {
+    server.reload(|options| {
+        options.limits.batch = BatchLimits {
+            max_inflight_total: 8,
+            max_inflight_per_stream,
+            is_total_for_any_account,
+            ..BatchLimits::default()
+        }
+    });
+    ["A", "B"].map(|account| {
         server.use_account(account);
-        server.add_stream("S", json!({"allow_atomic": true}));
-        let starts = (0..9).map(|id| {
-            Message::new("s.a", "")
+        for name in ["S", "T", "U"] {
+            server.add_stream(name, json!({"allow_atomic": true}));
+        }
+        let starts = (0..27).map(|id| {
+            Message::new(["s.a", "t.a", "u.a"][id / 9], "")
                 .with("Nats-Batch-Id", id)
                 .with("Nats-Batch-Sequence", 1)
         });
-        assert_eq!(
-            starts
-                .filter(|it| server.request(it.clone()).payload.is_empty())
-                .count(),
-            expected
-        );
-    }
+        starts
+            .filter(|it| server.request(it.clone()).payload.is_empty())
+            .count()
+    })
+}
+
+#[test]
+fn one_account_cannot_take_all_open_batches() {
+    assert_eq!(open_batches(2, false), [4, 2]);
+}
+
+#[test]
+fn configured_limits_of_open_batches_can_be_reached() {
+    assert_eq!(open_batches(50, true), [8, 0]);
+    assert_eq!(open_batches(3, true), [8, 0]);
+    assert_eq!(open_batches(7, false), [7, 1]);
 }
 
 #[test]
