@@ -12,3 +12,8 @@ pub(crate) fn allocated_bytes(len: usize) -> usize {
         _ => len + OVERHEAD_BYTES,
     }
 }
+
+/// Returns the memory of a list in bytes, without what its items point to.
+pub(crate) fn list_bytes<T>(list: &Vec<T>) -> usize {
+    allocated_bytes(list.capacity() * size_of::<T>())
+}

@@ -282,7 +282,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["max_client_memory"],
         about: "Maximum memory in bytes that all clients use together for pending messages, incomplete \
-                messages and subscriptions. If they use more, those that use the most are disconnected. 0 \
+                messages, subscriptions, and the permissions from their JWTs. If they use more, those \
+                that use the most are disconnected. 0 \
                 means 3/4 of the memory of the machine or of its control group, and a negative number \
                 means no limit.",
         default: "0",

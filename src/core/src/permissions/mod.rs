@@ -52,6 +52,7 @@ pub struct Permissions {
     /// Default delivery filter, shared by all subscriptions not subject to a queue-specific deny
     /// entry. Most users need no other filter.
     filter: Arc<DeliveryFilter>,
+    memory_bytes: usize,
 }
 
 /// Allow and deny lists, compiled for fast lookup.
@@ -68,6 +69,11 @@ impl CompiledLists {
             deny: Arc::new(PatternTree::new(&side.deny)),
         }
     }
+
+    fn memory_bytes(&self) -> usize {
+        let trees = self.allow.iter().chain([&self.deny]);
+        trees.map(|it| it.memory_bytes()).sum()
+    }
 }
 
 impl Permissions {
@@ -77,12 +83,21 @@ impl Permissions {
     /// Builds a tree for each list. The trees need about as much memory as the rules.
     pub fn new(rules: Rules) -> Permissions {
         let subscribe = CompiledLists::new(&rules.subscribe);
+        let publish = CompiledLists::new(&rules.publish);
+        let rule_bytes = rules.publish.memory_bytes() + rules.subscribe.memory_bytes();
+        let tree_bytes = publish.memory_bytes() + subscribe.memory_bytes();
         Permissions {
-            publish: CompiledLists::new(&rules.publish),
+            memory_bytes: size_of::<Self>() + rule_bytes + tree_bytes,
+            publish,
             filter: Arc::new(DeliveryFilter::new(Arc::clone(&subscribe.deny), None)),
             subscribe,
             rules,
         }
+    }
+
+    /// Returns the memory of the rules and their compiled form in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// Returns the rules that these permissions were compiled from.

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use super::rules::Entry;
 use super::search_stack::SearchStack;
+use crate::allocation::{allocated_bytes, list_bytes};
 use crate::subject;
 
 /// Maximum number of nodes that [`PatternTree::overlap`] visits before giving up and assuming an
@@ -78,6 +79,16 @@ impl PatternTree {
     /// Returns the number of nodes in the tree. No search visits more than twice as many.
     pub(super) fn node_count(&self) -> usize {
         self.nodes.len()
+    }
+
+    /// Returns the memory of the tree in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let queues = self.scopes.iter().map(|scope| {
+            let names = scope.queues.iter().map(|it| allocated_bytes(it.len()));
+            list_bytes(&scope.queues) + names.sum::<usize>()
+        });
+        let lists = list_bytes(&self.nodes) + list_bytes(&self.edges) + list_bytes(&self.scopes);
+        allocated_bytes(size_of::<Self>()) + lists + list_bytes(&self.text) + queues.sum::<usize>()
     }
 
     /// Returns whether any entry of the permission list names a queue group.

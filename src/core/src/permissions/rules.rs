@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::allocation::{allocated_bytes, list_bytes};
+
 /// Permission list entry: a subject, optionally restricted to certain queue groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -21,6 +23,17 @@ pub struct AccessLists {
     pub allow: Option<Vec<Entry>>,
     /// Denied subjects. They take precedence over `allow`.
     pub deny: Vec<Entry>,
+}
+
+impl AccessLists {
+    /// Returns the memory of the entries in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let lists = || self.allow.iter().chain([&self.deny]);
+        let entries = lists().flatten();
+        let texts = entries.flat_map(|it| it.queue.iter().chain([&it.subject]));
+        let text_bytes: usize = texts.map(|it| allocated_bytes(it.len())).sum();
+        text_bytes + lists().map(list_bytes).sum::<usize>()
+    }
 }
 
 /// Permission to reply to received messages, and its limits (`allow_responses`).

@@ -80,6 +80,7 @@ impl Connections {
         let lingers = matches!(how, Farewell::Linger | Farewell::LingerFor(_))
             || self[key].peer.kind == PortKind::WebSocket;
         let connection = self.table.at(key);
+        self.login_bytes -= connection.login_bytes();
         connection.state = ConnectionState::Flushing {
             until,
             lingers,

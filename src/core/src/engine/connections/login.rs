@@ -287,8 +287,10 @@ impl Connections {
         let Some(has_other_imports) = has_other_imports else {
             return false;
         };
-        let connection = &mut self[key];
+        let connection = self.table.at(key);
+        self.login_bytes -= connection.login_bytes();
         (connection.gate, connection.user) = (LoginGate::Open, user);
+        self.login_bytes += connection.login_bytes();
         if !self.apply_terms(cx, key) {
             return false;
         }

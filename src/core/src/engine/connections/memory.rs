@@ -58,21 +58,29 @@ impl Connection {
             .map_or(0, |rights| rights.permit_bytes())
     }
 
+    /// Returns the memory that the login has left behind, in bytes. That of a closed connection
+    /// does not count, because it is being removed.
+    pub(super) fn login_bytes(&self) -> usize {
+        let user = self.user().filter(|_| self.is_open());
+        user.map_or(0, |it| it.login_bytes())
+    }
+
     /// Returns the memory that is freed when the connection is closed, in bytes.
     fn memory_bytes(&self) -> usize {
         let subjects = self.rights.as_ref().map_or(0, |r| r.reply_subject_bytes());
         let buffers = self.outbox.pending_bytes() + self.input.capacity();
-        buffers + self.subs.memory_bytes() + self.permit_bytes() + subjects
+        buffers + self.subs.memory_bytes() + self.permit_bytes() + subjects + self.login_bytes()
     }
 }
 
 impl Connections {
-    /// Returns the memory of data to write, unhandled input, subscriptions and reply permits, in
-    /// bytes. Subscriptions of closed connections do not count, because they are being removed.
+    /// Returns the memory of data to write, unhandled input, subscriptions, reply permits and
+    /// logins, in bytes. Subscriptions of closed connections do not count, because they are being
+    /// removed.
     #[inline]
     pub(crate) fn memory_bytes(&self, interest: &Interest) -> usize {
         let buffers = self.output.lent_bytes() + self.input.held_bytes();
-        buffers + interest.charged_bytes() + self.permit_bytes()
+        buffers + interest.charged_bytes() + self.permit_bytes() + self.login_bytes
     }
 
     /// Returns the memory of all reply permits with their subjects, in bytes.

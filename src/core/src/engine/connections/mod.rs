@@ -72,6 +72,8 @@ pub(crate) struct Connections {
     new_logins: Option<VecDeque<ConnKey>>,
     /// Memory of the reply permits of all connections.
     permits: PermitMemory,
+    /// Sum of the [`login_bytes`](Connection::login_bytes) of all connections.
+    login_bytes: usize,
     /// Seed for hashing the subjects that permissions are checked for.
     hash_seed: u64,
     #[cfg(debug_assertions)]
@@ -145,6 +147,7 @@ impl Connections {
             drops: Default::default(),
             new_logins: None,
             permits: PermitMemory::default(),
+            login_bytes: 0,
             hash_seed,
             #[cfg(debug_assertions)]
             output_peak: (0, 0),
@@ -161,6 +164,7 @@ impl Connections {
     }
 
     fn store(&mut self, cx: &Context, mut connection: Connection) {
+        self.login_bytes += connection.login_bytes();
         self.reload.add_member(cx, &connection);
         connection.revision = self.reload.revision();
         let (slots, at) = (&mut self.table.slots, connection.id.key().0 as usize);
@@ -178,6 +182,7 @@ impl Connections {
     fn remove(&mut self, key: ConnKey) -> Box<Connection> {
         let slots = &mut self.table.slots;
         let removed = slots[key.0 as usize].take().expect("a key in use");
+        self.login_bytes -= removed.login_bytes();
         self.reload.remove_member(&removed);
         self.wires.remove(key);
         while let Some(None) = slots.last() {
@@ -294,6 +299,7 @@ impl Connections {
             input,
             "held input"
         );
+        assert_eq!(sum(Connection::login_bytes), self.login_bytes, "logins");
         let charged = interest.charged_bytes();
         assert_eq!(
             sum(|c| c.subs.memory_bytes()),

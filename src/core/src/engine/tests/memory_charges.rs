@@ -1,14 +1,17 @@
 //! Tests of what counts as the memory of a client, and of how many clients are closed for it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::lanes::Shards;
-use super::rights::{log_in, only, test_shard};
+use super::rights::{log_in, only, test_shard, user};
 use super::test_shard::TestShard;
+use crate::auth::{Login, Origin, Terms};
 use crate::client::CloseReason;
 use crate::engine::Limits;
 use crate::interest::ConnKey;
 use crate::permissions::{Responses, Rules};
+use crate::time::Time;
 
 /// Connects a client whose memory consists of about 100 kB of subscriptions.
 fn large_subscriber(w: &mut TestShard) -> ConnKey {
@@ -115,4 +118,47 @@ fn shard_may_grow_within_its_share_while_others_exceed_the_limit() {
         large_subscriber(w);
     }
     assert_eq!(w.engine.stats().closed_for_memory, 0);
+}
+
+/// Returns the login of a user from a JWT, whose permissions take about 100 kB.
+fn large_login(uses_default_permissions: bool) -> Login {
+    let subjects = Vec::from_iter((0..25).map(|n| format!("{n:02000}")));
+    let mut login = user(only(&Vec::from_iter(subjects.iter().map(|it| &**it)), &[]));
+    if let Login::Granted(user) = &mut login {
+        Arc::make_mut(user).terms = Some(Box::new(Terms {
+            expires: Time::NEVER,
+            subscriptions_max: None,
+            payload_bytes_max: None,
+            sentinel: None,
+            uses_default_permissions,
+            origin: Arc::new(Origin {
+                key: "U".into(),
+                ..Origin::default()
+            }),
+            flaw: None,
+        }));
+    }
+    login
+}
+
+#[test]
+fn permissions_of_a_login_count_unless_they_are_shared() {
+    for (are_shared, closed) in [(false, 3), (true, 0)] {
+        let mut w = test_shard();
+        w.reconfigure(|config| config.limits.client_memory_max = 190_000);
+        let small = log_in(&mut w, None);
+        w.send(small, "SUB a 1\r\n");
+        w.sockets.login = large_login(are_shared);
+        let clients = [(); 4].map(|()| w.connect());
+        let used = w.engine.stats().client_memory as usize;
+        assert_eq!(used > 100_000, !are_shared);
+        assert_eq!(w.engine.stats().closed_for_memory, closed);
+        assert_eq!(w.ended(small), None);
+        for client in clients {
+            if w.ended(client).is_none() {
+                w.finish(client);
+            }
+        }
+        assert!(w.engine.stats().client_memory < 10_000);
+    }
 }
