@@ -357,7 +357,7 @@ impl Body<'_> {
             request.config.name = name.into();
         }
         refuse!(request.config.name != name => ApiError::STREAM_MISMATCH);
-        request.config.drop_idle_parts();
+        request.config.drop_harmless_parts();
         Ok(Request::StreamRestore(request))
     }
 

@@ -1,6 +1,7 @@
 //! Defaults and checks for the configuration of a stream.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 
 use super::error::{ApiError, refuse};
 use super::level::{self, METADATA_BYTES_MAX};
@@ -64,11 +65,21 @@ impl StreamConfig {
         Ok(())
     }
 
-    /// Removes the parts that nats-server stores although they have no effect.
-    pub(crate) fn drop_idle_parts(&mut self) {
+    /// Removes the parts that nats-server stores, that [`check`](Self::check) refuses, and that do
+    /// not decide which messages the stream has or sends. Returns a warning for each part that has
+    /// had an effect.
+    pub(crate) fn drop_harmless_parts(&mut self) -> Vec<&'static str> {
         self.republish.take_if(|it| it.dest.is_empty());
         let mut keys = BTreeSet::new();
         self.sources.retain(|it| keys.insert(source_key(it)));
+        self.placement.preferred.clear();
+        let warnings = [
+            take(&mut self.allow_batched)
+                .then_some("allow_batched is turned off, so clients cannot publish fast batches"),
+            (!take(&mut self.template_owner).is_empty())
+                .then_some("template_owner is removed, because templates create no more streams"),
+        ];
+        warnings.into_iter().flatten().collect()
     }
 
     fn check_basics(&mut self, is_pedantic: bool) -> Result<(), ApiError> {

@@ -22,10 +22,15 @@ const GO_ROOT: &str = "jetstream";
 /// Room for the directory, the journal and the receipt of a stream, in bytes.
 pub(super) const STREAM_BYTES: u64 = 32 << 10;
 
-/// Checks a configuration of nats-server, without the parts that have had no effect there.
-pub(super) fn check_stored(config: &mut StreamConfig) -> Result<(), ApiError> {
-    config.drop_idle_parts();
-    config.check(false, &Default::default(), &Default::default(), |_| None)
+/// Checks a configuration of nats-server without its harmless parts. Returns warnings about those.
+pub(super) fn check_stored(config: &mut StreamConfig) -> io::Result<Vec<&'static str>> {
+    let warnings = config.drop_harmless_parts();
+    match config.check(false, &Default::default(), &Default::default(), |_| None) {
+        Ok(()) => Ok(warnings),
+        Err(error) => Err(invalid(format!(
+            "a setting must first be changed on nats-server: {error}"
+        ))),
+    }
 }
 
 /// A stream in the store of nats-server.
@@ -51,6 +56,8 @@ pub(super) struct Reader<'a> {
     stamp: String,
     survey: Survey,
     definition: StreamDefinition,
+    /// The warnings about the configuration.
+    warnings: Vec<&'static str>,
 }
 
 impl Reader<'_> {
@@ -87,10 +94,12 @@ impl Reader<'_> {
         let config = &self.definition.config;
         let walk = |visit: Visitor| walk_directory(self.disk, &self.path, visit);
         let mut times = 0_i64;
-        let content = self.survey.copy(config, &walk, &mut |record| {
+        let mut content = self.survey.copy(config, &walk, &mut |record| {
             times = times.wrapping_add(record.time);
             sink(record)
         })?;
+        let warnings = self.warnings.iter().map(|it| (*it).to_owned());
+        content.warnings.extend(warnings);
         let is_exact = self.survey.has_current_index();
         let receipt = Receipt::new(self.stamp.clone(), config, &content, times, is_exact);
         Ok((content, receipt))
@@ -162,7 +171,7 @@ impl GoStream {
         let written = disk.written_at(&format!("{path}/meta.inf"));
         survey.set_configured_at(written.filter(|it| *it > created.saturating_sub(2 * SECOND)));
         config.storage = Storage::File;
-        check_stored(&mut config).map_err(invalid)?;
+        let warnings = check_stored(&mut config)?;
 
         let definition = StreamDefinition {
             account: self.account.clone(),
@@ -176,6 +185,7 @@ impl GoStream {
             stamp,
             survey,
             definition,
+            warnings,
         })
     }
 
@@ -307,9 +317,17 @@ mod tests {
     #[test]
     fn parts_without_an_effect_keep_no_stream_offline() {
         let json = r#"{"name": "S", "republish": {"src": "a", "dest": ""},
-            "sources": [{"name": "O"}, {"name": "O"}]}"#;
+            "sources": [{"name": "O"}, {"name": "O"}], "placement": {"preferred": "n1"}}"#;
         let mut config = serde_json::from_str(json).unwrap();
-        check_stored(&mut config).unwrap();
+        assert!(check_stored(&mut config).unwrap().is_empty());
         assert!(config.republish.is_none() && config.sources.len() == 1);
+    }
+
+    #[test]
+    fn harmless_settings_are_turned_off_with_a_warning() {
+        let json = r#"{"name": "S", "allow_batched": true, "template_owner": "T"}"#;
+        let mut config = serde_json::from_str(json).unwrap();
+        assert_eq!(check_stored(&mut config).unwrap().len(), 2);
+        assert!(!config.allow_batched && config.template_owner.is_empty());
     }
 }

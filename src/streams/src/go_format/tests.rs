@@ -442,8 +442,8 @@ fn refused_stream_is_named_with_its_reason() {
         ("meta.key", "", "encrypted"),
         (
             "meta.inf",
-            r#"{"name":"S","allow_batched":true}"#,
-            "allow_batched",
+            r#"{"name":"S","republish":{"dest":"$JS.API.STREAM.PURGE.T"}}"#,
+            "changed on nats-server: stream configuration for republish",
         ),
     ] {
         let mut files = sample();
@@ -454,6 +454,21 @@ fn refused_stream_is_named_with_its_reason() {
             "{reasons}"
         );
     }
+}
+
+#[test]
+fn harmless_settings_cost_neither_the_stream_nor_its_consumer() {
+    let mut files = sample();
+    let stream = r#"{"name":"S","allow_batched":true}"#;
+    let config = r#"{"durable_name":"c","ack_policy":"all","sample_freq":"-0",
+        "deliver_subject":"d","deliver_group":"a b\u0001"}"#;
+    files.insert("meta.inf".into(), stream.into());
+    files.insert("obs/c/meta.inf".into(), config.into());
+    let disk = store(&seal(files), 0);
+    let (directories, reasons) = start(&disk).unwrap();
+    assert_eq!(reasons, "");
+    let config = consumer(&disk, &directories[0]).definition.config;
+    assert_eq!([config.deliver_group, config.sample_freq], ["a_b_", ""]);
 }
 
 #[test]

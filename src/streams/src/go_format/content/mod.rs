@@ -96,14 +96,27 @@ impl SavedConsumer {
     }
 }
 
-/// Completes and checks the configuration of a consumer, without the limits for new ones.
-fn check_stored(name: &str, config: &mut ConsumerConfig, stream: &StreamConfig) -> io::Result<()> {
+/// Completes and checks the configuration of a consumer, without the limits for new ones. Returns a
+/// warning if its clients must change.
+fn check_stored(
+    name: &str,
+    config: &mut ConsumerConfig,
+    stream: &StreamConfig,
+) -> io::Result<Option<String>> {
     config.name = name.into();
     // nats-server 2.9 accepts negative times.
     config.ack_wait = config.ack_wait.max(0);
     config.backoff.retain(|it| *it >= 0);
     // No client can join such a group, but the consumer still holds its messages.
-    config.deliver_group = config.deliver_group.replace([' ', '\t', '\r', '\n'], "_");
+    let is_invisible = |it: char| it == ' ' || it.is_ascii_control();
+    let group = config.deliver_group.replace(is_invisible, "_");
+    let warning = (group != config.deliver_group)
+        .then(|| format!("consumer {name:?} gets the deliver_group {group:?}"));
+    config.deliver_group = group;
+    // Go also reads "-0" as a number.
+    if config.sample_percent().is_none() {
+        config.sample_freq.clear();
+    }
     config.num_replicas = config.num_replicas.min(stream.num_replicas.max(1));
     let stream = StreamConfig {
         subjects: stream.subjects.clone(),
@@ -113,7 +126,8 @@ fn check_stored(name: &str, config: &mut ConsumerConfig, stream: &StreamConfig) 
     };
     config
         .check(false, &Default::default(), &Default::default(), &stream)
-        .map_err(invalid)
+        .map_err(invalid)?;
+    Ok(warning)
 }
 
 /// Checks that a message can be stored, and that its subject is safe in a protocol line.
@@ -343,7 +357,7 @@ impl Content {
             "a dead message has an invalid number",
         )?;
         let config = &mut definition.config;
-        check_stored(name, config, stream)?;
+        self.warnings.extend(check_stored(name, config, stream)?);
         let delivered = state.delivered.stream_seq.min(self.last_sequence);
         let unacknowledged = state.unacknowledged(config, delivered);
         let before_start = config.opt_start_seq.saturating_sub(1).min(NUMBER_MAX);
