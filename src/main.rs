@@ -33,15 +33,16 @@ fn main() -> ExitCode {
                 }
             }
         }
-        Outcome::CheckStore(directory) => {
-            match gnatsd::jetstream::check(&directory, &mut io::stdout()) {
-                Ok(is_intact) => ExitCode::from(u8::from(!is_intact)),
-                Err(text) => {
-                    eprintln!("{text}");
-                    ExitCode::FAILURE
-                }
+        Outcome::CheckStore {
+            options,
+            system_account,
+        } => match gnatsd::jetstream::check(&options, &system_account, &mut io::stdout()) {
+            Ok(is_intact) => ExitCode::from(u8::from(!is_intact)),
+            Err(text) => {
+                eprintln!("{text}");
+                ExitCode::FAILURE
             }
-        }
+        },
         Outcome::RenameAccount {
             directory,
             old,

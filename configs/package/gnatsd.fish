@@ -50,7 +50,7 @@ complete -c gnatsd -l DV -l DVV -d 'Sets debug and trace, whatever other flags s
 complete -c gnatsd -l no_advertise -d 'Whether clients are not told the addresses of other servers.'
 complete -c gnatsd -s t -d 'Checks the configuration file and exits. The last line counts the settings that will be ignored.'
 complete -c gnatsd -l strict -d 'Makes each setting that would be ignored an error, with -t, at the start and in a reload.'
-complete -c gnatsd -l check-store -l check_store -d 'Verifies every record in the store directory of a stopped server, says what a start would do, and changes nothing. The exit code is 1 if something is damaged.'
+complete -c gnatsd -l check-store -l check_store -d 'Verifies every record in the store directory of a stopped server, says what a start would do, and changes nothing. For the streams of a nats-server, which may be running, it tries the import. The exit code is 1 if something is damaged or would be refused.'
 complete -c gnatsd -s h -l help -d 'Prints all flags and exits.'
 complete -c gnatsd -s v -l version -d 'Prints the version and exits.'
 complete -c gnatsd -l build -d 'Prints the version, the git commit with its time, the profile and the target of this build, and exits.'

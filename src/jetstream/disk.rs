@@ -82,6 +82,40 @@ fn with_bad_block(error: io::Error) -> io::Error {
     }
 }
 
+/// Works like [`Disk::list`] for a full path.
+pub(super) fn list(directory: &Path) -> io::Result<Vec<String>> {
+    fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
+}
+
+/// Works like [`Disk::free_bytes`] for the file system of an open directory.
+pub(super) fn free_bytes(directory: &File) -> io::Result<u64> {
+    let space = rustix::fs::fstatvfs(directory)?;
+    Ok(space.f_bavail.saturating_mul(space.f_frsize))
+}
+
+/// Works like [`Disk::written_at`] for a full path.
+pub(super) fn written_at(path: &Path) -> Option<i64> {
+    let modified = fs::metadata(path).ok()?.modified().ok()?;
+    let time = modified.duration_since(std::time::UNIX_EPOCH).ok()?;
+    time.as_nanos().try_into().ok()
+}
+
+/// Works like [`Disk::read`] for an open file.
+pub(super) fn read_fully(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Ok(len) => filled += len,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(with_bad_block(error)),
+        }
+    }
+    Ok(filled)
+}
+
 /// Reads up to `length` bytes from the start of a file, in aligned pieces for `O_DIRECT`.
 fn read_aligned(file: &File, length: usize) -> io::Result<Vec<u8>> {
     let mut space = vec![0_u8; 2 * DIRECT_READ_BYTES];
@@ -179,15 +213,11 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn list(&self, directory: &str) -> io::Result<Vec<String>> {
-        let entries = fs::read_dir(self.resolve(directory, Access::Read)?)?;
-        entries
-            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
-            .collect()
+        list(&self.resolve(directory, Access::Read)?)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let space = rustix::fs::fstatvfs(&self.lock)?;
-        Ok(space.f_bavail.saturating_mul(space.f_frsize))
+        free_bytes(&self.lock)
     }
 
     fn create_directory(&self, directory: &str) -> io::Result<()> {
@@ -226,26 +256,11 @@ impl Disk for RealDisk {
     }
 
     fn written_at(&self, path: &str) -> Option<i64> {
-        let metadata = fs::metadata(self.resolve(path, Access::Read).ok()?).ok()?;
-        let time = metadata
-            .modified()
-            .ok()?
-            .duration_since(std::time::UNIX_EPOCH)
-            .ok()?;
-        time.as_nanos().try_into().ok()
+        written_at(&self.resolve(path, Access::Read).ok()?)
     }
 
     fn read(&self, path: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let (file, mut filled) = (self.file(path, Access::Read)?, 0);
-        while filled < buffer.len() {
-            match file.read_at(&mut buffer[filled..], offset + filled as u64) {
-                Ok(0) => break,
-                Ok(len) => filled += len,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(with_bad_block(error)),
-            }
-        }
-        Ok(filled)
+        read_fully(&*self.file(path, Access::Read)?, offset, buffer)
     }
 
     fn read_uncached(&self, path: &str, length: usize) -> io::Result<Vec<u8>> {

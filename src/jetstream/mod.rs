@@ -9,12 +9,15 @@
 //! - `worker` is the stream thread. It never waits for the disk, and no shard waits for it.
 //! - `pool` has the disk threads. `disk` makes their calls, on the files in `open_files`.
 //! - `place` finds, creates and locks the directory, and `store` opens it.
+//! - `check` is `--check-store`, which tries an import on a `dry_disk`.
 //! - `handle` is what other threads can ask.
 //! - `gauges` measures the disk for monitoring.
 //!
 //! All these threads descend from the main thread, so they may use every CPU of the process.
 
+mod check;
 mod disk;
+mod dry_disk;
 mod gauges;
 mod handle;
 mod open_files;
@@ -35,11 +38,12 @@ use gnatsd_shards::Handle;
 use gnatsd_streams::interface::{Durability, Input, Options, Phase};
 use log::{error, info};
 
+pub use check::check;
 pub use disk::{SYNC_LIMITS, SyncStats};
 pub use gauges::SLOW_JOB;
 pub use handle::StreamsHandle;
 pub use place::Place;
-pub use store::{Store, check, rename_account, request_rescue};
+pub use store::{Store, rename_account, request_rescue};
 
 /// Longest wait of a stopping member for others to lead its groups.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(2500);

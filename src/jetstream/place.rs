@@ -52,6 +52,14 @@ impl Place {
         self.parent.join(OWN_DIRECTORY)
     }
 
+    /// Returns where a path of the streams really lies.
+    pub(super) fn resolve(&self, path: &str) -> PathBuf {
+        match Path::new(path).starts_with(OWN_DIRECTORY) {
+            true => self.parent.join(path),
+            false => self.root.join(path),
+        }
+    }
+
     /// Returns the directory that operators know from nats-server.
     pub fn shared(&self) -> PathBuf {
         self.root.join(SHARED_DIRECTORY)

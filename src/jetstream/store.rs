@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::LazyLock;
@@ -10,7 +10,6 @@ use std::sync::LazyLock;
 use gnatsd_config::{JetStreamOptions, Prepared};
 use gnatsd_host::system_memory;
 use gnatsd_host::text::error_text;
-use gnatsd_streams::Check;
 use gnatsd_streams::interface::{ClusterOptions, Disk, Options, Site};
 use log::{info, warn};
 
@@ -29,9 +28,8 @@ const TEMPORARY_STORES_MAX: usize = 1000;
 #[derive(Debug)]
 pub struct Store {
     disk: Arc<RealDisk>,
-    /// Free space at the start in bytes, including that of our files and those of nats-server. The
-    /// default limit would otherwise fall below the streams that an import copies.
-    available_bytes: u64,
+    /// The result of [`default_max_storage`] at the start.
+    default_max_storage: u64,
 }
 
 impl Store {
@@ -46,9 +44,7 @@ impl Store {
             .free_bytes()
             .map_err(|e| format!("Can't start JetStream in {own:?}: {}", error_text(&e)))?;
         info!("JetStream stores its files in {own:?}");
-        let mut used = bytes_below(&place.shared());
         if place.is_outside() {
-            used = used.saturating_add(bytes_below(&own));
             warn!(
                 "This store lies outside of {:?}. A volume, copy or removal of that directory does \
                  not include it",
@@ -60,7 +56,7 @@ impl Store {
         }
         Ok(Store {
             disk: Arc::new(disk),
-            available_bytes: free.saturating_add(used),
+            default_max_storage: default_max_storage(&place, free),
         })
     }
 
@@ -87,7 +83,7 @@ impl Store {
                 .unwrap_or_default(),
             accounts: limits.collect(),
             max_memory: own.max_memory.unwrap_or(memory / 4 * 3),
-            max_storage: own.max_storage.unwrap_or(self.available_bytes / 4 * 3),
+            max_storage: own.max_storage.unwrap_or(self.default_max_storage),
             durability: own.durability,
             is_strict: own.is_strict,
             max_payload: usize::try_from(prepared.options.limits.payload_bytes_max)
@@ -115,6 +111,15 @@ impl Store {
             },
         }
     }
+}
+
+/// Returns the default limit for all streams in files, in bytes. Our files and those of nats-server
+/// count as free space, or the limit could fall below the streams that an import copies.
+pub(super) fn default_max_storage(place: &Place, free_bytes: u64) -> u64 {
+    let outside = place.is_outside().then(|| place.own());
+    let directories = outside.into_iter().chain([place.shared()]);
+    let used = directories.map(|it| bytes_below(&it));
+    used.fold(free_bytes, u64::saturating_add) / 4 * 3
 }
 
 /// Creates and locks our directory. Only the temporary default of a single server gives way if it
@@ -165,32 +170,6 @@ fn access_remedy(root: &Path) -> String {
         ". User {user} must be able to read and write there, also in the files of nats-server. Run \
          the server as their owner, or run: chown -R {user} {root:?}"
     )
-}
-
-/// Verifies all records below `root` without a change, and writes the findings and a summary to
-/// `out`. Returns whether there are no findings.
-///
-/// # Errors
-/// Returns a message if there is no store, or if a server uses it.
-pub fn check(root: &Path, out: &mut impl io::Write) -> Result<bool, String> {
-    let failure = |error| format!("Can't check {root:?}: {}", error_text(&error));
-    let place = Place::find(root).map_err(failure)?;
-    let disk = place.lock().map_err(failure)?;
-    let own = place.own();
-    let Check {
-        streams,
-        messages,
-        findings,
-        notes,
-    } = gnatsd_streams::check(&disk);
-    let count = findings.len();
-    let summary =
-        format!("Checked {own:?}. Streams: {streams}, messages: {messages}, findings: {count}");
-    for line in findings.iter().chain(&notes).chain([&summary]) {
-        // An error means that the reader has closed the pipe.
-        let _ = writeln!(out, "{}", line.replace(char::is_control, "?"));
-    }
-    Ok(count == 0)
 }
 
 /// Moves the streams below `root` from the account `old` to `new`, and returns their number.

@@ -1,6 +1,7 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
 mod back_pressure;
+mod dry_run;
 mod founding;
 pub(crate) mod go_cluster;
 mod isolation;

@@ -16,7 +16,7 @@ use super::flag::{Flag, GivenFlag, Section};
 use super::flags::{self, usage};
 use super::options::{accounts, callout, limits, logins};
 use super::prepare::Prepared;
-use super::settings::{Options, VERSION};
+use super::settings::{JetStreamOptions, Options, VERSION};
 use super::{file, help_tls};
 
 /// Action to take after processing the command line. Any non-empty output ends with a newline.
@@ -34,8 +34,13 @@ pub enum Outcome {
     /// Send a signal to a running server and exit. Holds the `-sl` argument, such as `reload` or
     /// `quit=1234`.
     Signal(String),
-    /// Verify the files in this store directory and exit.
-    CheckStore(PathBuf),
+    /// Verify the files in the store directory, try the import of those of nats-server, and exit.
+    CheckStore {
+        /// The options of the streams.
+        options: Box<JetStreamOptions>,
+        /// Name of the system account.
+        system_account: String,
+    },
     /// Move stored streams to another account and exit.
     RenameAccount {
         /// The store directory.
@@ -108,7 +113,7 @@ fn outcome(
         FinishError::File(errors) => file_error(&errors),
     })?;
     if request.check_store {
-        return store_directory(program, &resolved).map(Outcome::CheckStore);
+        return check_store(program, &resolved);
     }
     // `-t` must change nothing.
     if let Some(accounts) = request.rename_account.as_deref().filter(|_| !request.check) {
@@ -171,21 +176,29 @@ fn rename_account(program: &str, accounts: &str, resolved: &Resolved) -> Result<
         .filter(|(old, new)| !old.is_empty() && !new.is_empty() && old != new)
         .ok_or_else(|| fail(program, text))?;
     Ok(Outcome::RenameAccount {
-        directory: store_directory(program, resolved)?,
+        directory: store_options(program, resolved)?.directory(),
         old: old.to_owned(),
         new: new.to_owned(),
     })
 }
 
-/// Returns the directory for the commands on a store, which need neither certificates nor users.
-fn store_directory(program: &str, resolved: &Resolved) -> Result<PathBuf, Outcome> {
-    match &resolved.options.jetstream {
-        Some(options) => Ok(options.directory()),
-        None => Err(fail(
-            program,
-            "this configuration stores no streams; -t shows why",
-        )),
-    }
+/// Handles `--check-store`.
+fn check_store(program: &str, resolved: &Resolved) -> Result<Outcome, Outcome> {
+    let system = resolved.options.accounts.system.as_deref();
+    Ok(Outcome::CheckStore {
+        options: store_options(program, resolved)?.clone().into(),
+        system_account: system.unwrap_or_default().to_owned(),
+    })
+}
+
+/// Returns the options for the commands on a store, which need neither certificates nor users.
+fn store_options<'a>(
+    program: &str,
+    resolved: &'a Resolved,
+) -> Result<&'a JetStreamOptions, Outcome> {
+    let text = "this configuration stores no streams; -t shows why";
+    let options = resolved.options.jetstream.as_ref();
+    options.ok_or_else(|| fail(program, text))
 }
 
 /// Reads the value of `--rescue`.
@@ -197,7 +210,7 @@ fn rescue(program: &str, names: &str, resolved: &Resolved) -> Result<Outcome, Ou
     }
     let lost = names.split(',').map(str::trim).filter(|it| !it.is_empty());
     Ok(Outcome::Rescue {
-        directory: store_directory(program, resolved)?,
+        directory: store_options(program, resolved)?.directory(),
         lost: lost.map(str::to_owned).collect(),
     })
 }

@@ -40,4 +40,4 @@ mod tasks;
 pub use consensus::pledge_in;
 pub use files::rescue::request_rescue;
 pub use files::{Check, check, rename_account};
-pub use server::Streams;
+pub use server::{DryRunMember, Streams, dry_run};

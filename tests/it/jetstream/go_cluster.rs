@@ -51,7 +51,7 @@ fn keep_records(members: &Members, at: usize, name: &str, is_kept: impl Fn(&&[u8
 }
 
 /// Returns the files of nats-server below a path with their contents.
-fn go_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub(super) fn go_files(path: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = match path.read_dir() {
         _ if path.ends_with("streams-gnatsd") => Vec::new(),
         Ok(entries) => entries

@@ -17,7 +17,7 @@ fn samples() -> PathBuf {
 }
 
 /// Returns a store with the stream of a version, and the directory of that stream.
-fn store_of(version: impl AsRef<Path>) -> (Store, PathBuf) {
+pub(super) fn store_of(version: impl AsRef<Path>) -> (Store, PathBuf) {
     let store = Store::new();
     let streams = store.0.path().join("jetstream/$G/streams");
     fs::create_dir_all(&streams).unwrap();
@@ -36,7 +36,7 @@ fn expect_refusal(store: &Store, text: &str) {
 }
 
 #[test]
-fn store_of_each_version_arrives_whole() {
+pub(super) fn store_of_each_version_arrives_whole() {
     for version in samples().read_dir().unwrap() {
         let version = version.unwrap().file_name();
         let (store, _) = store_of(&version);

@@ -82,7 +82,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
             "Verify the files of JetStream and exit",
         )),
         about: "Verifies every record in the store directory of a stopped server, says what a start \
-                would do, and changes nothing. The exit code is 1 if something is damaged.",
+                would do, and changes nothing. For the streams of a nats-server, which may be running, \
+                it tries the import. The exit code is 1 if something is damaged or would be refused.",
         effect: Effect::Set(|draft, value| {
             draft.request.check_store = bool(value)?;
             draft.jetstream.is_enabled |= draft.request.check_store;

@@ -11,13 +11,13 @@ use super::progress::ImportProgress;
 use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
-use crate::api::{ApiError, SECOND, Storage, StreamConfig, is_valid_name};
+use crate::api::{ApiError, SECOND, Storage, StreamConfig, is_valid_name, is_valid_pattern};
 use crate::files::{Directory, SizeEstimate, StreamDefinition};
 use crate::format::NUMBER_MAX;
 use crate::interface::{Disk, Nanos};
 
 /// Directory of nats-server, below the store directory.
-const GO_ROOT: &str = "jetstream";
+pub(super) const GO_ROOT: &str = "jetstream";
 
 /// Room for the directory, the journal and the receipt of a stream, in bytes.
 pub(super) const STREAM_BYTES: u64 = 32 << 10;
@@ -25,12 +25,17 @@ pub(super) const STREAM_BYTES: u64 = 32 << 10;
 /// Checks a configuration of nats-server without its harmless parts. Returns warnings about those.
 pub(super) fn check_stored(config: &mut StreamConfig) -> io::Result<Vec<&'static str>> {
     let warnings = config.drop_harmless_parts();
-    match config.check(false, &Default::default(), &Default::default(), |_| None) {
-        Ok(()) => Ok(warnings),
-        Err(error) => Err(invalid(format!(
-            "a setting must first be changed on nats-server: {error}"
-        ))),
-    }
+    let reason = match config.check(false, &Default::default(), &Default::default(), |_| None) {
+        Ok(()) => return Ok(warnings),
+        // The error for clients does not name this setting.
+        Err(_) if !config.subjects.iter().all(is_valid_pattern) => {
+            "one of its subjects is too long, or has a control character".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(invalid(format!(
+        "a setting must first be changed on nats-server: {reason}"
+    )))
 }
 
 /// A stream in the store of nats-server.
@@ -79,6 +84,18 @@ impl Reader<'_> {
         Ok(content.consumers)
     }
 
+    /// Checks that a single server can have the stream beside the `others` of its account.
+    pub(super) fn check_for_single_server(&self, others: &[StreamConfig]) -> io::Result<()> {
+        let config = &self.definition.config;
+        if config.num_replicas > 1 {
+            return Err(invalid(format!(
+                "{}. Use the configuration of a member, or first set num_replicas to 1",
+                ApiError::REPLICAS_NOT_SUPPORTED
+            )));
+        }
+        config.check_overlap(others).map_err(invalid)
+    }
+
     /// See [`Survey::has_current_index`].
     pub(super) fn is_clean(&self) -> bool {
         self.survey.has_current_index()
@@ -107,8 +124,19 @@ impl Reader<'_> {
 }
 
 impl GoStream {
-    /// Returns all streams of nats-server.
+    /// Returns all streams of nats-server that have a valid name.
     pub(super) fn find(disk: &dyn Disk) -> io::Result<Vec<Self>> {
+        let mut streams = Self::find_all(disk)?;
+        for Self { account, name } in streams.extract_if(.., |it| !is_valid_name(&it.name)) {
+            log::warn!(
+                "Import leaves out the stream {name:?} of {account:?}, whose name is invalid"
+            );
+        }
+        Ok(streams)
+    }
+
+    /// Returns all streams of nats-server.
+    pub(super) fn find_all(disk: &dyn Disk) -> io::Result<Vec<Self>> {
         let names = |path: &str| {
             list(disk, path)
                 .map_err(|error| io::Error::new(error.kind(), format!("{path:?}: {error}")))
@@ -121,13 +149,9 @@ impl GoStream {
         {
             for name in names(&format!("{GO_ROOT}/{account}/streams"))? {
                 // nats-server puts a dot before the name of a stream that it deletes.
-                if is_valid_name(&name) {
+                if !name.contains('.') {
                     let account = account.clone();
                     streams.push(Self { account, name });
-                } else if !name.contains('.') {
-                    log::warn!(
-                        "Import leaves out the stream {name:?} of {account:?}, whose name is invalid"
-                    );
                 }
             }
         }
@@ -270,8 +294,8 @@ impl GoStream {
         Ok(STREAM_BYTES + estimate.total()?)
     }
 
-    /// Copies the stream, and prepares its receipt. `others` are the streams that its account had
-    /// before this start.
+    /// Copies the stream to a single server, and prepares its receipt. `others` are the streams
+    /// that its account had before this start.
     pub(super) fn import(
         &self,
         disk: &dyn Disk,
@@ -280,19 +304,31 @@ impl GoStream {
         progress: &ImportProgress,
     ) -> io::Result<Directory> {
         let reader = self.open(disk)?;
-        let path = &reader.path;
-        if reader.definition.config.num_replicas > 1 {
-            return Err(invalid(ApiError::REPLICAS_NOT_SUPPORTED));
-        }
-        reader
-            .definition
-            .config
-            .check_overlap(others)
-            .map_err(invalid)?;
+        reader.check_for_single_server(others)?;
         let directory = Directory::new(&self.account, &self.name, id);
-        let content = build(disk, &directory, &reader.definition, |sink| {
+        let content = self.copy(&reader, &directory, &mut |record| {
+            progress.add(&record);
+            Ok(())
+        })?;
+        let path = &reader.path;
+        for warning in &content.warnings {
+            log::warn!("Import of {path:?}: {warning}");
+        }
+        log::info!("Imported {path:?} with {} messages", content.copied.count());
+        Ok(directory)
+    }
+
+    /// Writes the stream into a `directory`, and prepares its receipt. `observe` gets each message.
+    pub(super) fn copy(
+        &self,
+        reader: &Reader,
+        directory: &Directory,
+        observe: Sink,
+    ) -> io::Result<Content> {
+        let disk = reader.disk;
+        build(disk, directory, &reader.definition, |sink| {
             let (mut content, receipt) = reader.read(&mut |record| {
-                progress.add(&record);
+                observe(record)?;
                 sink(record)
             })?;
             content
@@ -301,12 +337,7 @@ impl GoStream {
             self.receipt_file().prepare(disk, &receipt)?;
             Ok(content)
         })
-        .inspect_err(|_| self.receipt_file().withdraw(disk))?;
-        for warning in &content.warnings {
-            log::warn!("Import of {path:?}: {warning}");
-        }
-        log::info!("Imported {path:?} with {} messages", content.copied.count());
-        Ok(directory)
+        .inspect_err(|_| self.receipt_file().withdraw(disk))
     }
 }
 

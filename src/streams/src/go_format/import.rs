@@ -19,18 +19,18 @@ use crate::files::{self, Directory, Trust};
 use crate::interface::Disk;
 
 /// Space in bytes that an import leaves free, for the reserve and the first changes.
-const SPARE_BYTES: u64 = 2 << 20;
+pub(super) const SPARE_BYTES: u64 = 2 << 20;
 
 /// Our streams in one account.
 #[derive(Default)]
-struct Own {
-    configs: Vec<StreamConfig>,
+pub(super) struct Own {
+    pub(super) configs: Vec<StreamConfig>,
     /// The paths of their directories, by the names of the streams.
     paths: BTreeMap<String, String>,
 }
 
 /// Returns our streams, by account.
-fn own_streams(disk: &dyn Disk, directories: &[Directory]) -> BTreeMap<String, Own> {
+pub(super) fn own_streams(disk: &dyn Disk, directories: &[Directory]) -> BTreeMap<String, Own> {
     let mut accounts: BTreeMap<_, Own> = BTreeMap::new();
     for directory in directories {
         let (account, name) = directory.names();
@@ -60,6 +60,42 @@ pub(super) fn unreadable(error: io::Error) -> io::Error {
     ))
 }
 
+/// What a start does with a stream of nats-server.
+pub(super) enum Selection {
+    Import,
+    /// It was taken over earlier.
+    Skip,
+    /// It would replace one of ours, so the start is refused. The text names the remedy.
+    Conflict(String),
+}
+
+/// Compares a stream with its receipt, and with our `own` streams.
+pub(super) fn select_one(
+    disk: &dyn Disk,
+    stream: &GoStream,
+    own: &BTreeMap<String, Own>,
+) -> io::Result<Selection> {
+    let path = stream.path();
+    let about = |error| unreadable(io::Error::other(format!("{path:?}: {error}")));
+    let ours = own
+        .get(&stream.account)
+        .and_then(|own| own.paths.get(&stream.name));
+    if ours.is_some() {
+        stream.receipt_file().confirm(disk)?;
+    }
+    let (ours, reason) = match (stream.status(disk).map_err(about)?, ours) {
+        (Status::Unchanged, _) => return Ok(Selection::Skip),
+        (_, None) => return Ok(Selection::Import),
+        _ if !stream.is_defined(disk).map_err(about)? => return Ok(Selection::Skip),
+        (Status::New, Some(ours)) => (ours, "This server has its own stream with the name of"),
+        (Status::Changed, Some(ours)) => (ours, "Since its import, nats-server has changed"),
+    };
+    Ok(Selection::Conflict(format!(
+        "{reason} {path:?}. To keep the stream of this server, move that directory out of the \
+         store directory. To import that of nats-server, move {ours:?} out"
+    )))
+}
+
 /// Returns the streams that must be imported. Fails if one of them would replace one of ours.
 fn select(
     disk: &dyn Disk,
@@ -70,29 +106,14 @@ fn select(
     let mut selected = Vec::new();
     let mut conflicts = 0;
     for stream in streams {
-        let path = stream.path();
-        let about = |error| unreadable(io::Error::other(format!("{path:?}: {error}")));
-        let ours = own
-            .get(&stream.account)
-            .and_then(|own| own.paths.get(&stream.name));
-        if ours.is_some() {
-            stream.receipt_file().confirm(disk)?;
-        }
-        let (ours, reason) = match (stream.status(disk).map_err(about)?, ours) {
-            (Status::Unchanged, _) => continue,
-            (_, None) => {
-                selected.push(stream);
-                continue;
+        match select_one(disk, &stream, own)? {
+            Selection::Import => selected.push(stream),
+            Selection::Skip => {}
+            Selection::Conflict(text) => {
+                conflicts += 1;
+                log::error!("{text}");
             }
-            _ if !stream.is_defined(disk).map_err(about)? => continue,
-            (Status::New, Some(ours)) => (ours, "This server has its own stream with the name of"),
-            (Status::Changed, Some(ours)) => (ours, "Since its import, nats-server has changed"),
-        };
-        conflicts += 1;
-        log::error!(
-            "{reason} {path:?}. To keep the stream of this server, move that directory out of the \
-             store directory. To import that of nats-server, move {ours:?} out"
-        );
+        }
     }
     if conflicts > 0 {
         return Err(io::Error::other(format!(

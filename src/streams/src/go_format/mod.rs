@@ -5,6 +5,7 @@
 //! | file | content |
 //! | --- | --- |
 //! | `import.rs`, `go_stream.rs`, `receipt.rs`, `progress.rs` | taking over a store |
+//! | `dry_run.rs` | what an import would do |
 //! | `volume.rs`, `choice/`, `chosen.rs`, `takeover.rs` | taking over the stores of a cluster |
 //! | `raft.rs`, `assignments.rs`, `tail.rs` | what only the Raft logs of that cluster have |
 //! | `snapshot.rs`, `operations.rs`, `purges.rs`, `deletions.rs` | the Raft group of a stream |
@@ -31,6 +32,7 @@ mod comparison;
 mod content;
 mod copiers;
 mod deletions;
+mod dry_run;
 mod feeds;
 pub(crate) mod fuzzing;
 mod go_stream;
@@ -64,6 +66,7 @@ mod volume;
 pub(crate) use archive::ArchiveWriter;
 pub(crate) use comparison::Comparison;
 pub(crate) use content::SavedConsumer;
+pub(crate) use dry_run::{DryRun, has_streams};
 pub(crate) use go_stream::GoStream;
 pub(crate) use import::import_all;
 pub(crate) use lasting::Sequels;

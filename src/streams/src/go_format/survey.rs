@@ -32,6 +32,10 @@ use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_field;
 
+/// Warning about a stream that nats-server has not stopped cleanly.
+pub(super) const OUTDATED_INDEX: &str =
+    "its index is missing or outdated, so removed messages may have returned";
+
 /// Function that visits all files, with the blocks in their order.
 pub(super) type Walk<'a> = &'a dyn Fn(Visitor) -> io::Result<()>;
 
@@ -403,9 +407,7 @@ impl Survey {
     fn add_losses(&self, content: &mut Content, mut wanted: Vec<Range<u64>>) {
         let index = self.index();
         if !self.has_current_index() {
-            content.warnings.push(
-                "its index is missing or outdated, so removed messages may have returned".into(),
-            );
+            content.warnings.push(OUTDATED_INDEX.into());
         } else if index.messages > content.copied.count() {
             wanted.extend(index.ranges());
         }

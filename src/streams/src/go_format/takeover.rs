@@ -226,6 +226,12 @@ fn write_receipts(disk: &dyn Disk, volume: &Volume) -> io::Result<()> {
     })
 }
 
+/// Returns the bytes that a further replica needs. A catch-up stores the messages without
+/// compression.
+pub(super) fn replica_bytes(plain_bytes: u64, stored_bytes: u64) -> u64 {
+    plain_bytes.max(stored_bytes)
+}
+
 /// Checks that the disk has room for the `wanted` imports, and for the further replicas of the
 /// member `own`.
 fn check_space(
@@ -239,7 +245,10 @@ fn check_space(
     let replicas = choices
         .iter()
         .filter(|it| it.doubt.is_none() && it.holders.iter().skip(1).any(|it| it == own));
-    let replicas = replicas.filter_map(|it| it.copy.map(|it| it.plain_bytes.max(it.stored_bytes)));
+    let replicas = replicas.filter_map(|it| {
+        it.copy
+            .map(|it| replica_bytes(it.plain_bytes, it.stored_bytes))
+    });
     let needed = imports.chain(replicas).fold(spare_bytes, |sum, bytes| {
         sum.saturating_add(bytes).saturating_add(STREAM_BYTES)
     });

@@ -442,6 +442,11 @@ fn refused_stream_is_named_with_its_reason() {
         ("meta.key", "", "encrypted"),
         (
             "meta.inf",
+            r#"{"name":"S","subjects":["\u0001"]}"#,
+            "one of its subjects",
+        ),
+        (
+            "meta.inf",
             r#"{"name":"S","republish":{"dest":"$JS.API.STREAM.PURGE.T"}}"#,
             "changed on nats-server: stream configuration for republish",
         ),

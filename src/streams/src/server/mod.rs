@@ -1,6 +1,7 @@
 //! All streams of a server: their start, their input and their stop.
 
 mod deferred;
+mod dry_run;
 mod holds;
 mod input;
 mod replicas;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use self::deferred::Deferred;
+pub use self::dry_run::{DryRunMember, dry_run};
 use self::holds::Holds;
 use self::input::Refusals;
 use self::scanner::Scanner;

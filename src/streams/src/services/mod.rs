@@ -38,6 +38,11 @@ const HEADROOM_BYTES_MAX: usize = 256 << 20;
 /// Divisor of `max_storage` that gives the headroom of a small disk.
 const HEADROOM_DIVISOR: u64 = 20;
 
+/// Returns the bytes of a real disk that the messages of a member leave free.
+pub(crate) fn headroom_bytes(max_storage: u64) -> u64 {
+    (HEADROOM_BYTES_MAX as u64).min(max_storage / HEADROOM_DIVISOR)
+}
+
 /// Bytes that the streams of one kind of storage use and reserve.
 #[derive(Default)]
 pub(crate) struct Totals {
@@ -210,7 +215,7 @@ impl Services {
     /// Returns the bytes of the disk that the messages of replicas leave free.
     pub(crate) fn headroom_bytes(&self) -> u64 {
         (self.runtime.scaled(HEADROOM_BYTES_MAX) as u64)
-            .min(self.options().max_storage / HEADROOM_DIVISOR)
+            .min(headroom_bytes(self.options().max_storage))
     }
 
     /// Returns the health of this member. The borrow must end before a task waits.
