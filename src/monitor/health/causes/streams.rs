@@ -13,7 +13,8 @@ pub(super) const STREAMS_FAILED: Kind = Kind {
     name: "streams_failed",
     gravity: Gravity::StreamDown,
     title: "a stream is offline or refuses changes",
-    remedy: "Check that the right volume is mounted, or repair the disk or the files, and \
+    remedy: "If an import names a setting, go back to nats-server and change it there. Otherwise \
+             check that the right volume is mounted, or repair the disk or the files, and \
              restart the server. If the files are lost, run \"nats stream rm NAME\" in the \
              stream's account, and restore a backup.",
     section: "streams",
