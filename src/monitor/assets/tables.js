@@ -389,10 +389,12 @@ const rank = (row) => (!row.name ? 0 : outage(row) ? 1 : trouble(row) ? 2 : 3);
 function groupRow(group) {
   const known = (key) => group.replicas.map(field(key)).filter((it) => it != null);
   const late = group.replicas.filter((it) => it.fault && !it.is_absent);
+  const faults = late.map((it) => `on ${it.member}, ${it.fault}`);
   return {
     ...group,
     replicas: group.replicas.toSorted(by(field("member"))),
-    faults: late.map((it) => `on ${it.member}, ${it.fault}`).join(" · "),
+    // Without a leader, all replicas have the same fault. The catalogue's name needs the room.
+    faults: group.leader && group.name && faults.join(" · "),
     behind: late.some((it) => it.lag == null) ? null : known("lag").sort((a, b) => b - a)[0],
     progress: known("progress").sort((a, b) => a - b)[0],
   };
