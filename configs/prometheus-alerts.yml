@@ -261,13 +261,21 @@ groups:
           summary: "{{ $labels.server_id }}: A stream lacks a replica on another member{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Start or repair that member before you stop another one. If it is gone for good, remove it with \"nats server cluster peer-remove NAME\" while a majority runs, and delete the streams that stay offline. If too few members are left, add one or lower the number of replicas."
 
+      - alert: GnatsdOtherServerRefused
+        expr: gnatsd_health_cause{cause="other_server_refused"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: Another server cannot be a member, and the majority goes on without it{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Correct that server, and restart it. It needs gnatsd, its own server_name and store, and the domain of the others."
+
       - alert: GnatsdClusterSettings
         expr: gnatsd_health_cause{cause="cluster_settings"} == 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A setting keeps clients from their streams{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Give all members the same accounts, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload."
+          description: "Give all members the same accounts and domain, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload."
 
       - alert: GnatsdStrayDirectory
         expr: gnatsd_health_cause{cause="stray_directory"} == 1
