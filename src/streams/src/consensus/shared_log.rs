@@ -163,7 +163,10 @@ impl SharedLog {
             && writes >= runtime.scaled(CROWD)
             && !part.entries.is_empty()
             && bytes <= lease_max / 2;
-        if let Some(share) = self.shares.get_mut(&group).filter(|_| !file.is_new()) {
+        // A share of an earlier process is stale, because each replica starts with a write of its
+        // whole log. It can still be here if the file was unreadable until after that write.
+        let share = self.shares.get_mut(&group).filter(|it| it.until > 0);
+        if let Some(share) = share.filter(|_| !file.is_new()) {
             if own_writes.is_some()
                 && self.end.is_some()
                 && runtime.now() < share.until
@@ -303,5 +306,37 @@ impl SharedLog {
                 .and_modify(|it| it.writes.get_or_insert_default().join(part));
         }
         groups
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::Salt;
+    use crate::services::test_support::account_on;
+
+    #[test]
+    fn writes_that_are_read_late_do_not_return_to_the_own_log() {
+        let account = account_on("n0", 1);
+        let runtime = account.runtime();
+        let part = |index| Log {
+            entries: vec![Entry {
+                index,
+                ..Entry::default()
+            }],
+            ..Log::default()
+        };
+        let mut own = LogFile::new(Salt::default(), runtime);
+        own.write(&Log::default());
+        let mut shared = SharedLog::default();
+        let old = Share {
+            writes: Some(part(7)),
+            ..Share::default()
+        };
+        shared.shares.insert(1, old);
+        assert_eq!(
+            shared.offer(1, &own, part(9), Some(0), runtime),
+            Some(part(9))
+        );
     }
 }
