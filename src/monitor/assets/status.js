@@ -60,7 +60,7 @@ export function showStatus(snapshot) {
 
 /** Returns whether a member of a cluster with streams can stop, which an upgrade waits for. */
 function stopAdvice({ jetstream }) {
-  if (!jetstream?.groups.length) return "";
+  if (!jetstream?.groups.length && !jetstream?.is_removed) return "";
   return jetstream.needed_for
     ? `This member cannot stop without an outage: ${jetstream.needed_for}.`
     : "This member can stop now.";

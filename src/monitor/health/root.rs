@@ -51,11 +51,20 @@ impl Missing {
             };
             missing.insert(member.name.clone(), absence);
         }
-        for member in &facts.shards.membership.members {
+        let members = &facts.shards.membership.members;
+        // A second server with the name of a running one was a mistake, and is not missed.
+        let runs = |name: &str| {
+            name == facts.config.options.server_name
+                || members
+                    .iter()
+                    .any(|it| it.state == MemberState::Up && it.identity.name == name)
+        };
+        for member in members {
             let identity = &member.identity;
             let absence = match (member.state, missing.get(&identity.name)) {
                 (_, Some(Absence::Removed)) | (MemberState::Left, _) => continue,
                 (MemberState::Up | MemberState::Leaving, None) => continue,
+                (MemberState::Lost, _) if runs(&identity.name) => continue,
                 (MemberState::Lost, _) => Absence::Down,
                 (MemberState::Unreachable, _) => Absence::Unreachable,
                 (MemberState::Up | MemberState::Leaving | MemberState::Silent, _) => {
@@ -99,13 +108,13 @@ impl Root {
                 ],
                 "Check the route to",
             ),
-            (Absence::Removed, ["was removed", "were removed"], ""),
+            (Absence::Removed, ["was removed", "were removed"], "Start"),
         ] {
             let names = missing.names(absence);
             if !names.is_empty() {
                 let list = list(&names, names.len(), "member");
                 text.push(format!("{list} {}.", verbs[usize::from(names.len() > 1)]));
-                remedy.extend((!step.is_empty()).then(|| format!("{step} {list}.")));
+                remedy.push(format!("{step} {list}."));
             }
         }
         add_ill_members(facts, &mut text, &mut remedy);
@@ -209,14 +218,19 @@ fn add_streams(facts: &Facts<'_>, text: &mut Vec<String>) {
 /// Returns what to do if the missing members never return.
 fn last_resort(facts: &Facts<'_>, missing: &Missing) -> Option<String> {
     let absent = facts.cluster.absent_members.iter();
-    let members = Vec::from_iter(absent.filter(|it| !it.is_removed).map(|it| &*it.name));
+    let needs_rescue = facts.cluster.needs_rescue;
+    let members = Vec::from_iter(
+        absent
+            .filter(|it| needs_rescue || !it.is_removed)
+            .map(|it| &*it.name),
+    );
     let count = missing.0.len() - missing.names(Absence::Removed).len();
     let who = if count == 1 { "it" } else { "one" };
     let Some((first, others)) = members.split_first() else {
         let step = "take it out of routes, and reload the configuration";
         return (count > 0).then(|| format!("If {who} is gone for good, {step}."));
     };
-    if facts.cluster.needs_rescue {
+    if needs_rescue {
         // A member that is cut off sees the same, and must not be rescued.
         let (run, are) = match others {
             [] => ("it runs", "it is"),
@@ -247,7 +261,8 @@ fn last_resort(facts: &Facts<'_>, missing: &Missing) -> Option<String> {
 /// Returns what to do about the streams of removed members.
 fn deletion(facts: &Facts<'_>, missing: &Missing) -> Option<String> {
     let removed = missing.names(Absence::Removed);
-    let stream = symptoms(&facts.cluster.offline).next()?;
+    let mut streams = symptoms(&facts.cluster.offline).chain(symptoms(&facts.cluster.leaderless));
+    let stream = streams.next().filter(|_| !facts.cluster.needs_rescue)?;
     // An offline stream of a member that may return must not be named for deletion.
     let name = match removed.len() {
         0 => return None,
@@ -255,8 +270,8 @@ fn deletion(facts: &Facts<'_>, missing: &Missing) -> Option<String> {
         _ => "NAME",
     };
     Some(format!(
-        "Delete each stream that only {} had with \"nats stream rm {name}\" in its account, and \
-         restore a backup.",
+        "If the files of {} are gone for good, delete each stream that has no others with \
+         \"nats stream rm {name}\" in its account, and restore a backup.",
         list(&removed, removed.len(), "member")
     ))
 }

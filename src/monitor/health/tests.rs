@@ -139,6 +139,7 @@ fn stream_of_a_removed_member_is_named_for_deletion_only_if_no_other_is_meant() 
         let line = receive(pages().health(), cluster).1.concat();
         assert!(line.contains("n3 was removed. LOGS is offline."), "{line}");
         assert!(line.contains(command) && !line.contains("peer-remove n3"));
+        assert!(line.find("Start n3.") < line.find(command) && line.contains("Start n3."));
     }
 }
 

@@ -13,10 +13,9 @@ pub(super) const STREAMS_FAILED: Kind = Kind {
     gravity: Gravity::StreamDown,
     is_outage: true,
     title: "a stream is offline or refuses changes",
-    remedy: "If an import names a setting, go back to nats-server and change it there. Otherwise \
-             check that the right volume is mounted, or repair the disk or the files, and \
+    remedy: "Check that the right volume is mounted, or repair the disk or the files, and \
              restart the server. If the files are lost, run \"nats stream rm NAME\" in the \
-             stream's account, and restore a backup.",
+             stream's account, and restore a backup. After a refused import, follow the error.",
     section: "streams",
     alert: Some(("GnatsdStreamFailed", "1m")),
     find: |facts, found| {

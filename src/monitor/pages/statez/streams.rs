@@ -46,6 +46,8 @@ struct Totals {
     free: Option<u64>,
     /// Why this member cannot stop without an outage.
     needed_for: Option<String>,
+    /// Whether an operator has removed this member from its cluster.
+    is_removed: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -211,6 +213,7 @@ impl StreamReading {
                 memory: report.usage.memory,
                 free: handle.free_bytes(),
                 needed_for: report.cluster.as_ref().and_then(|it| it.needed_for.clone()),
+                is_removed: report.cluster.as_ref().is_some_and(|it| it.is_removed),
             }),
             streams,
             consumers,

@@ -177,7 +177,6 @@ constants! {
     NOT_A_MEMBER = 400 10044 "server is not a member of the cluster";
     MOVE_AND_SCALE = 400 10123 "can not move and scale a stream in a single update";
     MOVE_IN_PROGRESS = 400 10124 "stream move already in progress";
-    STREAM_DOWN = 500 10118 "stream is offline";
     UNSUPPORTED_IN_CLUSTER = 503 10036 "not currently supported in clustered mode";
     CONSUMER_REPLICAS_EXCEED = 400 10126 "consumer config replica count exceeds parent stream";
     CONSUMER_REPLICAS_DIFFER = 400 10134 "consumer config replicas must match interest retention stream's replicas";

@@ -38,6 +38,6 @@ pub(crate) use self::keeper::Keeper;
 pub(crate) use self::messages::{
     Consent, Findings, Holding, Message, Plan, Progress, Pulse, Survey,
 };
-pub(crate) use self::registrar::{Registrar, needs_rescue};
+pub(crate) use self::registrar::{Registrar, check_majority, needs_rescue};
 pub(crate) use self::roster::Roster;
 pub(crate) use self::shared::Cluster;

@@ -511,7 +511,7 @@ impl Group {
     /// Begins to pass the leadership to a fit voter, if this replica has it. Returns whether it
     /// does.
     pub(crate) fn step_down(&mut self, successor: Option<&str>) -> bool {
-        let (Some(node), Some(leader)) = (&self.node, &mut self.leader) else {
+        let Some((node, leader)) = self.node.as_ref().zip(self.leader.as_mut()) else {
             return false;
         };
         let facts = Facts {

@@ -188,7 +188,7 @@ pub enum IllPart {
 pub struct AbsentMember {
     /// Name of the member.
     pub name: String,
-    /// Whether it was removed. Such a member is listed only while a stream is offline without it.
+    /// Whether it was removed. It is then listed only while a stream needs it to serve.
     pub is_removed: bool,
 }
 

@@ -32,6 +32,20 @@ fn is_repeatable(caller: &Caller) -> bool {
             && !has("durable_name"))
 }
 
+/// Adapts the `error` with which this member answers in place of a missing leader to the request.
+fn error_for(caller: &Caller, error: ApiError, cluster: &Cluster) -> ApiError {
+    let call = caller.call();
+    if is_repeatable(caller) {
+        return error;
+    }
+    let is_repair = subjects::is_for_operators(call) || call.starts_with(b"STREAM.PEER.");
+    match is_repair.then(|| cluster.missing_majority()).flatten() {
+        Some(absent) => ApiError::unavailable(remedy::rescue(&absent)),
+        // A holder that is cut off may still get its copy, so the outcome is open.
+        None => ApiError::TEMPORARILY_UNAVAILABLE,
+    }
+}
+
 /// What the decision depends on, apart from the cluster.
 type Facts<'a> = (&'a Holdings, &'a Watch, &'a Groups);
 
@@ -146,17 +160,7 @@ impl Reception {
                 Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE)
             }
             None => match watch.refusal(&cluster, existing) {
-                Some(error) if is_repeatable(caller) => Verdict::Refuse(error),
-                Some(_)
-                    if subjects::is_for_operators(call) || call.starts_with(b"STREAM.PEER.") =>
-                {
-                    let advice = cluster.missing_majority().map(|it| remedy::rescue(&it));
-                    Verdict::Refuse(
-                        advice.map_or(ApiError::TEMPORARILY_UNAVAILABLE, ApiError::unavailable),
-                    )
-                }
-                // A holder that is cut off may still get its copy, so the outcome is open.
-                Some(_) => Verdict::Refuse(ApiError::TEMPORARILY_UNAVAILABLE),
+                Some(error) => Verdict::Refuse(error_for(caller, error, &cluster)),
                 None if may_answer_soon && is_repeatable(caller) => Verdict::Wait,
                 None => Verdict::Ignore,
             },

@@ -119,10 +119,10 @@ fn add_impact(cluster: &Cluster, entry: &Entry, is_own: bool, report: &mut Clust
     if needed > 0 && !roster.is_led(entry) {
         report.needs_rescue |= needs_rescue(cluster, entry, &roster.absent(entry));
         if !is_own {
-            let fault = stream_fault(entry, are_down(&absent), is_symptom || is_gone);
+            let fault = stream_fault(entry, are_down(&absent), true);
             report.offline.push(fault);
         }
-        for name in absent.iter().filter(|_| is_gone).map(ToString::to_string) {
+        for name in absent.iter().map(ToString::to_string) {
             if report.absent_members.iter().all(|it| it.name != name) {
                 let is_removed = true;
                 report
@@ -145,14 +145,17 @@ fn add_impact(cluster: &Cluster, entry: &Entry, is_own: bool, report: &mut Clust
 impl Agent {
     pub(crate) fn report(&self, groups: &Groups, with_overview: bool) -> ClusterReport {
         let mut report = self.report_of_seat(groups);
-        if report.is_superseded || (report.is_removed && report.groups <= 1) {
+        let catalogue = self.cluster.catalogue();
+        let is_own = |entry: &Entry| entry.holders.contains(self.cluster.own());
+        let mut live = Vec::from_iter(catalogue.entries().filter(|it| it.stage == Stage::Live));
+        let unmoved = live.iter().find(|it| report.is_removed && is_own(it));
+        let unmoved = unmoved.map(|it| format!("the stream {} has not moved yet", it.config.name));
+        if report.is_superseded || (report.is_removed && unmoved.is_none()) {
             // This member has left the cluster. Reporting a lost majority would invite a rescue.
             report.catalogue = None;
             report.needs_rescue = false;
             return report;
         }
-        let catalogue = self.cluster.catalogue();
-        let mut live = Vec::from_iter(catalogue.entries().filter(|it| it.stage == Stage::Live));
         for entry in live.extract_if(.., |it| it.doubt.is_some()) {
             report.doubts.add(
                 &entry.account,
@@ -169,13 +172,12 @@ impl Agent {
             name: it.name.to_string(),
             is_removed: false,
         }));
-        let is_own = |entry: &Entry| entry.holders.contains(self.cluster.own());
         for entry in &live {
             add_impact(&self.cluster, entry, is_own(entry), &mut report);
             self.add_faults(entry, groups, &mut report);
         }
         report.absent_members.sort_by(|a, b| a.name.cmp(&b.name));
-        report.needed_for = self.need(None, groups).or_else(|| {
+        report.needed_for = unmoved.or_else(|| self.need(None, groups)).or_else(|| {
             live.iter()
                 .filter(|it| is_own(it))
                 .find_map(|it| self.need(Some(it), groups))
@@ -407,10 +409,17 @@ impl Agent {
 
     fn add_faults(&self, entry: &Entry, groups: &Groups, report: &mut ClusterReport) {
         let is_symptom = entry.holders.iter().any(|it| is_impaired(report, it));
+        let roster = self.cluster.roster();
+        let (absent, needed) = shortfall(&roster, &entry.holders);
+        // Without a leader, a removed member explains a fault, too.
+        let lacks_holders = needed > 0 && !roster.is_led(entry);
         match self.lag(entry, groups) {
-            Some((reason, true)) => report
-                .leaderless
-                .push(stream_fault(entry, reason, is_symptom)),
+            Some((reason, true)) => {
+                let is_symptom = is_symptom || lacks_holders;
+                report
+                    .leaderless
+                    .push(stream_fault(entry, reason, is_symptom));
+            }
             Some((reason, false)) => {
                 // Without a majority, the catalogue lets no stream start.
                 let waits = report.needs_rescue && !self.seat.is_fresh();
@@ -419,18 +428,13 @@ impl Agent {
             }
             None => {}
         }
-        let roster = self.cluster.roster();
-        let (absent, _) = shortfall(&roster, &entry.holders);
         let peers = groups
             .get(entry.id)
             .filter(|it| it.is_leader())
             .map(|it| it.describe().replicas)
             .unwrap_or_default();
         let (reason, is_symptom) = match peers.iter().find(|it| !it.current) {
-            _ if !absent.is_empty() => (
-                are_down(&absent),
-                is_symptom || absent.len() == entry.holders.len(),
-            ),
+            _ if !absent.is_empty() => (are_down(&absent), is_symptom || lacks_holders),
             Some(peer) => {
                 let fault = fault(&roster, &peer.name, Some(entry)).unwrap_or("it is not current");
                 let reason = format!("on {}, {fault}", peer.name);

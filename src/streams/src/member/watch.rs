@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::advisories;
 use crate::api::ApiError;
-use crate::catalogue::{Cluster, Entry, Stage};
+use crate::catalogue::{Cluster, Entry, Stage, check_majority};
 use crate::services::RemoteBytes;
 use crate::tasks::Local;
 
@@ -95,12 +95,10 @@ impl Watch {
             .filter(|it| it.is_listening)
             .min_by_key(|it| (!it.is_current, it.health.is_ill()))
             .is_some_and(|it| it.profile.name == *cluster.own());
-        let is_down = stream.is_some_and(|it| roster.absent(it).len() == it.holders.len());
-        (ticks >= LEADERLESS_TICKS && !is_led && is_chosen && roster.view()?.connecting.is_empty())
-            .then_some(if is_down {
-                ApiError::STREAM_DOWN
-            } else {
-                ApiError::TEMPORARILY_UNAVAILABLE
-            })
+        let is_due = ticks >= LEADERLESS_TICKS && !is_led && is_chosen;
+        (is_due && roster.view()?.connecting.is_empty()).then(|| {
+            let error = stream.and_then(|it| check_majority(cluster, it).err());
+            error.unwrap_or(ApiError::TEMPORARILY_UNAVAILABLE)
+        })
     }
 }

@@ -179,6 +179,8 @@ fn deletion_frees_the_name_or_names_the_remedy() {
 fn dead_replica_of_two_is_replaced() {
     with_stream_on_last(2, 3, |it| {
         it.end(&[2], false);
+        // The `nats` command asks for the info first.
+        it.fail("STREAM.INFO.S", Value::Null, 10008, "peer-remove n2");
         it.fail("STREAM.PEER.REMOVE.S", peer(1), 10008, "peer-remove n2");
         it.succeed("STREAM.PEER.REMOVE.S", peer(2));
         assert_eq!(it.holders(), ["n0", "n1"]);
@@ -196,6 +198,51 @@ fn only_replica_leaves_its_member_with_its_messages() {
             assert_eq!(it.report(2).is_removed, call == "SERVER.REMOVE");
         });
     }
+}
+
+#[test]
+fn removed_member_can_stop_only_when_its_streams_have_moved() {
+    with_stream_on_last(1, 3, |it| {
+        it.0.machines[2].disk_delay = 200 * MILLISECOND;
+        it.succeed("SERVER.REMOVE", peer(2));
+        let is_removed = |it: &Members| it.report(2, None).unwrap().cluster.unwrap().is_removed;
+        assert!(it.0.run_until(5 * SECOND, is_removed));
+        assert!(it.report(2).needed_for.unwrap().contains("S has not moved"));
+        it.0.advance(30 * SECOND);
+        assert_eq!(it.report(2).needed_for, None);
+    });
+}
+
+#[test]
+fn stream_without_its_files_is_not_moved() {
+    with_stream_on_last(1, 3, |it| {
+        it.end(&[2], false);
+        it.0.machines[2].replace_disk(SimulatedDisk::default());
+        it.0.start(2);
+        it.0.advance(10 * SECOND);
+        it.fail("SERVER.EVACUATE", peer(2), 10075, "the stream S");
+        it.fail("SERVER.REMOVE", peer(2), 10075, "delete them");
+    });
+}
+
+#[test]
+fn removals_right_after_two_stops_need_no_rescue() {
+    with_stream_on_last(3, 5, |it| {
+        // Only one of both leaves a record, and the leader has not noticed their end.
+        let body = json!({"placement": {"preferred": "n2"}});
+        it.request(0, Message::api("STREAM.LEADER.STEPDOWN.S", &body));
+        it.0.advance(2 * SECOND);
+        it.0.begin_stop(&[3]);
+        it.0.await_stops();
+        it.0.kill(4, false);
+        it.0.advance(SECOND);
+        for member in [4, 3] {
+            it.succeed("SERVER.REMOVE", peer(member));
+            it.0.advance(200 * MILLISECOND);
+        }
+        it.0.advance(10 * SECOND);
+        assert_eq!(it.holders(), ["n0", "n1", "n2"]);
+    });
 }
 
 #[test]

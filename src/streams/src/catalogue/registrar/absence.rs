@@ -42,7 +42,9 @@ pub(crate) fn needs_rescue(cluster: &Cluster, entry: &Entry, gone: &[Member]) ->
         // The replicas say where they stand only after some seconds without a leader.
         let all = entry.holders.len();
         let lost = entry.holders.iter().filter(|it| gone.contains(it)).count();
-        return all > 2 && lost < all && 2 * lost >= all && 2 * (ends.len() + 1) <= all;
+        // A holder that replaces a removed one has no vote yet.
+        let has_proof = 2 * (ends.len() + 1) > all.min(entry.config.replicas().max(3));
+        return all > 2 && lost < all && 2 * lost >= all && !has_proof;
     };
     best.voters.len() > 2
         && last_voter::lacks_majority(best, |it| gone.contains(it))
@@ -66,7 +68,7 @@ pub(super) fn advice(cluster: &Cluster, entry: &Entry) -> String {
 }
 
 /// Fails if so many holders are absent that a stream cannot confirm a change.
-pub(super) fn check_majority(cluster: &Cluster, entry: &Entry) -> Result<(), ApiError> {
+pub(crate) fn check_majority(cluster: &Cluster, entry: &Entry) -> Result<(), ApiError> {
     let roster = cluster.roster();
     let absent = roster.absent(entry).len();
     // In a move, the absent ones may have no vote.

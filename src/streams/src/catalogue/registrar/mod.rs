@@ -29,7 +29,7 @@ use std::task::{Context, Waker};
 
 use serde_json::Value;
 
-pub(crate) use self::absence::needs_rescue;
+pub(crate) use self::absence::{check_majority, needs_rescue};
 use self::deposits::Deposits;
 use self::desk::{Desk, Surveys};
 use self::stages::Stages;

@@ -44,6 +44,14 @@ fn replace(
     if old.holders.len() != 2 || cluster.roster().absent(old) != [member.clone()] {
         absence::check_majority(cluster, old)?;
     }
+    if let [only] = &old.holders[..]
+        && let Some(reason) = cluster
+            .roster()
+            .holding(only, old.id)
+            .and_then(|it| it.failure.as_ref())
+    {
+        return Err(ApiError::stream_offline(reason));
+    }
     let mut kept = old.wanted();
     kept.retain(|it| it != member);
     let count = kept.len() + 1;
@@ -210,13 +218,17 @@ pub(super) async fn remove_member(desk: &Desk, peer: &str) -> Result<Value, ApiE
     let cluster = desk.cluster();
     let member = find_member(cluster, peer)?;
     // Groups with further replicas follow by themselves, and go on with fewer if they must.
-    let is_only_copy = |it: &Entry| it.wanted().len() == 1 && cluster.roster().is_present(&member);
+    let is_only_copy = |entry: &Entry| {
+        let mut wanted = entry.wanted();
+        wanted.retain(|it| !cluster.catalogue().is_removed(it));
+        wanted.len() == 1 && cluster.roster().is_present(&member)
+    };
     let plan = Evacuation::plan(desk, &member, is_only_copy).await?;
     find_member(cluster, peer)?;
     check_removal(cluster, &member)?;
     plan.check(
         &member,
-        "They have no other replica. Make room for them, or delete them",
+        "They have no other replica. Repair them, make room for them, or delete them",
     )?;
     propose_removal(cluster, &member);
     plan.propose(cluster);
