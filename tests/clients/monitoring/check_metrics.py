@@ -24,14 +24,15 @@ import tempfile
 import time
 import urllib.parse
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
+import members
 from installs import debian_program
 from sample_clients import HOSTILE_NAMES, Client, Stream, Traffic, add_stream, authorization, call, flood, new_stream
 from sample_network import Link
 from sample_servers import ConfiguredServer, cluster, configured, wait_for
-from server_process import TIMEOUT
+from server_process import TIMEOUT, Server
 
 CONFIGS = pathlib.Path(__file__).resolve().parents[3] / "configs"
 # Series of the board "NATS Servers" of prometheus-nats-exporter, behind PREFIX_varz_.
@@ -52,8 +53,9 @@ ALERTS = [
 ]
 # Remark of `promtool` about a name that the exporter has chosen.
 EXPORTER_REMARK = "jetstream_stream_mirror_active_duration_ns metric names should not contain abbreviated units"
-# Title of the last row of our board. Its queries need a server with streams.
+# Titles of the last two rows of our board. Their queries need a server with streams, and a cluster with replicas.
 STREAMS_ROW = "Streams"
+REPLICAS_ROW = "Replicas"
 # Seconds for which a server or a member must be missing until its alert fires.
 ALERT_DELAY = 60
 
@@ -98,7 +100,7 @@ class Prometheus:
 
 
 @contextlib.contextmanager
-def scraping(servers: list[ConfiguredServer], folder: pathlib.Path) -> Iterator[Prometheus]:
+def scraping(servers: Sequence[Server], folder: pathlib.Path) -> Iterator[Prometheus]:
     """Runs a Prometheus with configs/prometheus.yml, changed to scrape `servers` each second with the token."""
     text = (CONFIGS / "prometheus.yml").read_text()
     for old, new in {
@@ -154,16 +156,16 @@ def check_boards(prometheus: Prometheus, servers: list[ConfiguredServer], prefix
     # Only a close that Prometheus has not seen yet has a rate.
     with Client(servers[0], "visitor", "shop"):
         pass
-    count = check_panels(prometheus, prefix, of_streams=False)
+    count = check_panels(prometheus, prefix, None, STREAMS_ROW)
     print(f"ok  {len(STOCK_BOARD)} queries of the stock board and {count} of ours have data with {prefix}_")
 
 
-def check_panels(prometheus: Prometheus, prefix: str, *, of_streams: bool) -> int:
-    """Expects data for each query in the row for streams of our board, or before it. Returns their number."""
+def check_panels(prometheus: Prometheus, prefix: str, first_row: str | None, end_row: str | None) -> int:
+    """Expects data for each query of our board from `first_row` to before `end_row`. Returns their number."""
     panels = json.loads((CONFIGS / "grafana-board.json").read_text())["panels"]
-    row = [panel["title"] for panel in panels].index(STREAMS_ROW)
+    rows = {panel["title"]: at for at, panel in enumerate(panels) if panel["type"] == "row"}
     variables = {"prefix": prefix, "server": ".*", "__rate_interval": "5m", "__range": "1h"}
-    chosen = panels[row:] if of_streams else panels[:row]
+    chosen = panels[rows[first_row] if first_row else None : rows[end_row] if end_row else None]
     targets = [target for panel in chosen for target in panel.get("targets", [])]
     for target in targets:
         samples = prometheus.expect(string.Template(target["expr"]).substitute(variables))
@@ -264,11 +266,24 @@ def check_streams(program: str) -> None:
             check_format([server])
             prometheus.expect('jetstream_consumer_num_pending{stream_name="ORDERS"}')
             assert [alert["metric"]["alertname"] for alert in prometheus.expect("ALERTS")] == ["GnatsdMessagesLost"]
-            count = check_panels(prometheus, "gnatsd", of_streams=True)
+            count = check_panels(prometheus, "gnatsd", STREAMS_ROW, REPLICAS_ROW)
             server.reload("metrics_prefix: nats")
             prometheus.expect("nats_stream_total_bytes")
-            check_panels(prometheus, "nats", of_streams=True)
+            check_panels(prometheus, "nats", STREAMS_ROW, REPLICAS_ROW)
     print(f"ok  {count} queries for streams have data with both prefixes, and a damaged message causes its alert")
+
+
+def check_replicas(program: str) -> None:
+    """Expects data in the row for replicas of the board, and that the row for streams counts a stream once."""
+    with tempfile.TemporaryDirectory() as name, members.cluster([program, "--cores", "1"], name) as servers:
+        members.api(servers[0], "STREAM.CREATE.JOBS", {"name": "JOBS", "num_replicas": 3})
+        with scraping(servers, pathlib.Path(name)) as prometheus:
+            prometheus.expect("sum(gnatsd_jetstream_replica_current) >= 3")
+            # The time of a sync needs one between two scrapes.
+            call(servers[0], [("JOBS", "job")])
+            prometheus.expect('count(jetstream_stream_total_bytes{is_stream_leader="true"}) == 1')
+            count = check_panels(prometheus, "gnatsd", REPLICAS_ROW, None)
+    print(f"ok  {count} queries for replicas have data")
 
 
 def main() -> None:
@@ -308,6 +323,7 @@ def main() -> None:
         prometheus.expect(f"count(gnatsd_varz_connections) == {len(servers)}")
         check_alerts(prometheus, servers, folder)
         check_streams(program)
+        check_replicas(program)
     outage.result()
 
 
