@@ -161,7 +161,8 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     Opt {
         keys: &["sync_interval", "sync"],
         about: "With `always`, an answer waits for the sync. With a duration, it waits for the \
-                write, and the sync follows within that time.",
+                write, and the sync follows within that time. Streams with several \
+                replicas always wait for the sync.",
         default: "always",
         is_unset: values::is_empty_or_false,
         is_duration: true,
