@@ -4,7 +4,7 @@
 # Clients connect to tls://gnatsd:4222. The certificate for clients must be valid for the name `gnatsd`, and that for
 # routes for `gnatsd-members`.
 #
-# These members store no streams. That needs volumes, and each member in the routes: see ../replicas/helm-values.yaml.
+# With --js=false, these members store no streams. That needs volumes, and each member in the routes: see ../replicas/helm-values.yaml.
 apiVersion: v1
 kind: Service
 metadata:
@@ -50,7 +50,7 @@ spec:
           image: gnatsd
           workingDir: /etc/gnatsd
           # With --no_advertise, clients reconnect through the service and not to the addresses of pods.
-          args: [-c, config/gnatsd.conf, --routes, "nats://gnatsd-members:6222", --no_advertise]
+          args: [-c, config/gnatsd.conf, --routes, "nats://gnatsd-members:6222", --no_advertise, --js=false]
           env:
             - name: SERVER_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
