@@ -54,7 +54,7 @@ impl Missing {
         let members = &facts.shards.membership.members;
         // A second server with the name of a running one was a mistake, and is not missed.
         let runs = |name: &str| {
-            name == facts.config.options.server_name
+            Some(name) == facts.config.options.server_name.as_deref()
                 || members
                     .iter()
                     .any(|it| it.state == MemberState::Up && it.identity.name == name)

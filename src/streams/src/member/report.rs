@@ -115,14 +115,18 @@ fn add_impact(cluster: &Cluster, entry: &Entry, is_own: bool, report: &mut Clust
     let (absent, needed) = shortfall(roster, holders);
     let is_symptom = holders.iter().any(|it| is_impaired(report, it));
     // Before its first pulse, this member is absent from its own roster.
-    let is_gone = !is_own && absent.len() == holders.len();
+
     if needed > 0 && !roster.is_led(entry) {
         report.needs_rescue |= needs_rescue(cluster, entry, &roster.absent(entry));
         if !is_own {
             let fault = stream_fault(entry, are_down(&absent), true);
             report.offline.push(fault);
         }
-        for name in absent.iter().map(ToString::to_string) {
+        for name in absent
+            .iter()
+            .filter(|it| **it != cluster.own())
+            .map(ToString::to_string)
+        {
             if report.absent_members.iter().all(|it| it.name != name) {
                 let is_removed = true;
                 report
