@@ -123,7 +123,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: A stream is offline or refuses changes{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "If an import names a setting, go back to nats-server and change it there. Otherwise check that the right volume is mounted, or repair the disk or the files, and restart the server. If the files are lost, run \"nats stream rm NAME\" in the stream's account, and restore a backup."
+          description: "Check that the right volume is mounted, or repair the disk or the files, and restart the server. If the files are lost, run \"nats stream rm NAME\" in the stream's account, and restore a backup. After a refused import, follow the error."
 
       - alert: GnatsdStreamLeaderless
         expr: gnatsd_health_cause{cause="stream_leaderless"} == 1

@@ -243,7 +243,7 @@ fn last_resort(facts: &Facts<'_>, missing: &Missing) -> Option<String> {
             file_argument(facts)
         ));
     }
-    let who = if count == 1 { "it" } else { first };
+    let who = if missing.0.len() == 1 { "it" } else { first };
     let rest = match others {
         [] => String::new(),
         _ => format!(

@@ -12,7 +12,7 @@ use crate::catalogue::placement::Placer;
 use crate::catalogue::remedy;
 use crate::catalogue::shared::Cluster;
 use crate::interface::Member;
-use crate::services::StreamName;
+use crate::services::{Ailment, StreamName};
 use crate::stream::refuse_if;
 
 fn is_named(member: &str, name_or_id: &str) -> bool {
@@ -33,6 +33,24 @@ fn title(entry: &Entry) -> String {
     )
 }
 
+/// Fails if the only replica of a stream cannot begin a move, which writes to its disk.
+fn check_only_replica(cluster: &Cluster, holder: &Member, entry: &Entry) -> Result<(), ApiError> {
+    let roster = cluster.roster();
+    let holding = roster.holding(holder, entry.id);
+    if let Some(reason) = holding.and_then(|it| it.failure.as_ref()) {
+        return Err(ApiError::stream_offline(reason));
+    }
+    match roster.pulse(holder).and_then(|it| it.health.ailment()) {
+        Some(ailment @ (Ailment::Full | Ailment::Failing | Ailment::Hanging)) => {
+            Err(ApiError::no_replacement(format!(
+                "its only replica is on {holder}, and {}. Mend that first",
+                ailment.describe()
+            )))
+        }
+        Some(Ailment::Slow | Ailment::Clock) | None => Ok(()),
+    }
+}
+
 /// Returns the entry that moves the replica on a member to another one.
 fn replace(
     cluster: &Cluster,
@@ -44,13 +62,8 @@ fn replace(
     if old.holders.len() != 2 || cluster.roster().absent(old) != [member.clone()] {
         absence::check_majority(cluster, old)?;
     }
-    if let [only] = &old.holders[..]
-        && let Some(reason) = cluster
-            .roster()
-            .holding(only, old.id)
-            .and_then(|it| it.failure.as_ref())
-    {
-        return Err(ApiError::stream_offline(reason));
+    if let [only] = &old.holders[..] {
+        check_only_replica(cluster, only, old)?;
     }
     let mut kept = old.wanted();
     kept.retain(|it| it != member);
