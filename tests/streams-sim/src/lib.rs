@@ -14,6 +14,7 @@
 mod broker;
 mod client;
 mod cluster;
+mod digest;
 mod history;
 mod members;
 mod message;

@@ -82,6 +82,7 @@ impl Default for Settings {
 /// What a kill destroys.
 pub(crate) struct Process {
     pub(crate) streams: Streams,
+    disk: Arc<SimulatedDisk>,
     pub(crate) input: Vec<Input>,
     pub(crate) commands: VecDeque<LinkCommand>,
     pub(crate) jobs: Vec<DiskJob>,
@@ -111,6 +112,7 @@ impl Process {
         };
         Self {
             streams: Streams::new(setup, settings.options.clone()),
+            disk: disk.clone(),
             input: Vec::new(),
             commands: VecDeque::new(),
             jobs: Vec::new(),
@@ -134,6 +136,13 @@ impl Process {
             None => &mut self.input,
         };
         self.streams.step(now, input, &mut output);
+        crate::digest::add(format_args!(
+            "{now} {:?} {:?} {:?} {}",
+            output.links,
+            output.routes,
+            output.wake_at,
+            self.disk.written_checksum()
+        ));
         self.commands.extend(output.links);
         self.is_last_job_new = !output.jobs.is_empty();
         self.jobs.extend(output.jobs);
@@ -157,6 +166,7 @@ impl Process {
         let mut result = self.jobs.swap_remove(index).run(disk);
         match is_new.then(|| result.take_output()).flatten() {
             Some(commands) => {
+                crate::digest::add(format_args!("{commands:?}"));
                 self.commands.extend(commands);
                 self.answered = Some(result);
             }

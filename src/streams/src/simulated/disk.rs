@@ -45,6 +45,8 @@ struct State {
     /// Planned faults, with the number of operations that succeed before each.
     planned: BTreeMap<Fault, u64>,
     is_killed: bool,
+    /// See [`SimulatedDisk::written_checksum`].
+    written: crc32fast::Hasher,
     capacity: Option<u64>,
     copies_on_write: bool,
     /// Whether all reads fail.
@@ -229,6 +231,11 @@ impl SimulatedDisk {
         self.state().used_bytes()
     }
 
+    /// Returns a checksum of the paths and bytes of all writes so far.
+    pub fn written_checksum(&self) -> u32 {
+        self.state().written.clone().finalize()
+    }
+
     /// Returns the numbers of operations so far.
     pub fn counts(&self) -> Counts {
         self.state().counts
@@ -374,6 +381,8 @@ impl Disk for SimulatedDisk {
         let mut state = self.state();
         let offset = offset as usize;
         let len = data.len();
+        state.written.update(path.as_bytes());
+        state.written.update(data);
         let was_killed = state.is_killed;
         let mut result = state.begin(Fault::Write, format_args!("write {path} {offset}+{len}"));
         let mut end = offset + len;

@@ -86,7 +86,9 @@ pub fn run(
         }
         world.finish();
     });
-    catch_unwind(history).map_err(|panic| match panic.downcast::<String>() {
+    let result = catch_unwind(history);
+    crate::digest::end(format_args!("{shape:?} {seed}"));
+    result.map_err(|panic| match panic.downcast::<String>() {
         Ok(text) => *text,
         Err(panic) => panic
             .downcast_ref::<&str>()
