@@ -228,12 +228,12 @@ fn stream_without_its_files_is_not_moved() {
 #[test]
 fn only_replica_on_a_full_disk_moves_once_there_is_space() {
     with_stream_on_last(1, 3, |it| {
-        let disk = it.0.machines[2].disk().clone();
+        let disk = it.0.machines[2].disk();
         disk.set_capacity(Some(disk.used_bytes()));
         it.0.advance(20 * SECOND);
         it.fail("SERVER.EVACUATE", peer(2), 10075, "its disk is nearly full");
         it.fail("SERVER.REMOVE", peer(2), 10075, "its disk is nearly full");
-        disk.set_capacity(None);
+        it.0.machines[2].disk().set_capacity(None);
         it.0.advance(20 * SECOND);
         it.succeed("SERVER.EVACUATE", peer(2));
         it.0.advance(10 * SECOND);
