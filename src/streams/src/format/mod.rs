@@ -17,7 +17,7 @@ mod summary;
 mod tests;
 
 pub(crate) use dictionary::Dictionary;
-pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
+pub(crate) use index::{Ending, Entry, Packing, SegmentIndex, TimedSequence};
 pub(crate) use journal::{
     Batch, Death, Journal, Position, Progress, RECEIPT_START, StoredConsumer, Unacknowledged,
 };

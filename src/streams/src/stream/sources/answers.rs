@@ -3,11 +3,11 @@
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::calls::SourceCalls;
 use super::reader::Inquiry;
-use super::{Sources, position, start_of, time_of};
+use super::{start_of, time_of};
 use crate::api::{ApiError, ConsumerConfig, Time};
-use crate::commit::Committer;
-use crate::contents::{Contents, Origin, SourcePosition};
+use crate::contents::{Origin, SourcePosition};
 use crate::links::protocol::{Message, nats_field};
 
 /// Returns whether the `info` of an origin shows a new stream that uses copied sequences again.
@@ -33,68 +33,40 @@ fn tells_work_queue(answer: &Value) -> bool {
     answer["error"]["err_code"] == ApiError::PULL_WITHOUT_ACK.err_code
 }
 
-impl Sources {
-    /// Handles the answer to an inquiry, or to the creation of a consumer.
-    pub(in crate::stream) fn handle_answer(
-        &mut self,
-        id: u64,
-        message: Message,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let Some(index) = self.find(id) else {
-            return self.handle_sweep(id, message, contents, committer);
-        };
-        self.account.runtime().charge(1000);
-        let reader = &mut self.readers[index];
+impl SourceCalls<'_> {
+    /// Handles the answer to an inquiry, or to the request for a consumer.
+    pub(super) fn handle_answer(&mut self, message: Message) {
+        let account = self.account;
+        account.runtime().charge(1000);
         let answer: Value = serde_json::from_slice(message.payload).unwrap_or_default();
-        let identity = nats_field(message.headers, "Stream-Identity");
-        let is_work_queue = tells_work_queue(&answer);
-        let position = contents.positions().get(index);
-        if reader.takes_probe_answer(message, is_work_queue, position, &self.account)
+        let (reader, position, committer) = self.parts();
+        if reader.takes_probe_answer(message, tells_work_queue(&answer), position, account)
             || reader.takes_reset_answer(&answer, committer.gate())
         {
             return;
         }
-        reader.note_answered(&answer, &self.account);
-        self.follow_answer(index, &answer, identity, contents, committer);
+        reader.note_answered(&answer, account);
+        self.follow_answer(&answer, nats_field(message.headers, "Stream-Identity"));
     }
 
     /// Notes whether the origin is a work queue, and sends the reader's next inquiry, if any.
-    fn follow_retention(
-        &mut self,
-        index: usize,
-        is_work_queue: bool,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        let position = contents.positions().get(index);
-        reader.note_retention(is_work_queue, &self.account);
+    fn follow_retention(&mut self, is_work_queue: bool) {
+        let account = self.account;
+        let (reader, position, committer) = self.parts();
+        reader.note_retention(is_work_queue, account);
         match reader.inquiry() {
-            Some(Inquiry::Retention) => {
-                reader.begin_dating(position, &self.account, committer.gate());
-            }
-            Some(Inquiry::Successor) => self.ask_for_span(index, 0, None, contents, committer),
+            Some(Inquiry::Retention) => reader.begin_dating(position, account, committer.gate()),
+            Some(Inquiry::Successor) => self.ask_for_span(0, None),
             _ => {}
         }
     }
 
-    /// Passes an answer to the handler of the reader's last request. `identity` is its header
+    /// Passes an answer to the handler of the reader's open request. `identity` is its header
     /// `Nats-Stream-Identity`.
-    fn follow_answer(
-        &mut self,
-        index: usize,
-        answer: &Value,
-        identity: Option<&[u8]>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let account = &self.account;
-        let reader = &mut self.readers[index];
-        let position = contents.positions().get(index);
+    fn follow_answer(&mut self, answer: &Value, identity: Option<&[u8]>) {
+        let account = self.account;
+        let (reader, position, committer) = self.parts();
         let named = identity.and_then(Origin::named);
-        let error = || ApiError::deserialize(&answer["error"]).ok();
         let has_error = |it: ApiError| answer["error"]["err_code"] == it.err_code;
         let is_work_queue = tells_work_queue(answer);
         let is_missing = has_error(ApiError::CONSUMER_DOES_NOT_EXIST);
@@ -102,19 +74,19 @@ impl Sources {
         match (reader.inquiry(), answer.get("config")) {
             (Some(Inquiry::State), _) if is_created_anew(answer, position) => {
                 position.limit_time(Time::deserialize(&answer["created"]).unwrap_or_default().0);
-                self.handle_new_origin(index, contents, committer)
+                self.handle_new_origin()
             }
             (Some(Inquiry::State), _) => reader.note_state(answer, position, account),
             (Some(Inquiry::Sample(_)), _) if answer.is_object() => {
                 let place =
                     reader.note_sample_created(answer, named, position, account, committer.gate());
-                self.handle_search(index, place, contents, committer);
+                place.into_iter().for_each(|it| self.end_search(it));
             }
             (Some(Inquiry::Rewind(_)), _) => reader.stop(account),
             (Some(Inquiry::Retention | Inquiry::Contact | Inquiry::Successor), _)
                 if tells_retention =>
             {
-                self.follow_retention(index, is_work_queue, contents, committer);
+                self.follow_retention(is_work_queue);
             }
             (None, None) if is_missing && position.go_consumer().is_some() => {
                 reader.inquire(Inquiry::Consumer, account, committer.gate());
@@ -124,71 +96,62 @@ impl Sources {
             }
             (Some(Inquiry::Consumer), _) if answer.is_object() => {
                 position.forget_go_consumer();
-                self.trial = None;
                 committer.demand_journal();
                 reader.forget_consumer(account);
+                self.repeats.trial = None;
             }
             (Some(Inquiry::Span { number, end, .. }), Some(_)) => {
-                let place = (start_of(answer), named);
-                self.handle_span(index, (number, end), place, contents, committer);
+                self.handle_span(number, end, start_of(answer), named);
             }
-            (None, Some(_)) if reader.is_named() => {
-                self.handle_reset(index, answer, identity, contents, committer);
-            }
+            (None, Some(_)) if reader.spec().is_named() => self.handle_reset(answer, identity),
             (None, Some(_)) => {
-                self.handle_creation(index, answer, named, contents, committer);
-                self.check_floor(index, answer, contents, committer);
+                self.handle_creation(answer, named);
+                self.check_floor(answer);
             }
-            _ => self.handle_refusal(index, error(), contents, committer),
+            _ => self.handle_refusal(ApiError::deserialize(&answer["error"]).ok()),
         }
     }
 
     /// Handles the `info` of a new consumer. A nats-server may have `named` the origin with it.
-    pub(super) fn handle_creation(
-        &mut self,
-        index: usize,
-        info: &Value,
-        named: Option<Origin>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
+    pub(super) fn handle_creation(&mut self, info: &Value, named: Option<Origin>) {
+        let account = self.account;
+        let is_mirror = self.reader.spec().is_mirror();
         // An empty mirror can be purged beyond its origin.
-        let is_reached = !reader.is_mirror() || contents.store().messages() > 0;
-        let own_history = contents.rollbacks().history();
-        let is_changeable = !contents.config().sealed && committer.health().is_writing();
-        let position = position(&mut self.trial, contents, index);
-        reader.note_created(info, &self.account, committer.gate());
+        let is_reached = !is_mirror || self.contents.store().messages() > 0;
+        let own_history = self.contents.rollbacks().history();
+        let is_changeable = !self.contents.config().sealed && self.committer.health().is_writing();
+        let (reader, position, committer) = self.reading_parts();
+        reader.note_created(info, account, committer.gate());
         let passed = start_of(info);
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
         let history = config.origin_history();
-        if position.relies_on_go_consumer() && !reader.has_old_origin() {
+        if position.relies_on_go_consumer() && !reader.origin().is_old() {
             // The info of a nats-server can count deliveries that it will repeat.
             position.end_doubt(if history.is_some() { passed } else { 0 });
             committer.demand_journal();
         }
         let is_told = history.is_some() || named.is_some();
-        let end = passed + u64::from(reader.awaits_witness());
+        let end = passed + u64::from(reader.awaits_check_message());
         if !is_told && !config.is_durable() && end < position.sequence {
             reader.note_behind();
         }
         let is_news = match history {
             Some(history) => {
                 let is_news = position.enter(&history, position.sequence);
-                if !reader.is_mirror() && position.choose_plain_epoch(&history, &own_history) {
+                if !is_mirror && position.choose_plain_epoch(&history, &own_history) {
                     committer.demand_journal();
                 }
                 is_news
             }
             None => named.is_some_and(|it| position.set_origin(it)),
         };
-        if !reader.is_mirror() && position.set_lead(reader.clock_lead(position.lead())) {
+        if !is_mirror && position.set_lead(reader.origin().clock_lead(position.lead())) {
             committer.demand_journal();
         }
         // An import or an older server has left no horizon.
         if is_told
             && is_reached
-            && reader.has_begun(position)
+            && reader.spec().has_begun(position)
             && !position.has_horizon()
             && !position.relies_on_go_consumer()
             && let Ok(time) = Time::deserialize(&info["ts"])
@@ -202,11 +165,11 @@ impl Sources {
             if is_news {
                 committer.demand_journal();
             }
-        } else if reader.is_mirror() && passed > 0 && is_changeable {
+        } else if is_mirror && passed > 0 && is_changeable {
             // A new mirror has the last sequence of its origin even if that has no messages.
             position.sequence = passed;
-            contents.skip_to(passed, 0);
             committer.demand_journal();
+            self.contents.skip_to(passed, 0);
         }
     }
 }

@@ -131,7 +131,8 @@ impl Prints {
     /// the prints can have moved as well. A unique content must then first have kept its place.
     pub(super) fn compare(
         &mut self,
-        (key, input): (&str, u64),
+        key: &str,
+        input: u64,
         print: Print,
         was_empty: bool,
     ) -> Option<Change> {
@@ -174,7 +175,7 @@ mod tests {
             (0..=length).for_each(|place| prints.add(Print { place, content: 0 }, || room));
             let is_kept = |place| {
                 prints
-                    .compare(("O", 0), Print { place, content: 1 }, false)
+                    .compare("O", 0, Print { place, content: 1 }, false)
                     .is_some()
             };
             assert_eq!([0, 1, length].map(is_kept), [false, true, true]);
@@ -201,7 +202,7 @@ mod tests {
                 .flat_map(prints_of)
                 .for_each(|it| prints.add(it, || u64::MAX));
             let found =
-                prints_of(fetched).find(|it| prints.compare(("O", 0), *it, was_empty).is_some());
+                prints_of(fetched).find(|it| prints.compare("O", 0, *it, was_empty).is_some());
             assert_eq!(found.map(|it| it.place), first_new, "{copied} {fetched}");
         }
     }
@@ -220,7 +221,7 @@ mod tests {
         prints.add(print("I 1 > > a"), || u64::MAX);
         let all = ["I 1 > >", "I 1 > > a hkxEXkRW", "I 1 > > b"];
         assert_eq!(
-            all.map(|it| prints.compare(("O", 0), print(it), false).is_some()),
+            all.map(|it| prints.compare("O", 0, print(it), false).is_some()),
             [false, false, true]
         );
     }

@@ -3,29 +3,20 @@
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::calls::SourceCalls;
 use super::reader::Successor;
-use super::{Sources, start_of};
+use super::start_of;
 use crate::api::ConsumerConfig;
-use crate::commit::Committer;
-use crate::contents::{Contents, Origin};
-use crate::interface::Nanos;
+use crate::contents::Origin;
 
-impl Sources {
+impl SourceCalls<'_> {
     /// Handles the `info` of a named consumer, and the `identity` of its stream.
-    pub(super) fn handle_reset(
-        &mut self,
-        index: usize,
-        info: &Value,
-        identity: Option<&[u8]>,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        if let Err(error) = reader.check_named(info) {
-            return self.handle_refusal(index, Some(error), contents, committer);
+    pub(super) fn handle_reset(&mut self, info: &Value, identity: Option<&[u8]>) {
+        if let Err(error) = self.reader.check_named(info) {
+            return self.handle_refusal(Some(error));
         }
-        let is_restored = contents.rolled_back_at().is_some();
-        let position = contents.positions().get(index);
+        let is_restored = self.contents.rolled_back_at().is_some();
+        let (reader, position, committer) = self.parts();
         let floor = start_of(info);
         let named = identity.and_then(Origin::named);
         let known = position.origin();
@@ -67,63 +58,33 @@ impl Sources {
             committer.demand_journal();
         }
         if is_refused && (next <= floor || reach > 0) {
-            warn_of_floor(contents, reader.key(), first, floor);
+            self.warn_of_floor(first, floor);
         }
         if may_be_successor {
-            return reader.note_created(info, &self.account, committer.gate());
+            return self
+                .reader
+                .note_created(info, self.account, self.committer.gate());
         }
-        self.handle_creation(index, info, named, contents, committer);
+        self.handle_creation(info, named);
     }
 
-    /// Handles a delivery from the `successor` of an origin. A nats-server does not tell a restored
-    /// stream from a new one, but the copy has all messages before the first outside of its spans.
+    /// Begins anew after the `successor` of an origin has delivered a `sequence` whose message the
+    /// stream lacks. All messages before the first such one are copied.
     #[cold]
-    pub(super) fn compare_successor(
-        &mut self,
-        index: usize,
-        mut successor: Successor,
-        (sequence, time): (u64, Nanos),
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
-        let reader = &mut self.readers[index];
-        let position = contents.positions().get(index);
-        let is_copied = match successor.is_certain {
-            true => position.spans().iter().any(|it| it.has(sequence, time)),
-            false => {
-                sequence <= position.sequence
-                    && !position.lacks(sequence, time, reader.clock_margin(position))
-            }
-        };
-        if is_copied {
-            successor.reach = None;
-            successor.kept = sequence;
-            reader.note_successor(successor);
-        } else if let Some(reach) = successor.reach {
-            position.agreement().reach_beyond(reach);
-            reader.stop(&self.account);
-        } else if !successor.is_certain && sequence <= position.sequence {
-            self.handle_loss(index, successor.kept.min(sequence - 1), contents, committer);
+    pub(super) fn follow_successor(&mut self, successor: Successor, sequence: u64) {
+        if let Some(reach) = successor.reach {
+            self.position().agreement().reach_beyond(reach);
+            self.reader.stop(self.account);
+        } else if !successor.is_certain && sequence <= self.position().sequence {
+            self.handle_loss(successor.kept.min(sequence - 1));
         } else {
-            self.handle_place(
-                index,
-                sequence - 1,
-                Some(successor.origin),
-                contents,
-                committer,
-            );
+            self.handle_place(sequence - 1, Some(successor.origin));
         }
     }
 
     /// Moves the durable consumer with this `info` back if the copy lacks confirmed messages, as on
     /// an older volume. A nats-server ignores the start in the request.
-    pub(super) fn check_floor(
-        &mut self,
-        index: usize,
-        info: &Value,
-        contents: &mut Contents,
-        committer: &mut Committer,
-    ) {
+    pub(super) fn check_floor(&mut self, info: &Value) {
         let config = ConsumerConfig::deserialize(&info["config"]).unwrap_or_default();
         let floor = info["ack_floor"]["stream_seq"]
             .as_u64()
@@ -132,27 +93,27 @@ impl Sources {
         if !config.is_durable() || config.origin_created().is_some() {
             return;
         }
-        let position = contents.positions().get(index);
+        let account = self.account;
+        let (reader, position, committer) = self.parts();
         let copied = position.sequence;
         let is_own = position.go_consumer().is_none() || position.exact_time() > 0;
         let doubted = position.agreement().first_in_doubt(copied, is_own);
         let next = doubted.map_or(floor + 1, |it| it.max(config.opt_start_seq));
-        let reader = &mut self.readers[index];
-        if next <= floor && reader.rewind_own(next, &self.account, committer.gate()) {
+
+        if next <= floor && reader.rewind_own(next, account, committer.gate()) {
             return;
         } else if position.agreement().accept(floor) {
             committer.demand_journal();
         }
         if next <= floor {
-            warn_of_floor(contents, reader.key(), next, floor);
+            self.warn_of_floor(next, floor);
         }
     }
-}
 
-fn warn_of_floor(contents: &Contents, key: &str, next: u64, floor: u64) {
-    log::warn!(
-        "{} cannot fetch the sequences {next} to {floor} of its source {key:?}, whose consumer \
-         refuses to go back. That matters only after a restore or rescue, or on an older volume",
-        contents.name()
-    );
+    fn warn_of_floor(&self, next: u64, floor: u64) {
+        self.warn(|key| format!(
+            "cannot fetch the sequences {next} to {floor} of its source {key:?}, whose consumer \
+             refuses to go back. That matters only after a restore or rescue, or on an older volume"
+        ));
+    }
 }

@@ -392,19 +392,14 @@ impl SourcePosition {
         self.inputs = Inputs::default();
     }
 
-    /// Returns whether a delivery is a [repeat](super::inputs), which then counts as copied.
+    /// Returns whether a delivery is a [repeat](super::inputs).
     #[inline]
-    pub(crate) fn passes_repeat(&mut self, sequence: u64, time: Nanos, headers: &[u8]) -> bool {
+    pub(crate) fn is_repeat(&self, time: Nanos, headers: &[u8]) -> bool {
         let epoch = self
             .origin
             .epoch()
             .filter(|_| !self.branches.is_empty() && self.may_get_repeats());
-        let is_repeat =
-            epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it, self.roots.salt()));
-        if is_repeat {
-            self.note_passed(sequence, time);
-        }
-        is_repeat
+        epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it, self.roots.salt()))
     }
 
     /// Returns the marks for the copy of a delivery, in a stream that was last `rolled_back` at a
@@ -507,20 +502,25 @@ impl SourcePosition {
         });
     }
 
-    /// Returns whether a delivery needs no copy although an operator has decided a doubt.
+    /// Returns whether a delivery needs no copy although an operator has set a start for an unknown
+    /// position: it was copied before that, or it `is_before_start`.
     #[inline]
-    pub(crate) fn passes_decided(
-        &mut self,
+    pub(crate) fn is_outside_decided_start(
+        &self,
         sequence: u64,
         is_before_start: impl FnOnce() -> bool,
     ) -> bool {
-        let Some(doubt) = self.doubt.filter(|it| !it.is_waived()) else {
-            return false;
-        };
-        if let Some(copied) = doubt.position_after(sequence) {
+        self.doubt.is_some_and(|it| {
+            let is_starting = self.sequence == 0 && self.start_rule != Some(StartRule::Void);
+            !it.is_waived()
+                && (it.position_after(sequence).is_some() || (is_starting && is_before_start()))
+        })
+    }
+
+    /// Moves past all that was copied before an operator's start, if a `sequence` is among that.
+    pub(crate) fn pass_decided(&mut self, sequence: u64) {
+        if let Some(copied) = self.doubt.and_then(|it| it.position_after(sequence)) {
             self.move_to(copied);
-            return true;
         }
-        self.sequence == 0 && self.start_rule != Some(StartRule::Void) && is_before_start()
     }
 }

@@ -247,8 +247,8 @@ mod tests {
         let mut position = SourcePosition::new("O".into(), 0, 0, Origin::CreatedAt(1));
         position.resume(&mut journal);
         assert_eq!(journal, BTreeMap::new());
-        assert!(position.passes_earlier(7, SECOND));
-        assert!(!position.passes_earlier(7, SECOND + 1));
+        assert!(position.is_in_earlier_span(7, SECOND));
+        assert!(!position.is_in_earlier_span(7, SECOND + 1));
     }
 
     #[test]

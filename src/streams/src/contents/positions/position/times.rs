@@ -178,16 +178,12 @@ impl SourcePosition {
         self.has_horizon() && self.inputs_max > INPUTS_MAX / SOURCES_MAX
     }
 
-    /// Returns whether a delivery lies in an earlier span, and then counts it as copied.
+    /// Returns whether a delivery was copied from an earlier history of the origin.
     #[inline]
-    pub(crate) fn passes_earlier(&mut self, sequence: u64, time: Nanos) -> bool {
+    pub(crate) fn is_in_earlier_span(&self, sequence: u64, time: Nanos) -> bool {
         // A span can cover a pause, so the epochs decide wherever they can.
-        let is_copied = self.spans.has_earlier(sequence, time)
-            && (self.origin.epoch().is_none() || sequence <= self.horizon.highest());
-        if is_copied {
-            self.set_last(sequence, time);
-        }
-        is_copied
+        self.spans.has_earlier(sequence, time)
+            && (self.origin.epoch().is_none() || sequence <= self.horizon.highest())
     }
 
     /// Returns whether only the journal can keep what the copy of a message with this time changes:

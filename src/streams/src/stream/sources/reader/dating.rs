@@ -1,11 +1,12 @@
 //! The [samples](super::samples) by which an imported source finds the end of its
-//! [doubt](crate::stream::sources::doubt).
+//! [unknown position](crate::stream::sources::dating).
 
+use super::facts::Confirmation;
 use super::samples::Sample;
-use super::{Confirmation, Inquiry, SourceReader};
+use super::{Inquiry, SourceReader};
 use crate::commit::Gate;
 use crate::contents::SourcePosition;
-use crate::interface::Nanos;
+use crate::format::TimedSequence;
 use crate::services::Account;
 use crate::stream::sources::search::{Search, Start};
 
@@ -17,9 +18,9 @@ impl SourceReader {
         account: &Account,
         gate: &mut Gate,
     ) {
-        if self.has_old_origin() {
+        if self.origin.is_old() {
             // nats-server 2.9 takes the update of an inherited consumer for its creation.
-            self.release_jobs(&self.consumer, account, gate);
+            self.release_jobs(self.consumer.name(), account, gate);
         }
         let search = Search::after(position.sequence, self.opening(position));
         self.inquire(Inquiry::Sample(search), account, gate);
@@ -32,9 +33,9 @@ impl SourceReader {
     fn opening(&self, position: &SourcePosition) -> Option<Start> {
         if self.needs_only_end(position) {
             None
-        } else if self.reads_files {
+        } else if self.origin.state().is_in_files {
             position.doubt_end().map(Start::Time)
-        } else if self.reads_work_queue == Some(true) {
+        } else if self.origin.is_work_queue() == Some(true) {
             None
         } else {
             // An interest stream keeps its backlog only while a consumer needs it.
@@ -45,7 +46,7 @@ impl SourceReader {
     /// Returns whether the source gets the jobs that its queue still has, as one with a start does
     /// in nats-server.
     pub(in crate::stream::sources) fn wants_old_jobs(&self) -> bool {
-        self.source.opt_start_seq > 0 && self.reads_work_queue == Some(true)
+        self.spec.source().opt_start_seq > 0 && self.origin.is_work_queue() == Some(true)
     }
 
     /// Returns whether a sample at the end of the origin is enough. It also tells the version.
@@ -57,8 +58,8 @@ impl SourceReader {
     /// can answer while it fetches its messages again.
     pub(super) fn contradicts_state(&self, search: Search, sample: &Sample) -> bool {
         match search.start() {
-            Start::Sequence(start) => sample.start < self.origin_end.min(start - 1),
-            Start::End => sample.start < self.origin_end,
+            Start::Sequence(start) => sample.start < self.origin.state().last.min(start - 1),
+            Start::End => sample.start < self.origin.state().last,
             Start::Time(_) => false,
         }
     }
@@ -69,32 +70,32 @@ impl SourceReader {
         &self,
         search: &mut Search,
         sample: &Sample,
-        first: Option<(u64, Nanos)>,
+        first: Option<TimedSequence>,
         position: &SourcePosition,
     ) -> Option<u64> {
         if self.needs_only_end(position) {
             return Some(sample.start);
         }
         let is_new = |time| position.doubt_end() <= Some(time);
-        search.note(sample.start, first.map(|it| (it.0, is_new(it.1))));
+        search.note(sample.start, first.map(|it| (it.sequence, is_new(it.time))));
         search.is_over().then(|| search.place())
     }
 
     /// Goes on after the last sample. The source still knows whether its origin is an old one.
     pub(in crate::stream::sources) fn end_dating(&mut self, account: &Account) {
-        let is_old = self.has_old_origin();
+        let is_old = self.origin.is_old();
         self.outwait_inquiries(account);
         self.forget_consumer(account);
         if is_old {
-            self.confirmation = Confirmation::Acknowledgements;
+            self.origin.set_confirmation(Confirmation::Acknowledgements);
         }
     }
 
     /// Deletes a `consumer` of a work queue. While it exists, a nats-server keeps the jobs that
     /// others finish, and its end does not remove them. A cluster of them refuses the deletion.
     pub(super) fn release_jobs(&self, consumer: &str, account: &Account, gate: &mut Gate) {
-        if self.reads_work_queue == Some(true) {
-            self.delete(consumer, account, gate);
+        if self.origin.is_work_queue() == Some(true) {
+            self.spec.delete(consumer, account, gate);
         }
     }
 }

@@ -1,69 +1,77 @@
-//! Following the numbers of the deliveries, heartbeats and requests for flow control.
+//! `Reading` and `Stalled`: the numbers of the deliveries, heartbeats and flow control.
+//!
+//! A delivery that this file holds back is not lost. The position stays before it, so the next
+//! consumer delivers it again. Only [the verdict](crate::stream::sources::verdict) skips one.
 
 use super::SourceReader;
-use crate::api::{ApiError, SECOND, subjects};
+use super::backoff::{EXTERNAL_SILENCE_MAX, SILENCE_MAX};
+use super::phase::Phase;
+use crate::api::{ApiError, subjects};
 use crate::commit::{Committer, Gate};
 use crate::contents::SourcePosition;
 use crate::format::SEQUENCE_MAX;
-use crate::interface::Nanos;
-use crate::links::protocol::{self, Message};
+use crate::links::protocol::{Message, nats_field, number};
 use crate::services::Account;
+use crate::stream::sources::verdict::Delivery;
+
+/// Returns the subject on which a heartbeat or a request for flow control wants an answer, if any.
+pub(super) fn flow_subject<'a>(message: Message<'a>) -> &'a [u8] {
+    nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply)
+}
 
 impl SourceReader {
-    /// Handles a message of the consumer. Returns the sequence and time of one that must be copied.
-    /// [`note_copied`](Self::note_copied) or [`note_not_copied`](Self::note_not_copied) follows.
-    ///
+    /// Handles a message of the consumer, and returns it if it is the next delivery in order.
     /// `copied` is the sequence of the last copy.
-    pub(in crate::stream::sources) fn receive(
+    pub(in crate::stream::sources) fn receive<'a>(
         &mut self,
-        message: Message,
+        message: Message<'a>,
         copied: u64,
         account: &Account,
         gate: &mut Gate,
-    ) -> Option<(u64, Nanos)> {
-        if self.takes_while_stalled(message, account, gate) {
+    ) -> Option<Delivery<'a>> {
+        if let Phase::Stalled { .. } = self.phase {
+            self.receive_while_stalled(message, account, gate);
             return None;
         }
         self.note_heard(account.runtime().now());
-        self.is_hurried = false;
-        self.short_waits = 0;
-        self.error
+        self.backoff.note_sign();
+        self.report
+            .error
             .take_if(|error| *error == ApiError::ORIGIN_SILENT);
-        if self.has_old_origin() {
-            self.release_acks(gate);
-            // The answer to a probe would end the attempt with its sweep.
-            if !self.watch_sweep(account, gate) {
-                self.watch_probe(account, gate);
-            }
+        if self.origin.is_old() {
+            self.watch_acks(account, gate);
         }
         // A durable consumer repeats the messages whose confirmation it lacks.
-        let may_repeat = self.is_external() || self.is_named();
-        let attempt = self.attempt.as_mut()?;
+        let may_repeat = self.spec.may_be_remote() || self.spec.is_named();
+        let (_, flow) = self.phase.reading()?;
         if let Some([_, sequence, consumer_sequence, time, pending]) =
             subjects::delivery_numbers(message.reply)
         {
-            self.lag = pending;
+            self.report.lag = pending;
             let passed = if may_repeat {
-                attempt.stream_sequence
+                flow.stream_sequence
             } else {
                 copied
             };
-            if consumer_sequence == attempt.consumer_sequence + 1
+            if consumer_sequence == flow.consumer_sequence + 1
                 && (passed + 1..SEQUENCE_MAX).contains(&sequence)
             {
-                attempt.consumer_sequence = consumer_sequence;
-                attempt.stream_sequence = sequence;
-                let is_wanted = sequence > copied || (sequence == copied && attempt.awaits_witness);
-                return is_wanted.then_some((sequence, time.cast_signed()));
+                flow.consumer_sequence = consumer_sequence;
+                flow.stream_sequence = sequence;
+                let time = time.cast_signed();
+                return Some(Delivery {
+                    message,
+                    sequence,
+                    time,
+                });
             }
-        } else if protocol::nats_field(message.headers, "Last-Consumer")
-            .is_none_or(|last| protocol::number(last) == Some(attempt.consumer_sequence))
+        } else if nats_field(message.headers, "Last-Consumer")
+            .is_none_or(|last| number(last) == Some(flow.consumer_sequence))
         {
-            let stalled = protocol::nats_field(message.headers, "Consumer-Stalled");
-            attempt.answer_flow(stalled.unwrap_or(message.reply), gate);
+            flow.answer(flow_subject(message), gate);
             // A busy origin may have refused the last confirmation.
-            if attempt.consumer_sequence > 0 {
-                self.confirmed = 0;
+            if flow.consumer_sequence > 0 {
+                self.consumer.confirmed = Some(0);
             }
             return None;
         }
@@ -73,40 +81,82 @@ impl SourceReader {
         None
     }
 
-    /// Ends the attempt because a delivery is missing.
+    /// Begins anew because a delivery is missing.
     pub(super) fn note_gap(&mut self, account: &Account) {
         // A restored durable consumer goes on with old numbers.
-        self.is_compared = false;
-        self.confirmed = u64::MAX;
-        let is_lasting = self.retry_delay >= SECOND;
+        self.comparison.demand_search();
+        self.consumer.confirmed = None;
+        let is_lasting = self.backoff.is_failure_lasting();
         self.retry(is_lasting.then_some(ApiError::DELIVERIES_LOST), account);
     }
 
-    /// Notes that the stream has accepted the copy of a delivery.
+    /// Notes that the stream has the message of a delivery, which an old origin must be told.
+    #[inline]
     pub(in crate::stream::sources) fn note_copied(
         &mut self,
-        delivery: Message,
+        delivery: &Delivery,
         position: &mut SourcePosition,
         committer: &mut Committer,
     ) {
-        self.retry_delay = 0;
-        self.has_failed_trial = false;
-        if self.has_old_origin() {
-            self.acknowledge(delivery.reply, position, committer);
+        self.backoff.note_progress();
+        self.comparison.note_progress();
+        if self.origin.is_old() {
+            self.acknowledge(delivery.message.reply, position, committer);
         }
     }
 
-    /// Ends the attempt because the stream has refused a copy.
+    /// Leaves `Reading` because the stream has refused the copy of the last delivery.
     pub(in crate::stream::sources) fn note_not_copied(
         &mut self,
         error: ApiError,
         account: &Account,
     ) {
-        self.lag += 1;
-        if self.stall(account) {
-            self.error = Some(error);
+        let now = account.runtime().now();
+        self.report.lag += 1;
+        // A consumer with the policy `flow_control` takes no other confirmation of the earlier
+        // deliveries. The wait for it slows a full stream down, so an own consumer rarely gets it.
+        let may_stall =
+            self.spec.is_named() || self.consumer.stalls_from.is_some_and(|it| it <= now);
+        match std::mem::take(&mut self.phase) {
+            Phase::Reading(request, mut flow) if may_stall && flow.consumer_sequence > 1 => {
+                let deliveries = flow.consumer_sequence;
+                flow.consumer_sequence -= 1;
+                flow.stream_sequence -= 1;
+                self.phase = Phase::Stalled {
+                    request,
+                    flow,
+                    deliveries,
+                };
+                self.consumer.stalls_from = Some(now + EXTERNAL_SILENCE_MAX);
+                self.backoff.wait_until(now + SILENCE_MAX);
+                self.report.error = Some(error);
+            }
+            phase => {
+                self.phase = phase;
+                self.retry(Some(error), account);
+            }
+        }
+    }
+
+    #[cold]
+    fn receive_while_stalled(&mut self, message: Message, account: &Account, gate: &mut Gate) {
+        let Phase::Stalled {
+            flow, deliveries, ..
+        } = &mut self.phase
+        else {
+            return;
+        };
+        let is_over = if let Some([_, _, number, ..]) = subjects::delivery_numbers(message.reply) {
+            *deliveries += 1;
+            // After a gap, the request could come from a restored origin.
+            number != *deliveries
         } else {
-            self.retry(Some(error), account);
+            flow.answer(flow_subject(message), gate);
+            !flow_subject(message).is_empty()
+        };
+        if is_over {
+            let error = self.report.error.take();
+            self.retry(error, account);
         }
     }
 }

@@ -1,14 +1,21 @@
-//! *Inquiries*: what a reader asks its origin before it requests a consumer.
+//! `Asking`: the *inquiries*, which are what a reader asks its origin before it requests a consumer.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Confirmation, SourceReader};
+use super::SourceReader;
+use super::backoff::EXTERNAL_ANSWER_TIMEOUT;
+use super::facts::Confirmation;
+use super::phase::Phase;
+use super::samples::configure_sample;
 use crate::api::{DeliverPolicy, SECOND, Time, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
 use crate::services::Account;
 use crate::stream::sources::search::Search;
+
+/// Round trips in which a search bisects a billion messages, with two for each sample.
+const SEARCH_ROUND_TRIPS: Nanos = 64;
 
 /// The question of an inquiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,15 +52,15 @@ impl SourceReader {
     /// Returns the question that the next answer belongs to, or `None` for the creation of the
     /// consumer.
     pub(in crate::stream::sources) fn inquiry(&self) -> Option<Inquiry> {
-        self.inquiry
+        self.phase.inquiry()
     }
 
-    /// Returns the question that must precede the request for a consumer. An attempt that is still
+    /// Returns the question that must precede the request for a consumer. A request that is still
     /// open has timed out.
     pub(super) fn next_inquiry(&mut self, position: &SourcePosition) -> Option<Inquiry> {
-        let mut last = self.inquiry.take();
+        let mut last = self.phase.inquiry();
         let may_be_denied = matches!(last, Some(Inquiry::State | Inquiry::Rewind(_)));
-        if self.attempt.is_some() && !may_be_denied {
+        if self.phase.request().is_some() && !may_be_denied {
             self.note_timeout();
             self.note_outage();
             last = None;
@@ -62,21 +69,19 @@ impl SourceReader {
             return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         let search = self.due_search(position);
-        self.identity = position.origin().identity();
+        self.comparison.expect_identity(position.origin());
+        let is_old = self.origin.is_old();
+        let is_work_queue = self.origin.is_work_queue();
         let may_be_old =
-            self.source.external.is_some() && self.confirmation == Confirmation::Unknown;
+            self.spec.is_external() && self.origin.confirmation() == Confirmation::Unknown;
         match (position.origin(), last) {
             (_, None) if search.is_some() => Some(Inquiry::Contact),
-            (Origin::SeenAt(_) | Origin::Named(_), None) if self.has_old_origin() => {
-                Some(Inquiry::State)
-            }
-            (Origin::SeenAt(_), None) if self.source.external.is_some() => Some(Inquiry::Contact),
-            (_, None) if self.has_old_origin() && self.reads_work_queue.is_none() => {
-                Some(Inquiry::Contact)
-            }
+            (Origin::SeenAt(_) | Origin::Named(_), None) if is_old => Some(Inquiry::State),
+            (Origin::SeenAt(_), None) if self.spec.is_external() => Some(Inquiry::Contact),
+            (_, None) if is_old && is_work_queue.is_none() => Some(Inquiry::Contact),
             // The state of a work queue tells whether a request with `sourcing` would do harm.
             (Origin::Unknown, None | Some(Inquiry::Contact))
-                if may_be_old && self.reads_work_queue == Some(true) =>
+                if may_be_old && is_work_queue == Some(true) =>
             {
                 Some(Inquiry::State)
             }
@@ -86,7 +91,7 @@ impl SourceReader {
             (Origin::Unknown, _) => None,
             // The state can spare a work queue the delay of a search.
             (Origin::Named(_), Some(Inquiry::Contact))
-                if !self.has_old_origin() && self.reads_work_queue == Some(false) =>
+                if !is_old && is_work_queue == Some(false) =>
             {
                 search.map(Inquiry::Sample)
             }
@@ -96,50 +101,52 @@ impl SourceReader {
         }
     }
 
-    /// Ends the attempt, and sends a question.
+    /// Ends the open request, and enters `Asking` or `Sampling`.
     pub(in crate::stream::sources) fn inquire(
         &mut self,
         inquiry: Inquiry,
         account: &Account,
         gate: &mut Gate,
     ) {
-        let runtime = account.runtime();
-        let token = runtime.random_name(12);
+        let now = account.runtime().now();
+        let token = account.runtime().random_name(12);
         let (subject, body) = self.question(inquiry, &token);
-        let deliver_subject = self.plain_request(&token, &token).1.deliver_subject;
+        let deliver_subject = self.spec.plain_request(&token, &token).1.deliver_subject;
+        let request = self.begin_request(deliver_subject, account);
         let identity = self
-            .identity
-            .clone()
+            .comparison
+            .identity()
             .filter(|_| matches!(inquiry, Inquiry::Sample(_)));
-        let attempt = self.begin_attempt(account);
-        attempt.deliver_subject = deliver_subject;
-        attempt.ask(&subject, identity.as_deref(), &body, gate);
-        let denied_at = runtime.now() + SECOND + 2 * self.round_trip;
+        request.send(&subject, identity, &body, gate);
+        self.phase = match inquiry {
+            Inquiry::Sample(search) => Phase::Sampling(request, search, None),
+            _ => Phase::Asking(request, inquiry),
+        };
+        let denied_at = now + SECOND + 2 * self.origin.round_trip();
         match inquiry {
-            Inquiry::State | Inquiry::Rewind(_) => self.due = denied_at,
-            _ => self.await_answer(runtime.now(), super::EXTERNAL_ANSWER_TIMEOUT),
+            Inquiry::State | Inquiry::Rewind(_) => self.backoff.wait_until(denied_at),
+            _ => self.await_answer(now, EXTERNAL_ANSWER_TIMEOUT),
         }
-        self.inquiry = Some(inquiry);
     }
 
     /// Returns the subject and the body of a question. `token` is a random name.
     pub(super) fn question(&self, inquiry: Inquiry, token: &str) -> (String, String) {
         let name = if inquiry == Inquiry::Consumer {
-            &self.consumer
+            self.consumer.name()
         } else {
             token
         };
-        let (subject, mut config) = self.plain_request(name, token);
-        let mut body = json!({ "stream_name": self.source.name });
-        let api = self.source.external.as_ref().map_or("", |it| &it.api);
-        let stream = &self.source.name;
+        let (subject, mut config) = self.spec.plain_request(name, token);
+        let api = self.spec.api();
+        let stream = &self.spec.source().name;
+        let mut body = json!({ "stream_name": stream });
         match inquiry {
             Inquiry::State => return (subjects::stream_info(api, stream), String::new()),
             Inquiry::Rewind(sequence) => {
-                let subject = subjects::consumer_reset(api, stream, &self.consumer);
+                let subject = subjects::consumer_reset(api, stream, self.consumer.name());
                 return (subject, json!({ "seq": sequence }).to_string());
             }
-            Inquiry::Sample(search) => self.configure_sample(search, &mut config),
+            Inquiry::Sample(search) => configure_sample(search, &mut config),
             Inquiry::Contact | Inquiry::Retention | Inquiry::Successor => {
                 config.deliver_subject.clear();
                 config.flow_control = false;
@@ -152,29 +159,58 @@ impl SourceReader {
             Inquiry::Consumer => body["action"] = json!("update"),
         }
         if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
-            config.inactive_threshold = self.short_lifetime(inquiry).unwrap_or(self.lifetime());
+            config.inactive_threshold = self
+                .short_lifetime(inquiry)
+                .unwrap_or(self.origin.lifetime());
         }
         body["config"] = json!(config);
         (subject, body.to_string())
     }
 
-    /// Moves the durable consumer back to a sequence. Returns `false` if that has been tried.
-    pub(in crate::stream::sources) fn rewind_own(
-        &mut self,
-        sequence: u64,
-        account: &Account,
-        gate: &mut Gate,
-    ) -> bool {
-        let is_first = !std::mem::replace(&mut self.has_rewound, true);
-        if is_first {
-            self.inquire(Inquiry::Rewind(sequence), account, gate);
+    /// Returns how long the consumer of an inquiry may hold the messages of the origin, whose
+    /// default can be hours.
+    pub(super) fn short_lifetime(&self, inquiry: Inquiry) -> Option<Nanos> {
+        let origin = &self.origin;
+        match inquiry {
+            Inquiry::Sample(_) | Inquiry::Span { .. } if origin.is_work_queue() == Some(true) => {
+                (!origin.refuses_least_lifetime()).then_some(origin.least_lifetime())
+            }
+            _ if origin.has_refused_lifetime() => None,
+            // This sample holds the backlog of an interest stream until the search is over.
+            Inquiry::Sample(search) if search.opening().is_some() => {
+                Some(5 * SECOND + SEARCH_ROUND_TRIPS * origin.round_trip())
+            }
+            _ if origin.round_trip() > SECOND => None,
+            Inquiry::Sample(_) if self.comparison.identity().is_some() => {
+                Some(origin.least_lifetime())
+            }
+            // Without a durable consumer, an interest stream needs this one until the next exists.
+            Inquiry::Sample(_) | Inquiry::Span { .. } => Some(5 * SECOND),
+            _ => None,
         }
-        is_first
     }
 
-    /// Lets the next request replace the consumer that [`Inquiry::Consumer`] has found.
-    pub(in crate::stream::sources) fn note_found_consumer(&mut self, account: &Account) {
-        self.has_found_consumer = true;
+    /// Handles an answer that tells whether the origin is a work queue.
+    pub(in crate::stream::sources) fn note_retention(
+        &mut self,
+        is_work_queue: bool,
+        account: &Account,
+    ) {
+        self.origin.note_retention(is_work_queue);
+        self.stop(account);
+    }
+
+    /// Handles the `info` of the origin. One without any copied sequence needs no search.
+    pub(in crate::stream::sources) fn note_state(
+        &mut self,
+        info: &Value,
+        position: &SourcePosition,
+        account: &Account,
+    ) {
+        self.origin.note_state(info);
+        if self.origin.state().first > position.sequence {
+            self.comparison.skip_search();
+        }
         self.stop(account);
     }
 }

@@ -1,22 +1,26 @@
 //! Reading through a *named* consumer, which a user has created with the policy `flow_control`.
 //!
-//! Each attempt resets it to its floor (ADR-60). The reader never creates or deletes it, and makes
+//! Each request resets it to its floor (ADR-60). The reader never creates or deletes it, and makes
 //! no inquiry, because the origin may permit nothing else.
 
 use serde_json::{Value, json};
 
-use super::{Attempt, SourceReader};
+use super::SourceReader;
+use super::backoff::EXTERNAL_ANSWER_TIMEOUT;
+use super::phase::{Flow, Mode, Phase, Request};
 use crate::api::{ApiError, SECOND, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::interface::Nanos;
-use crate::links::Purpose;
+
 use crate::services::Account;
+use crate::stream::sources::start_of;
+use crate::stream::sources::verdict::Delivery;
 
 /// Longest wait for the answer to a reset. A nats-server gives none if the consumer is missing.
 const RESET_TIMEOUT: Nanos = 10 * SECOND;
 
-/// The steps of an attempt, in their order.
+/// The steps of a reset, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Asked,
@@ -31,7 +35,7 @@ enum Stage {
     Reading,
 }
 
-/// The state of an attempt with a named consumer.
+/// What `Reading` needs for a named consumer.
 pub(super) struct Reset {
     subject: String,
     body: Value,
@@ -59,54 +63,86 @@ impl Successor {
     pub(in crate::stream::sources) fn must_compare(self, sequence: u64, copied: u64) -> bool {
         self.is_certain || (self.reach.is_some() && self.is_floor_ahead) || sequence <= copied
     }
+
+    /// Returns whether a delivery is a message that was copied up to `position`. A nats-server does
+    /// not tell a restored stream from a new one, but the times do, within a `margin`.
+    pub(in crate::stream::sources) fn has_kept(
+        self,
+        delivery: &Delivery,
+        position: &SourcePosition,
+        margin: Nanos,
+    ) -> bool {
+        let Delivery { sequence, time, .. } = *delivery;
+        match self.is_certain {
+            true => position.spans().iter().any(|it| it.has(sequence, time)),
+            false => sequence <= position.sequence && !position.lacks(sequence, time, margin),
+        }
+    }
 }
 
-impl Attempt {
-    fn stage(&self) -> Option<Stage> {
-        self.reset.as_ref().map(|it| it.stage)
-    }
-
-    fn enter(&mut self, stage: Stage) {
-        self.reset.iter_mut().for_each(|it| it.stage = stage);
-    }
-
+impl Reset {
     /// Sends the reset. Without a `sequence`, it goes to the floor.
-    fn send_reset(&mut self, sequence: u64, stage: Stage, gate: &mut Gate) {
-        self.enter(stage);
-        if let Some(reset) = &self.reset {
-            let body = json!({"seq": sequence, "copy": reset.body});
-            // A nats-server ignores `copy`, and tells its identity only in exchange for one.
-            self.ask(&reset.subject, Some("unknown"), &body.to_string(), gate);
+    fn send(&mut self, sequence: u64, stage: Stage, request: &Request, gate: &mut Gate) {
+        self.stage = stage;
+        let body = json!({"seq": sequence, "copy": self.body});
+        // A nats-server ignores `copy`, and tells its identity only in exchange for one.
+        request.send(&self.subject, Some("unknown"), &body.to_string(), gate);
+    }
+}
+
+impl Phase {
+    #[inline]
+    fn reset(&self) -> Option<&Reset> {
+        match &self.flow()?.mode {
+            Mode::Named(reset) => Some(reset),
+            _ => None,
+        }
+    }
+
+    /// Returns the request and the state of a reset that is in a `stage` which passes the test.
+    fn reset_in(&mut self, test: impl Fn(Stage) -> bool) -> Option<(&Request, &mut Reset)> {
+        match self.reading()? {
+            (
+                request,
+                Flow {
+                    mode: Mode::Named(reset),
+                    ..
+                },
+            ) if test(reset.stage) => Some((request, reset)),
+            _ => None,
         }
     }
 }
 
 impl SourceReader {
-    pub(in crate::stream::sources) fn is_named(&self) -> bool {
-        self.source.named_consumer().is_some()
-    }
-
-    /// Ends the last attempt, and asks the origin to deliver the unconfirmed messages again.
+    /// Enters `Reading`, and asks the origin to deliver the unconfirmed messages again.
     pub(super) fn reset(&mut self, position: &SourcePosition, account: &Account, gate: &mut Gate) {
         let mut timeout = RESET_TIMEOUT;
-        if self.attempt.is_some() {
-            if self.error.is_some() {
+        if self.phase.request().is_some() {
+            if self.report.error.is_some() {
                 // On a slow connection, the answer waits behind deliveries.
-                timeout = super::EXTERNAL_ANSWER_TIMEOUT;
+                timeout = EXTERNAL_ANSWER_TIMEOUT;
             }
             self.note_timeout();
         }
-        let [name, _] = self.source.named_consumer().unwrap_or_default();
-        let api = self.source.external.as_ref().map_or("", |it| &it.api);
-        let reset = Reset {
-            subject: subjects::consumer_reset(api, &self.source.name, name),
-            body: json!(self.request(position, "", account).1),
+        let source = self.spec.source();
+        let [name, deliver_subject] = source.named_consumer().unwrap_or_default();
+        let mut reset = Box::new(Reset {
+            subject: subjects::consumer_reset(self.spec.api(), &source.name, name),
+            body: json!(self.describe(position, "", account).1),
             stage: Stage::Asked,
             successor: None,
-        };
-        let attempt = self.begin_attempt(account);
-        attempt.reset = Some(Box::new(reset));
-        attempt.send_reset(0, Stage::Asked, gate);
+        });
+        let request = self.begin_request(deliver_subject.to_owned(), account);
+        reset.send(0, Stage::Asked, &request, gate);
+        let mode = Mode::Named(reset);
+        self.phase = Phase::Reading(
+            request,
+            Flow {
+                mode,
+                ..Flow::default()
+            },
+        );
         self.await_answer(account.runtime().now(), timeout);
     }
 
@@ -116,81 +152,97 @@ impl SourceReader {
         answer: &Value,
         gate: &mut Gate,
     ) -> bool {
-        let Some(attempt) = &mut self.attempt else {
-            return false;
-        };
-        let is_invalid = answer["error"]["err_code"] == ApiError::invalid_reset("").err_code;
-        match attempt.stage() {
-            // A new answer could otherwise end the wait, and hide the error.
-            _ if attempt.stalled.is_some() => {}
-            Some(Stage::Rewinding) if is_invalid => attempt.send_reset(0, Stage::NotRewound, gate),
-            _ => return false,
+        // A new answer could otherwise end the wait, and hide the error.
+        if let Phase::Stalled { .. } = self.phase {
+            return true;
         }
-        true
+        let is_invalid = answer["error"]["err_code"] == ApiError::invalid_reset("").err_code;
+        let refused = self
+            .phase
+            .reset_in(|it| it == Stage::Rewinding && is_invalid);
+        refused
+            .map(|(request, it)| it.send(0, Stage::NotRewound, request, gate))
+            .is_some()
     }
 
     /// Checks the `info` of the consumer. Another policy would confirm uncopied messages, or none.
     pub(in crate::stream::sources) fn check_named(&self, info: &Value) -> Result<(), ApiError> {
-        match self.is_mirror {
+        match self.spec.is_mirror() {
             _ if info["config"]["ack_policy"] == "flow_control" => Ok(()),
             true => Err(ApiError::MIRROR_CONSUMER_POLICY),
             false => Err(ApiError::SOURCE_CONSUMER_POLICY),
         }
     }
 
-    /// Moves the consumer back to a sequence. Returns `false` if this attempt has tried that.
+    /// Moves the consumer back to a sequence. Returns `false` if this request has tried that.
     pub(in crate::stream::sources) fn rewind(&mut self, sequence: u64, gate: &mut Gate) -> bool {
-        let attempt = self
-            .attempt
-            .as_mut()
-            .filter(|it| it.stage() == Some(Stage::Asked));
-        attempt
-            .map(|it| it.send_reset(sequence, Stage::Rewinding, gate))
+        let asked = self.phase.reset_in(|it| it == Stage::Asked);
+        asked
+            .map(|(request, it)| it.send(sequence, Stage::Rewinding, request, gate))
             .is_some()
     }
 
     pub(in crate::stream::sources) fn is_rewind_refused(&self) -> bool {
-        self.attempt.as_ref().and_then(Attempt::stage) == Some(Stage::NotRewound)
+        self.phase
+            .reset()
+            .is_some_and(|it| it.stage == Stage::NotRewound)
     }
 
-    /// Subscribes to the deliveries, which follow the sequence `passed`.
-    pub(super) fn note_reset(&mut self, passed: u64, account: &Account) {
-        if let (Some(attempt), Some([_, subject])) =
-            (&mut self.attempt, self.source.named_consumer())
-        {
-            attempt.stream_sequence = attempt.stream_sequence.max(passed);
-            if attempt.stage() >= Some(Stage::Subscribed) {
-                return attempt.enter(Stage::Reading);
+    /// Subscribes to the deliveries of the consumer, which has this `info` after its reset.
+    pub(super) fn note_reset(&mut self, info: &Value, account: &Account) {
+        let Some((request, flow)) = self.phase.reading() else {
+            return;
+        };
+        flow.stream_sequence = flow.stream_sequence.max(start_of(info));
+        match &mut flow.mode {
+            Mode::Named(reset) if reset.stage >= Stage::Subscribed => reset.stage = Stage::Reading,
+            Mode::Named(reset) => {
+                reset.stage = Stage::Subscribed;
+                request.listen(account);
             }
-            attempt.enter(Stage::Subscribed);
-            attempt.subscribe(Purpose::Source, subject, account);
+            _ => {}
         }
     }
 
-    /// Notes that the deliveries of this attempt come from a successor of the copied stream.
+    /// Notes that the deliveries of this request may come from a successor of the copied stream.
     pub(in crate::stream::sources) fn note_successor(&mut self, successor: Successor) {
-        if let Some(reset) = self.attempt.as_mut().and_then(|it| it.reset.as_mut()) {
+        if let Some((_, reset)) = self.phase.reset_in(|_| true) {
             reset.successor = Some(successor);
+        }
+    }
+
+    /// Notes that the successor has a copied message with this sequence.
+    pub(in crate::stream::sources) fn note_kept(&mut self, sequence: u64) {
+        if let Some(successor) = self.successor() {
+            self.note_successor(Successor {
+                reach: None,
+                kept: sequence,
+                ..successor
+            });
         }
     }
 
     /// Returns the argument of [`note_successor`](Self::note_successor), if it was called.
     #[inline]
     pub(in crate::stream::sources) fn successor(&self) -> Option<Successor> {
-        self.attempt.as_ref()?.reset.as_ref()?.successor
+        self.phase.reset()?.successor
     }
 
-    /// Returns whether the attempt goes on although it has missed deliveries.
+    /// Returns whether `Reading` goes on although its first deliveries are missing.
     pub(super) fn outlasts_gap(&mut self, gate: &mut Gate) -> bool {
-        let Some(attempt) = self.attempt.as_mut().filter(|it| it.consumer_sequence == 0) else {
+        let is_first = self
+            .phase
+            .flow()
+            .is_some_and(|it| it.consumer_sequence == 0);
+        let Some((request, reset)) = self.phase.reset_in(|_| is_first) else {
             return false;
         };
-        match attempt.stage() {
-            Some(Stage::Subscribed) => {
-                attempt.send_reset(0, Stage::Repeated(attempt.active_at), gate);
+        match reset.stage {
+            Stage::Subscribed => {
+                reset.send(0, Stage::Repeated(request.active_at), request, gate);
                 true
             }
-            Some(Stage::Repeated(time)) => attempt.active_at < time + RESET_TIMEOUT,
+            Stage::Repeated(time) => request.active_at < time + RESET_TIMEOUT,
             _ => false,
         }
     }
