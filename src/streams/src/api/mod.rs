@@ -8,7 +8,7 @@
 //! | `error.rs`, `json.rs`, `time.rs`, `names.rs`, `level.rs` | basic values |
 //! | `stream.rs`, `stream_checks.rs`, `source_checks.rs` | configuration of a stream |
 //! | `consumer.rs`, `consumer_checks.rs` | configuration of a consumer |
-//! | `epochs.rs`, `source_keys.rs` | the progress of a mirror or source |
+//! | `epochs.rs`, `source_keys.rs`, `stored_position.rs` | the progress of a mirror or source |
 //! | `request.rs`, `bodies.rs`, `publish_headers.rs` | what clients send |
 //! | `schedule.rs`, `cron.rs` | the times of scheduled messages |
 //! | `response.rs`, `advisory.rs`, `dead_letter.rs` | what the server sends |
@@ -31,6 +31,7 @@ mod schedule;
 mod source_checks;
 pub(crate) mod source_keys;
 pub(crate) mod status;
+mod stored_position;
 mod stream;
 mod stream_checks;
 pub(crate) mod subjects;
@@ -65,6 +66,7 @@ pub use response::{
     StreamInfo, StreamState, error_response, response,
 };
 pub use schedule::Schedule;
+pub(crate) use stored_position::StoredPosition;
 pub use stream::{
     Compression, ConsumerLimits, Discard, External, PersistMode, Placement, Republish, Retention,
     Source, Storage, StreamConfig, TransformConfig,

@@ -60,28 +60,6 @@ impl CutKeys {
     }
 }
 
-/// Returns the keys for the *doubt* of an imported source, whose last copies nats-server has
-/// removed. An import sets the position, the time from which nothing was copied, and 1 if
-/// nats-server would fetch the messages in between again.
-pub(crate) fn doubt_keys(key: &str) -> [String; 3] {
-    ["doubt", "uncopied", "decided"].map(|name| format!("{key} {name}"))
-}
-
-/// Returns the keys for a time at which the origin existed, and for its epoch or identity.
-pub(crate) fn origin_keys(key: &str) -> [String; 2] {
-    [format!("{key} created"), format!("{key} exact")]
-}
-
-/// Returns the keys for the time of the last copied message, and for an upper bound of that time.
-pub(crate) fn time_keys(key: &str) -> [String; 2] {
-    [format!("{key} time"), format!("{key} bound")]
-}
-
-/// Returns the key for the [`StartRule`] of a source.
-pub(crate) fn start_rule_key(key: &str) -> String {
-    format!("{key} moved")
-}
-
 /// Whether `opt_start_seq` applies to a position below it. A nats-server can move a start back to
 /// the end of the origin, and ignores one that is set later.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -98,11 +76,6 @@ impl StartRule {
             .into_iter()
             .find(|it| *it as u64 == number)
     }
-}
-
-/// Returns the key for the [`GoConsumer`] of an imported mirror or source.
-pub(crate) fn go_consumer_key(key: &str) -> String {
-    format!("{key} consumer")
 }
 
 /// Returns a `Nats-Stream-Identity` with 7 bits for each character, if it has the usual form.

@@ -14,8 +14,8 @@ use super::replaced::Replaced;
 use super::starts::{HistoryEnds, Restarts};
 use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
-use crate::api::source_keys::{source_key, time_keys};
-use crate::api::{PublishHeaders, StreamConfig};
+use crate::api::source_keys::source_key;
+use crate::api::{PublishHeaders, StoredPosition, StreamConfig};
 use crate::format::{NUMBER_MAX, Record, RemovedId, Runs};
 use crate::interface::{Disk, Nanos};
 
@@ -108,11 +108,12 @@ fn add_positions(
         if let Some((position, time)) = positions.remove(&key)
             && position + 1 >= source.opt_start_seq
         {
-            let [_, bound] = time_keys(&key);
-            content.sources.extend([
-                (key, position),
-                (bound, time.cast_unsigned().min(NUMBER_MAX)),
-            ]);
+            let stored = StoredPosition {
+                sequence: Some(position),
+                bound: Some(time.cast_unsigned().min(NUMBER_MAX)),
+                ..StoredPosition::default()
+            };
+            content.sources.extend(stored.entries(&key));
         }
     }
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use super::arrivals::{Arrival, Arrivals, Stretch};
 use super::volume::{GoCopy, Volume};
-use crate::api::source_keys::{doubt_keys, source_key};
-use crate::api::{Discard, Retention, SECOND, Source};
+use crate::api::source_keys::source_key;
+use crate::api::{Discard, Retention, SECOND, Source, StoredPosition};
 use crate::format::{Record, Searcher};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_fields;
@@ -44,17 +44,16 @@ impl Progress {
     fn new(source: &Source, copy: &GoCopy, arrival: Option<&Arrival>, now: Nanos) -> Self {
         let config = &copy.definition.config;
         let key = source_key(source);
-        let [_, uncopied, waived] = doubt_keys(&key);
-        let number = |key| copy.sources.get(key).copied().unwrap_or(0);
+        let stored = StoredPosition::read(&key, &copy.sources);
         let has_limit = config.max_msgs.max(config.max_bytes) > 0 || config.discard_new_per_subject;
         Self {
             position: match config.mirror {
                 Some(_) => copy.end.sequence,
-                None => number(&key),
+                None => stored.sequence.unwrap_or(0),
             },
             // A source with a waived doubt asks for the jobs after its position again.
-            uncopied_since: match number(&waived) {
-                0 => number(&uncopied).cast_signed(),
+            uncopied_since: match stored.decided.unwrap_or(0) {
+                0 => stored.uncopied.unwrap_or(0).cast_signed(),
                 _ => 0,
             },
             last_time: copy.end.last_time,
@@ -345,7 +344,12 @@ mod tests {
             let json = format!(r#"{{"sources": [{{"name": "Q"}}{inputs}}}"#);
             copy.definition.config = serde_json::from_str(&json).unwrap();
             copy.end.last_time = 9;
-            copy.sources = std::iter::zip(doubt_keys("Q > >"), [0, 9, waived]).collect();
+            let doubt = StoredPosition {
+                uncopied: Some(9),
+                decided: Some(waived),
+                ..StoredPosition::default()
+            };
+            copy.sources = doubt.entries("Q > >").into_iter().collect();
             let arrival = Arrival {
                 stretches: vec![Stretch { end: 9, removed: 1 }],
                 ..Arrival::default()

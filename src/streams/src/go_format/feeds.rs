@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::content::Content;
-use crate::api::source_keys::{GoConsumer, go_consumer_key, source_key};
-use crate::api::{ConsumerConfig, StreamConfig};
+use crate::api::source_keys::{GoConsumer, source_key};
+use crate::api::{ConsumerConfig, StoredPosition, StreamConfig};
 
 /// Returns whether the JSON of a consumer describes one that a mirror or source has created.
 pub(super) fn feeds_a_copy(config: &[u8]) -> bool {
@@ -33,13 +33,14 @@ pub(super) fn durable_request(config: &[u8]) -> Option<ConsumerConfig> {
 /// Lets the mirror or the sources of a stream ask for the consumers that nats-server has had.
 pub(super) fn inherit_consumers(config: &StreamConfig, content: &mut Content) {
     let entry = |it| {
-        (
-            go_consumer_key(&source_key(it)),
-            GoConsumer::of(it, config) as u64,
-        )
+        let stored = StoredPosition {
+            consumer: Some(GoConsumer::of(it, config) as u64),
+            ..StoredPosition::default()
+        };
+        stored.entries(&source_key(it))
     };
     let origins = || config.origins().filter(|it| it.named_consumer().is_none());
-    content.sources.extend(origins().map(entry));
+    content.sources.extend(origins().flat_map(entry));
     let external = origins().find(|it| it.external.is_some());
     content.warnings.extend(external.map(|_| {
         "if an external origin is a work queue on a nats-server before 2.14, \

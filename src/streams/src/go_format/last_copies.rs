@@ -10,10 +10,10 @@ use std::iter::zip;
 
 use super::content::Content;
 use super::index::StoredSource;
-use crate::api::source_keys::{
-    CutKeys, StartRule, doubt_keys, origin_keys, readings, source_key, start_rule_key, time_keys,
+use crate::api::source_keys::{CutKeys, StartRule, readings, source_key};
+use crate::api::{
+    PublishHeaders, Source, StoredPosition, StreamConfig, SubjectTransform, Time, covers,
 };
-use crate::api::{PublishHeaders, Source, StreamConfig, SubjectTransform, Time, covers};
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
@@ -32,16 +32,11 @@ struct LastCopy {
 }
 
 impl LastCopy {
-    /// Returns the keys and numbers by which the source `key` notices an origin that is created
-    /// anew. After a kill, the `stored` source can be older than this copy.
-    fn origin(
-        &self,
-        key: &str,
-        stored: Option<&StoredSource>,
-    ) -> impl Iterator<Item = (String, u64)> {
+    /// Returns the numbers by which a source notices an origin that is created anew. After a kill,
+    /// the `stored` source can be older than this copy.
+    fn origin(&self, stored: Option<&StoredSource>) -> StoredPosition {
         let time = self.time.max(0).cast_unsigned().min(NUMBER_MAX);
-        let [seen, named] = origin_keys(key);
-        let [_, bound] = time_keys(key);
+
         let numbers = match stored.filter(|it| it.position >= self.position) {
             Some(&StoredSource {
                 identity: Some(identity),
@@ -51,7 +46,13 @@ impl LastCopy {
             Some(it) if it.position > self.position => [0; 3],
             _ => [time, 0, 0],
         };
-        zip([seen, named, bound], numbers).filter(|it| it.1 > 0)
+        let [created, exact, bound] = numbers.map(|it| (it > 0).then_some(it));
+        StoredPosition {
+            created,
+            exact,
+            bound,
+            ..StoredPosition::default()
+        }
     }
 }
 
@@ -196,12 +197,18 @@ impl<'a> LastCopies<'a> {
         content: &mut Content,
     ) -> u64 {
         let last = &self.found[key];
-        let rule = |it: StartRule| (start_rule_key(key), it as u64);
+        let rule = |it: StartRule| {
+            StoredPosition {
+                moved: Some(it as u64),
+                ..StoredPosition::default()
+            }
+            .entries(key)
+        };
         if last.position + 1 >= source.opt_start_seq {
             return last.position;
         } else if last.has_message {
             // The start must not apply again when the source skips jobs, or goes back.
-            content.sources.push(rule(StartRule::Void));
+            content.sources.extend(rule(StartRule::Void));
             return last.position;
         }
         // The server of another domain decides by itself.
@@ -210,7 +217,7 @@ impl<'a> LastCopies<'a> {
             .as_ref()
             .is_some_and(|it| covers("$JS.*.API", &it.api));
         if moves_starts && !is_remote {
-            content.sources.push(rule(StartRule::Undecided));
+            content.sources.extend(rule(StartRule::Undecided));
         } else if last.position > 0 || self.unseen > 0 {
             content.warnings.push(format!(
                 "the source {key:?} copies nothing before its opt_start_seq {}. If its origin has \
@@ -240,7 +247,9 @@ impl<'a> LastCopies<'a> {
         for source in &self.config.sources {
             let key = source_key(source);
             let last = &self.found[&key];
-            content.sources.extend(last.origin(&key, stored.get(&key)));
+            content
+                .sources
+                .extend(last.origin(stored.get(&key)).entries(&key));
             if let Some(stored) = stored.get(&key) {
                 content
                     .sources
@@ -260,9 +269,13 @@ impl<'a> LastCopies<'a> {
             if let Some(end) = end.filter(|_| source.named_consumer().is_none()) {
                 // nats-server would then go on from the last copy that it has, or from the start.
                 let is_waived = last.has_message || has_first_message;
-                let numbers = [position, end.max(1).cast_unsigned()];
-                let numbers = numbers.into_iter().chain(is_waived.then_some(1));
-                content.sources.extend(zip(doubt_keys(&key), numbers));
+                let doubt = StoredPosition {
+                    doubt: Some(position),
+                    uncopied: Some(end.max(1).cast_unsigned()),
+                    decided: is_waived.then_some(1),
+                    ..StoredPosition::default()
+                };
+                content.sources.extend(doubt.entries(&key));
                 if !is_waived {
                     content.warnings.push(format!(
                         "all copies from the source {key:?} are removed, so it is not known which \
@@ -333,11 +346,13 @@ mod tests {
                 end: 0,
             };
             Vec::from_iter(
-                last.origin("K", Some(&stored))
+                last.origin(Some(&stored))
+                    .entries("K")
+                    .iter()
                     .map(|(key, it)| format!("{key} {it}")),
             )
         };
-        assert_eq!(origin(5, Some(9)), ["K exact 9", "K bound 70"]);
+        assert_eq!(origin(5, Some(9)), ["K bound 70", "K exact 9"]);
         assert_eq!(origin(4, Some(9)), ["K created 70"]);
         assert_eq!(origin(5, None), ["K created 70"]);
         assert_eq!(origin(6, None), [""; 0]);

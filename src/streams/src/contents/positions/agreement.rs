@@ -3,8 +3,6 @@
 //! A copy cannot tell whether it has been loaded from an older volume. It therefore doubts the
 //! first floor that it hears. A later one beyond its position is the will of the consumer's owner.
 
-use std::collections::BTreeMap;
-
 /// How far the position of a copy agrees with its durable consumer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Agreement {
@@ -14,10 +12,6 @@ pub(crate) struct Agreement {
     is_current: bool,
     /// See [`reach`](Self::reach).
     reach: u64,
-}
-
-fn key_of(source: &str) -> String {
-    format!("{source} accepted")
 }
 
 impl Agreement {
@@ -49,15 +43,13 @@ impl Agreement {
         std::mem::replace(&mut self.next, floor + 1) != floor + 1
     }
 
-    /// Returns the stored key and number for the source `key`. Other sources have none.
-    pub(super) fn stored(self, key: &str) -> Option<(String, u64)> {
-        (self.next > 0).then(|| (key_of(key), self.next))
+    pub(super) fn stored(self) -> Option<u64> {
+        (self.next > 0).then_some(self.next)
     }
 
-    /// Removes the entry of the source `key` from `stored`, and decodes it.
-    pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
+    pub(super) fn load(accepted: Option<u64>) -> Self {
         Self {
-            next: stored.remove(&key_of(key)).unwrap_or(0),
+            next: accepted.unwrap_or(0),
             ..Self::default()
         }
     }

@@ -19,7 +19,7 @@ pub(super) enum Doubt {
 }
 
 impl Doubt {
-    /// Returns the numbers for [`doubt_keys`](crate::api::source_keys::doubt_keys).
+    /// Returns the stored numbers `doubt`, `uncopied` and `decided`.
     pub(super) fn numbers(doubt: Option<Self>) -> [u64; 3] {
         match doubt {
             None => [0; 3],

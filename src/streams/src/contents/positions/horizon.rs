@@ -4,9 +4,9 @@
 //! identity and uses sequences again. Only the times show that: the new messages are later than all
 //! deliveries so far.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::api::StoredPosition;
 use crate::interface::Nanos;
 
 /// The latest delivery to a copy, and the last loss of its origin.
@@ -21,10 +21,6 @@ pub(super) struct Horizon {
     lost: u64,
     /// The highest position that a loss has made the copy leave in the present epoch.
     highest: u64,
-}
-
-fn keys(key: &str) -> [String; 4] {
-    ["newest", "left", "lost", "highest"].map(|name| format!("{key} {name}"))
 }
 
 impl Horizon {
@@ -85,31 +81,26 @@ impl Horizon {
         self.left + 1 - self.lost..self.left + 1
     }
 
-    /// Returns the stored form. It is relative to the `time` of the position, so it rarely changes.
-    pub(super) fn numbers(self, time: Nanos) -> [u64; 4] {
+    /// The stored form is relative to the `time` of the position, so it rarely changes.
+    pub(super) fn store(self, time: Nanos, stored: &mut StoredPosition) {
         let excess = |newest: Nanos| newest.saturating_sub(time).max(0).cast_unsigned();
-        [
-            self.newest().map_or(0, |it| excess(it) + 1),
-            self.left,
-            self.lost,
-            self.highest,
-        ]
+        stored.newest = Some(self.newest().map_or(0, |it| excess(it) + 1));
+        stored.left = Some(self.left);
+        stored.lost = Some(self.lost);
+        stored.highest = Some(self.highest);
     }
 
-    /// Returns the stored keys and numbers for the source `key`.
-    pub(super) fn stored(self, key: &str, time: Nanos) -> impl Iterator<Item = (String, u64)> {
-        keys(key).into_iter().zip(self.numbers(time))
-    }
-
-    /// Removes the entries of the source `key` from `stored`, and decodes them.
-    pub(super) fn take(key: &str, time: Nanos, stored: &mut BTreeMap<String, u64>) -> Self {
-        let [excess, left, lost, highest] = keys(key).map(|it| stored.remove(&it).unwrap_or(0));
-        let excess = excess.checked_sub(1).filter(|_| time > 0);
+    pub(super) fn load(time: Nanos, stored: &StoredPosition) -> Self {
+        let excess = stored
+            .newest
+            .and_then(|it| it.checked_sub(1))
+            .filter(|_| time > 0);
+        let left = stored.left.unwrap_or(0);
         Self {
             newest: excess.map_or(0, |it| time.saturating_add_unsigned(it)),
             left,
-            lost: lost.min(left),
-            highest,
+            lost: stored.lost.unwrap_or(0).min(left),
+            highest: stored.highest.unwrap_or(0),
         }
     }
 }

@@ -17,9 +17,9 @@ pub(crate) use self::inputs::digest;
 pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
 pub(crate) use self::position::SourcePosition;
-use self::position::TABLE_START;
+
 use crate::api::source_keys::{readings, source_key};
-use crate::api::{Source, StreamConfig};
+use crate::api::{Source, StoredPosition, StreamConfig};
 use crate::format::{Batch, NUMBER_MAX, SEQUENCE_MAX};
 use crate::interface::Nanos;
 
@@ -29,16 +29,17 @@ const FORMER_MAX: usize = 64;
 /// Most [inputs] that a stream remembers. Its origins share them equally.
 const INPUTS_MAX: usize = 1024;
 
-/// Returns the key under which the journal has the start of a removed source.
-fn start_key(key: &str) -> String {
-    format!("{key} start")
-}
-
 /// Returns a number that tells the configured starts of a source apart. It is 0 if there is none.
 fn start_number(source: &Source) -> u64 {
     match (source.opt_start_seq, source.opt_start_time) {
         (0, Some(time)) => time.0.unsigned_abs() % SEQUENCE_MAX,
         (sequence, _) => sequence % SEQUENCE_MAX,
+    }
+}
+
+fn write(key: &str, position: StoredPosition, batch: &mut Batch) {
+    for (key, number) in position.entries(key) {
+        batch.source(&key, number);
     }
 }
 
@@ -67,18 +68,7 @@ impl Positions {
         for source in config.origins() {
             let key = source_key(source);
             let start = start_number(source);
-            let mut position = old.remove(&key).unwrap_or_else(|| {
-                let former_start = self.former.remove(&start_key(&key)).unwrap_or(0);
-                let goes_on = [0, former_start].contains(&start);
-                let sequence = self.former.remove(&key).filter(|_| goes_on);
-                let origin = Origin::take(&key, &mut self.former);
-                let mut position = SourcePosition::new(key, start, sequence.unwrap_or(0), origin);
-                position.resume_notes(&mut self.former);
-                // Others may have used the origin and its consumer meanwhile.
-                *position.agreement() = Default::default();
-                position.set_unswept(None);
-                position
-            });
+            let mut position = old.remove(&key).unwrap_or_else(|| self.add(key, start));
             position.configure(start, inputs_max);
             self.current.push(position);
         }
@@ -86,14 +76,35 @@ impl Positions {
             while self.former.len() >= 7 * FORMER_MAX {
                 self.former.pop_first();
             }
-            self.former.extend(position.stored_origin());
-            self.former.extend(position.roots.stored(&key));
-            self.former.extend(position.ended_doubt());
-            self.former.insert(start_key(&key), position.start());
-            self.former.insert(key, position.sequence);
+            self.former
+                .extend(position.stored_after_removal().entries(&key));
         }
         self.written = None;
         self.count_state();
+    }
+
+    /// Returns the position of a new source. A removed one goes on, unless it has a new `start`.
+    fn add(&mut self, key: String, start: u64) -> SourcePosition {
+        let former = StoredPosition {
+            doubt: None,
+            uncopied: None,
+            decided: None,
+            time: None,
+            bound: None,
+            consumer: None,
+            ..StoredPosition::read(&key, &self.former)
+        };
+        former.clone().remove_from(&key, &mut self.former);
+        let goes_on = [0, former.start.unwrap_or(0)].contains(&start);
+        let mut position = SourcePosition::new(key, start);
+        position.load(&StoredPosition {
+            sequence: former.sequence.filter(|_| goes_on),
+            // Others may have used the origin and its consumer meanwhile.
+            accepted: None,
+            unswept: former.unswept.and(Some(0)),
+            ..former
+        });
+        position
     }
 
     fn count_state(&mut self) {
@@ -119,12 +130,19 @@ impl Positions {
     pub(crate) fn resume(&mut self, stored: &BTreeMap<String, u64>) {
         self.former.clone_from(stored);
         for position in &mut self.current {
-            position.origin = Origin::take(position.key(), &mut self.former);
+            let key = position.key();
+            let mut own = StoredPosition {
+                start: None,
+                ..StoredPosition::read(key, &self.former)
+            };
+            own.clone().remove_from(key, &mut self.former);
+            // The copies of nats-server 2.9 name only their origin.
+            let name = key.split(' ').next().unwrap_or_default();
+            own.sequence = own.sequence.or_else(|| self.former.remove(name));
+            position.load(&own);
         }
-        for position in &mut self.current {
-            position.resume(&mut self.former);
-        }
-        self.former.retain(|key, _| !key.starts_with(TABLE_START));
+        self.former
+            .retain(|key, _| !StoredPosition::is_list_key(key));
         self.written = None;
         self.count_state();
     }
@@ -136,7 +154,8 @@ impl Positions {
             .for_each(SourcePosition::forget_inputs);
     }
 
-    /// Notes a copy that the journal does not know, and that was stored at `time`.
+    /// Advances a position to a copy that recovery has found after the journal's end. The stream
+    /// has stored it at `time`.
     pub(crate) fn advance(
         &mut self,
         key: &str,
@@ -156,18 +175,7 @@ impl Positions {
     pub(crate) fn reached(&self) -> BTreeMap<String, u64> {
         let mut all = BTreeMap::new();
         for position in &self.current {
-            all.insert(position.key().to_owned(), position.sequence);
-            all.extend(position.stored_details());
-            all.extend(position.roots.stored(position.key()).filter(|it| it.1 > 0));
-            all.extend(position.stored_table(None));
-            if !position.spans.is_unbroken() {
-                all.extend(position.stored_spans(None));
-            }
-            all.extend(position.stored_horizon(None).filter(|it| it.1 > 0));
-            // A nats-server would take its restored stream for a new one.
-            if position.origin.epoch().is_some() {
-                all.extend(position.stored_origin());
-            }
+            all.extend(position.stored_in_backup().entries(position.key()));
         }
         // A restore would refuse the time of an origin whose clock is far ahead.
         all.retain(|_, number| *number <= NUMBER_MAX);
@@ -177,7 +185,7 @@ impl Positions {
     /// Adds all positions to a batch.
     pub(super) fn write_all(&self, batch: &mut Batch) {
         for position in &self.current {
-            position.write(None, batch);
+            write(position.key(), position.stored(), batch);
         }
         for (key, number) in &self.former {
             batch.source(key, *number);
@@ -197,7 +205,7 @@ impl Positions {
             .unwrap_or(written.len().saturating_sub(1));
         for (index, (position, old)) in self.current.iter().zip(written).enumerate() {
             if position != old || index == self.repeated {
-                position.write(Some(old), batch);
+                write(position.key(), position.stored_since(old), batch);
                 old.clone_from(position);
             }
         }

@@ -1,8 +1,7 @@
 //! What a copy knows of the identity of its origin.
 
-use std::collections::BTreeMap;
-
-use crate::api::source_keys::{identity_number, origin_keys};
+use crate::api::StoredPosition;
+use crate::api::source_keys::identity_number;
 use crate::interface::Nanos;
 
 /// What tells an origin from other streams that have had its name.
@@ -54,20 +53,20 @@ impl Origin {
         )
     }
 
-    /// Returns the stored form. An older server changes only the first number, which makes the
-    /// second one void.
-    pub(super) fn numbers(self) -> [u64; 2] {
-        match self {
+    /// An older server changes only the first stored number, which makes the second one void.
+    pub(super) fn store(self, stored: &mut StoredPosition) {
+        let [created, exact] = match self {
             Self::Unknown => [0, 0],
             Self::Named(bits) => [0, bits],
             Self::SeenAt(time) => [time.cast_unsigned(), 0],
             Self::CreatedAt(time) => [time.cast_unsigned(); 2],
-        }
+        };
+        stored.created = Some(created);
+        stored.exact = Some(exact);
     }
 
-    /// Removes the entries that identify the origin of a source from `stored`, and decodes them.
-    pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
-        match origin_keys(key).map(|key| stored.remove(&key).unwrap_or(0).cast_signed()) {
+    pub(super) fn load(stored: &StoredPosition) -> Self {
+        match [stored.created, stored.exact].map(|it| it.unwrap_or(0).cast_signed()) {
             [0, bits @ (1..)] => Self::Named(bits.cast_unsigned()),
             [..=0, _] => Self::Unknown,
             [time, exact] if time == exact => Self::CreatedAt(time),

@@ -5,10 +5,7 @@
 //! rollback pay nothing. All backups of the source agree on it, but a stream with another root can
 //! have chosen another one.
 
-use std::collections::BTreeMap;
-use std::iter::zip;
-
-use crate::api::Epochs;
+use crate::api::{Epochs, StoredPosition};
 use crate::interface::Nanos;
 
 /// What a copy knows of the roots of one origin.
@@ -20,10 +17,6 @@ pub(super) struct Roots {
     salt: Nanos,
     /// The plain epoch, or 0.
     plain: Nanos,
-}
-
-fn keys(key: &str) -> [String; 3] {
-    ["root", "salt", "plain"].map(|name| format!("{key} {name}"))
 }
 
 impl Roots {
@@ -61,16 +54,14 @@ impl Roots {
         self.salt.cast_unsigned()
     }
 
-    /// Returns the stored keys and numbers for the source `key`.
-    pub(super) fn stored(self, key: &str) -> impl Iterator<Item = (String, u64)> + use<> {
-        let numbers = [self.present, self.salt, self.plain];
-        zip(keys(key), numbers.map(i64::cast_unsigned))
+    pub(super) fn store(self, stored: &mut StoredPosition) {
+        [stored.root, stored.salt, stored.plain] =
+            [self.present, self.salt, self.plain].map(|it| Some(it.cast_unsigned()));
     }
 
-    /// Removes the entries of the source `key` from `stored`, and decodes them.
-    pub(super) fn take(key: &str, stored: &mut BTreeMap<String, u64>) -> Self {
+    pub(super) fn load(stored: &StoredPosition) -> Self {
         let [present, salt, plain] =
-            keys(key).map(|it| stored.remove(&it).unwrap_or(0).cast_signed());
+            [stored.root, stored.salt, stored.plain].map(|it| it.unwrap_or(0).cast_signed());
         Self {
             present,
             salt,
@@ -111,6 +102,8 @@ mod tests {
             roots.follow(&origin);
             roots.choose_plain(&origin, &copy);
         }
-        assert!(Roots::take("K", &mut roots.stored("K").collect()).is_plain(30));
+        let mut stored = StoredPosition::default();
+        roots.store(&mut stored);
+        assert!(Roots::load(&stored).is_plain(30));
     }
 }

@@ -9,7 +9,6 @@
 //! backup. Each pause from such a time can hide them, so the longest pauses are remembered.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use crate::api::{MILLISECOND, SECOND, Span};
 use crate::interface::Nanos;
@@ -35,10 +34,6 @@ pub(super) struct Spans {
     closed: Vec<Span>,
     /// How many of them belong to the predecessors.
     earlier: usize,
-}
-
-fn keys(key: String) -> impl Iterator<Item = String> {
-    (0..).map(move |index| format!("{key} span {index}"))
 }
 
 impl Spans {
@@ -132,20 +127,17 @@ impl Spans {
         self.closed[index - 1].cover(other);
     }
 
-    /// Returns the stored keys and numbers for the source `key`.
-    pub(super) fn stored(&self, key: String) -> impl Iterator<Item = (String, u64)> {
+    pub(super) fn stored(&self) -> Vec<u64> {
         let number = |time: Nanos| time.max(0).cast_unsigned();
         let [count, earlier] = [self.closed.len(), self.earlier].map(|it| it as u64);
         let head = [number(self.since), count, earlier];
         let rows = self.closed.iter();
         let rows = rows.map(move |it| [number(it.start), number(it.end), it.last]);
-        let numbers = head.into_iter().chain(rows.flatten());
-        numbers.zip(keys(key)).map(|(number, key)| (key, number))
+        head.into_iter().chain(rows.flatten()).collect()
     }
 
-    /// Removes the entries of the source `key` from `stored`, and decodes them.
-    pub(super) fn take(key: String, stored: &mut BTreeMap<String, u64>) -> Option<Self> {
-        let numbers = Vec::from_iter(keys(key).map_while(|it| stored.remove(&it)));
+    /// Decodes stored numbers. Those of an earlier, longer list can follow them.
+    pub(super) fn load(numbers: &[u64]) -> Option<Self> {
         let ([[since, count, earlier], rows @ ..], _) = numbers.as_chunks() else {
             return None;
         };
@@ -171,7 +163,7 @@ mod tests {
     #[test]
     fn spans_stay_few_and_cover_all_copies_but_not_the_pause_of_a_restore() {
         let mut spans = Spans::default();
-        let mut journal = BTreeMap::new();
+        let mut journal = Vec::new();
         let mut copied = vec![10];
         for base in (0..9000).step_by(1000) {
             spans.close(1, *copied.last().unwrap(), base + 1000);
@@ -179,7 +171,8 @@ mod tests {
                 assert!(spans.is_old(time));
                 spans.note_old(1, time);
                 copied.push(time);
-                journal.extend(spans.stored("O".into()));
+                let numbers = spans.stored();
+                journal.splice(..numbers.len().min(journal.len()), numbers);
             }
             let all = spans.all(1, base + 599);
             let has = |time: &Nanos| all.iter().any(|it| it.has(1, *time));
@@ -189,10 +182,7 @@ mod tests {
                     .iter()
                     .any(has)
             );
-            assert_eq!(
-                Spans::take("O".into(), &mut journal.clone()).unwrap(),
-                spans
-            );
+            assert_eq!(Spans::load(&journal).unwrap(), spans);
         }
     }
 

@@ -3,7 +3,6 @@
 mod stored;
 mod times;
 
-pub(super) use self::stored::TABLE_START;
 use self::times::LEAD_STEP;
 use super::agreement::Agreement;
 use super::branches::Branches;
@@ -44,10 +43,10 @@ pub(crate) struct SourcePosition {
     /// The time of the origin when the copy has last returned to it. This is not stored.
     returned_at: Nanos,
     /// The stream that `sequence` belongs to.
-    pub(super) origin: Origin,
+    origin: Origin,
     /// When the origin was created or last restored, if it has told that. This is not stored.
     base: Option<Nanos>,
-    pub(super) roots: Roots,
+    roots: Roots,
     branches: Branches,
     inputs: Inputs,
     /// See [`knows_inputs`](Self::knows_inputs).
@@ -56,7 +55,7 @@ pub(crate) struct SourcePosition {
     inputs_max: usize,
     go_consumer: Option<GoConsumer>,
     agreement: Agreement,
-    pub(super) spans: Spans,
+    spans: Spans,
     /// See [`unswept`](Self::unswept). Only a stored 0 replaces a sequence in the journal.
     unswept: Option<u64>,
     doubt: Option<Doubt>,
@@ -67,12 +66,10 @@ pub(crate) struct SourcePosition {
 }
 
 impl SourcePosition {
-    pub(super) fn new(key: String, start: u64, sequence: u64, origin: Origin) -> Self {
+    pub(super) fn new(key: String, start: u64) -> Self {
         Self {
             key,
             start,
-            sequence,
-            origin,
             ..Self::default()
         }
     }
@@ -104,10 +101,6 @@ impl SourcePosition {
 
     pub(super) fn key(&self) -> &str {
         &self.key
-    }
-
-    pub(super) fn start(&self) -> u64 {
-        self.start
     }
 
     pub(crate) fn agreement(&mut self) -> &mut Agreement {
@@ -348,7 +341,7 @@ impl SourcePosition {
         self.former_place(headers).map(|it| [it.id, it.sequence])
     }
 
-    /// Notes a copy that the journal does not know, and that was stored at `time`.
+    /// Advances to a copy after the journal's end, which the stream has stored at `time`.
     pub(super) fn recover_copy(&mut self, sequence: u64, time: Nanos, headers: &[u8], digest: u32) {
         self.cover_unknown_time();
         self.advance(sequence, time);

@@ -1,45 +1,20 @@
-//! The keys and numbers under which the journal and a backup have a position.
+//! Turns a position into its [stored form](StoredPosition), and back.
 
-use std::collections::BTreeMap;
-use std::iter::{once, zip};
+use std::iter::once;
 
 use super::SourcePosition;
 use super::times::LEAD_MAX;
-use crate::api::short_hash;
-use crate::api::source_keys::{
-    GoConsumer, StartRule, doubt_keys, go_consumer_key, origin_keys, start_rule_key, time_keys,
-};
+use crate::api::StoredPosition;
+use crate::api::source_keys::{GoConsumer, StartRule};
 use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::agreement::Agreement;
 use crate::contents::positions::branches::Branches;
 use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::horizon::Horizon;
 use crate::contents::positions::inputs::Inputs;
+use crate::contents::positions::origin::Origin;
 use crate::contents::positions::roots::Roots;
 use crate::contents::positions::spans::Spans;
-use crate::format::Batch;
-
-/// Start of the keys of the stored tables. No name of a stream has this character.
-pub(in crate::contents::positions) const TABLE_START: char = '*';
-
-/// Returns what stands for the key of a source in its tables, because that key can be very long.
-fn table_name(key: &str) -> String {
-    format!("{TABLE_START}{}", short_hash(key))
-}
-
-/// Returns the function that gives the key for each index in the table of a source.
-fn table_keys(key: &str) -> impl Fn(usize) -> String + use<> {
-    let name = table_name(key);
-    move |index| format!("{name} {index}")
-}
-
-fn lead_key(key: &str) -> String {
-    format!("{key} lead")
-}
-
-fn unswept_key(key: &str) -> String {
-    format!("{key} unswept")
-}
 
 /// Reads up to `length` rows of `N` stored numbers each. A backup can claim any length, so reading
 /// stops at a row whose first number is 0.
@@ -53,59 +28,75 @@ fn take_rows<const N: usize>(
 }
 
 impl SourcePosition {
-    /// Returns the keys and numbers that the journal has for the origin.
-    pub(in crate::contents::positions) fn stored_origin(
-        &self,
-    ) -> impl Iterator<Item = (String, u64)> {
+    /// Returns all that the journal has of this position.
+    pub(in crate::contents::positions) fn stored(&self) -> StoredPosition {
+        let time = |it: i64| Some(it.max(0).cast_unsigned());
+        let mut stored = StoredPosition {
+            sequence: Some(self.sequence),
+            table: self.table().enumerate().collect(),
+            spans: self.spans.stored(),
+            accepted: self.agreement.stored(),
+            moved: self.start_rule.map(|it| it as u64),
+            time: time(self.exact_time()),
+            bound: time(self.time - self.exact_time()),
+            consumer: self.go_consumer.map(|it| it as u64),
+            lead: self.lead.map(|it| (it + LEAD_MAX).cast_unsigned()),
+            unswept: self.unswept,
+            ..StoredPosition::default()
+        };
+        self.store_origin(&mut stored);
+        self.store_doubt(self.doubt, &mut stored);
+        self.horizon.store(self.time, &mut stored);
+        stored
+    }
+
+    /// Returns what a journal needs that has the `old` state of this position.
+    pub(in crate::contents::positions) fn stored_since(&self, old: &Self) -> StoredPosition {
+        let epochs_end = self.branches.rows().flatten().count();
+        self.stored().changes_since(old.stored(), epochs_end)
+    }
+
+    /// Returns what a backup has of this position.
+    pub(in crate::contents::positions) fn stored_in_backup(&self) -> StoredPosition {
+        let mut stored = StoredPosition {
+            consumer: None,
+            lead: None,
+            unswept: None,
+            ..self.stored().without_zeros()
+        };
+        if self.spans.is_unbroken() {
+            stored.spans.clear();
+        }
+        // A nats-server would take its restored stream for a new one.
+        if self.origin.epoch().is_none() {
+            [stored.created, stored.exact] = [None; 2];
+        }
+        stored
+    }
+
+    /// Returns what the journal keeps of this source after its removal.
+    pub(in crate::contents::positions) fn stored_after_removal(&self) -> StoredPosition {
+        let mut stored = StoredPosition {
+            sequence: Some(self.sequence),
+            start: Some(self.start),
+            ..StoredPosition::default()
+        };
+        self.store_origin(&mut stored);
+        self.store_doubt(None, &mut stored);
+        stored
+    }
+
+    fn store_origin(&self, stored: &mut StoredPosition) {
         // The first copies may come from a later stream, and reach the disk before their batch.
         let origin = Some(self.origin).filter(|_| self.has_copies());
-        zip(origin_keys(&self.key), origin.unwrap_or_default().numbers())
+        origin.unwrap_or_default().store(stored);
+        self.roots.store(stored);
     }
 
-    /// Adds the position to a batch of a journal that may have an `old` state of it.
-    pub(in crate::contents::positions) fn write(&self, old: Option<&Self>, batch: &mut Batch) {
-        batch.source(&self.key, self.sequence);
-        let go_consumer = self
-            .go_consumer
-            .map(|it| (go_consumer_key(&self.key), it as u64));
-        let has_new_roots = old.is_none_or(|it| it.roots != self.roots);
-        let roots = has_new_roots.then(|| self.roots.stored(&self.key));
-        self.stored_table(old)
-            .chain(roots.into_iter().flatten())
-            .chain(self.stored_spans(old))
-            .chain(self.stored_horizon(old))
-            .chain(self.stored_details())
-            .chain(self.stored_origin())
-            .chain(go_consumer)
-            .chain(
-                self.lead
-                    .map(|it| (lead_key(&self.key), (it + LEAD_MAX).cast_unsigned())),
-            )
-            .chain(self.unswept.map(|it| (unswept_key(&self.key), it)))
-            .for_each(|(key, number)| batch.source(&key, number));
-    }
-
-    /// Returns the keys and numbers of the spans, unless `old` has the same.
-    pub(in crate::contents::positions) fn stored_spans(
-        &self,
-        old: Option<&Self>,
-    ) -> impl Iterator<Item = (String, u64)> {
-        let are_new = old.is_none_or(|it| it.spans != self.spans);
-        are_new
-            .then(|| self.spans.stored(table_name(&self.key)))
-            .into_iter()
-            .flatten()
-    }
-
-    /// Returns the keys and numbers of the horizon, unless `old` has the same.
-    pub(in crate::contents::positions) fn stored_horizon(
-        &self,
-        old: Option<&Self>,
-    ) -> impl Iterator<Item = (String, u64)> {
-        let numbers = |it: &Self| it.horizon.numbers(it.time);
-        let are_new = old.is_none_or(|it| numbers(it) != numbers(self));
-        let all = are_new.then(|| self.horizon.stored(&self.key, self.time));
-        all.into_iter().flatten()
+    fn store_doubt(&self, doubt: Option<Doubt>, stored: &mut StoredPosition) {
+        if self.has_had_doubt {
+            [stored.doubt, stored.uncopied, stored.decided] = Doubt::numbers(doubt).map(Some);
+        }
     }
 
     /// Returns a number with the counts of the epochs and inputs, their rows, the digests of the
@@ -119,106 +110,47 @@ impl SourcePosition {
             .chain([u64::from(self.knows_inputs)])
     }
 
-    /// Returns the keys and numbers of the epochs, and those of the inputs that differ from `old`.
-    pub(in crate::contents::positions) fn stored_table(
-        &self,
-        old: Option<&Self>,
-    ) -> impl Iterator<Item = (String, u64)> {
-        let key = table_keys(&self.key);
-        let epochs_end = self.branches.rows().flatten().count();
-        let mut old = old.into_iter().flat_map(Self::table);
-        self.table()
-            .enumerate()
-            .filter(move |&(index, number)| old.next() != Some(number) || index <= epochs_end)
-            .map(move |(index, number)| (key(index), number))
-    }
-
-    /// Returns the keys and numbers of the time, the start, the doubt and the agreement.
-    pub(in crate::contents::positions) fn stored_details(
-        &self,
-    ) -> impl Iterator<Item = (String, u64)> {
-        let times = [self.exact_time(), self.time - self.exact_time()];
-        self.stored_doubt(self.doubt)
-            .chain(self.agreement.stored(&self.key))
-            .chain(
-                self.start_rule
-                    .map(|it| (start_rule_key(&self.key), it as u64)),
-            )
-            .chain(zip(
-                time_keys(&self.key),
-                times.map(|it| it.max(0).cast_unsigned()),
-            ))
-    }
-
-    fn stored_doubt(&self, doubt: Option<Doubt>) -> impl Iterator<Item = (String, u64)> {
-        let keys = self.has_had_doubt.then(|| doubt_keys(&self.key));
-        zip(keys.into_iter().flatten(), Doubt::numbers(doubt))
-    }
-
-    /// Returns the keys and numbers that make the journal forget the doubt of a removed source.
-    pub(in crate::contents::positions) fn ended_doubt(
-        &self,
-    ) -> impl Iterator<Item = (String, u64)> {
-        self.stored_doubt(None)
-    }
-
-    /// Loads what the journal keeps of a removed source, too, and removes it from `stored`.
-    pub(in crate::contents::positions) fn resume_notes(
-        &mut self,
-        stored: &mut BTreeMap<String, u64>,
-    ) {
-        self.agreement = Agreement::take(&self.key, stored);
-        self.roots = Roots::take(&self.key, stored);
-        self.horizon = Horizon::take(&self.key, self.time, stored);
-        let lead = stored.remove(&lead_key(&self.key));
-        self.lead = lead.map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
-        self.start_rule = stored
-            .remove(&start_rule_key(&self.key))
-            .and_then(StartRule::from_number);
-        self.unswept = stored.remove(&unswept_key(&self.key));
-    }
-
-    /// Loads the sequence, time, doubt, epochs and inputs of this source, and removes their entries
-    /// from `stored`.
-    pub(in crate::contents::positions) fn resume(&mut self, stored: &mut BTreeMap<String, u64>) {
-        // The copies of nats-server 2.9 name only their origin.
-        let name = self.key.split(' ').next().unwrap_or_default();
-        let sequence = stored.remove(&self.key).or_else(|| stored.remove(name));
-        self.sequence = sequence.unwrap_or(0);
-        let mut take = |key: String| stored.remove(&key).unwrap_or(0);
-        let [exact, bound] = time_keys(&self.key).map(&mut take);
+    /// Replaces all that is stored of this position. The start comes from the configuration.
+    pub(in crate::contents::positions) fn load(&mut self, stored: &StoredPosition) {
+        let number = |it: Option<u64>| it.unwrap_or(0);
+        self.sequence = number(stored.sequence);
+        let [exact, bound] = [stored.time, stored.bound].map(number);
         self.time = exact.max(bound).cast_signed();
         self.is_time_exact = exact > bound;
-        self.doubt = Doubt::from_numbers(doubt_keys(&self.key).map(&mut take));
+        self.origin = Origin::load(stored);
+        self.roots = Roots::load(stored);
+        self.horizon = Horizon::load(self.time, stored);
+        self.spans = Spans::load(&stored.spans).unwrap_or_default();
+        self.doubt =
+            Doubt::from_numbers([stored.doubt, stored.uncopied, stored.decided].map(number));
         self.has_had_doubt = self.doubt.is_some();
-        self.go_consumer = GoConsumer::from_number(take(go_consumer_key(&self.key)));
-        let mut numbers = (0..).map(table_keys(&self.key)).map(take);
-        let lengths = numbers.next().unwrap_or(0);
+        self.agreement = Agreement::load(stored.accepted);
+        self.start_rule = stored.moved.and_then(StartRule::from_number);
+        self.go_consumer = stored.consumer.and_then(GoConsumer::from_number);
+        self.lead = stored
+            .lead
+            .map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);
+        self.unswept = stored.unswept;
+
+        let mut numbers = stored.table_numbers();
+        let lengths = number(numbers.next());
         self.branches = Branches::from_rows(take_rows(lengths >> 16, &mut numbers));
         self.inputs = Inputs::from_rows(take_rows(lengths & 0xffff, &mut numbers));
         self.inputs.take_digests(&mut numbers);
         self.knows_inputs = numbers.next() == Some(1);
-        self.resume_notes(stored);
-        // An older server has used the long key, and has stored no highest position.
-        let [spans, older] =
-            [table_name(&self.key), self.key.clone()].map(|it| Spans::take(it, stored));
-        let is_older = spans.is_none() && older.is_some();
-        self.spans = spans.or(older).unwrap_or_default();
-        if is_older {
-            self.horizon.set_highest(self.highest_in_spans());
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::api::{Epochs, SECOND};
-    use crate::contents::Origin;
 
     #[test]
     fn tables_survive_a_restart_and_ignore_the_rows_of_longer_ones() {
-        let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
+        let mut position = SourcePosition::new("O".into(), 0);
         position.configure(0, 1);
         position.enter(&Epochs(vec![(10, 0)]), 0);
         position.note_copied(
@@ -228,38 +160,26 @@ mod tests {
             || 0,
         );
         position.enter(&Epochs(vec![(10, 4), (30, 0)]), 4);
-        let mut journal = BTreeMap::from_iter(position.stored_table(None));
+        let mut journal = BTreeMap::from_iter(position.stored().entries("O"));
         for has_inputs in [true, false] {
-            let mut resumed = SourcePosition::new("O".into(), 0, 0, position.origin);
-            resumed.resume(&mut journal.clone());
-            assert_eq!(resumed.copied_epochs().0, [(10, 7), (30, 0)]);
+            let mut resumed = SourcePosition::new("O".into(), 0);
+            resumed.load(&StoredPosition::read("O", &journal));
+            assert_eq!(resumed.copied_epochs().0, [(10, 7), (30, 4)]);
             assert_eq!(resumed.may_get_repeats(), has_inputs);
             position.forget_inputs();
-            journal.extend(position.stored_table(None));
+            journal.extend(position.stored().entries("O"));
         }
-    }
-
-    #[test]
-    fn spans_under_the_long_key_of_an_older_server_are_read() {
-        let mut spans = Spans::default();
-        spans.close(7, SECOND, 2 * SECOND);
-        let mut journal = BTreeMap::from_iter(spans.stored("O".into()));
-        let mut position = SourcePosition::new("O".into(), 0, 0, Origin::CreatedAt(1));
-        position.resume(&mut journal);
-        assert_eq!(journal, BTreeMap::new());
-        assert!(position.is_in_earlier_span(7, SECOND));
-        assert!(!position.is_in_earlier_span(7, SECOND + 1));
     }
 
     #[test]
     fn stream_with_very_many_sources_stores_no_pauses() {
         for (sources, spans) in [(255, 2), (256, 1)] {
-            let mut position = SourcePosition::new("O".into(), 0, 0, Origin::Unknown);
+            let mut position = SourcePosition::new("O".into(), 0);
             position.configure(0, INPUTS_MAX.div_ceil(sources));
             position.note_return(3 * SECOND);
             position.note_passed(1, SECOND);
             position.note_passed(2, 2 * SECOND);
-            assert_eq!(position.stored_spans(None).count(), 3 * spans);
+            assert_eq!(position.stored().spans.len(), 3 * spans);
         }
     }
 }

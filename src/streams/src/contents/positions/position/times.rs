@@ -168,7 +168,7 @@ impl SourcePosition {
         self.jump_to(place.min(self.highest_in_spans()).min(SEQUENCE_MAX / 2));
     }
 
-    pub(super) fn highest_in_spans(&self) -> u64 {
+    fn highest_in_spans(&self) -> u64 {
         self.spans().iter().map(|it| it.last).max().unwrap_or(0)
     }
 
