@@ -11,9 +11,9 @@ use std::rc::Rc;
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::log::{Log, LogPosition};
+use super::log::Log;
 use super::shared_log::SharedLog;
-use crate::format::Membership;
+use crate::format::{LogPosition, Membership};
 use crate::runtime::Share;
 
 /// What all groups of a member have in memory together.

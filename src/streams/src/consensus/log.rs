@@ -10,8 +10,8 @@ use raft::eraftpb::{Entry, HardState};
 use super::frames::{put_entries, read_entries};
 use crate::files::log::Step;
 use crate::format::{
-    Checkpoint, FILE_HEAD_BYTES, FileKind, PAGE_BYTES, Reader, Record, Salt, Version, put_all,
-    unknown,
+    Checkpoint, FILE_HEAD_BYTES, FileKind, LogPosition, PAGE_BYTES, Reader, Record, Salt, Version,
+    put_all, unknown,
 };
 use crate::interface::{Mutant, Rule};
 use crate::runtime::Runtime;
@@ -24,13 +24,6 @@ const SEAL_HEAD_BYTES: usize = 128;
 
 /// Most zeros by which the file grows ahead of small writes, whose syncs then change no length.
 const ZEROS_MAX: usize = 256 << 10;
-
-/// The term and the index of an entry. The later one of two logs has the greater position.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LogPosition {
-    pub(crate) term: u64,
-    pub(crate) index: u64,
-}
 
 /// The content of a log, or a part that is written to it.
 #[derive(Clone, Debug, Default, PartialEq)]

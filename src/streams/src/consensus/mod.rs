@@ -43,7 +43,7 @@ pub(crate) use self::frames::group_of;
 pub use self::frames::pledge_in;
 use self::frames::{Body, Envelope, Sender};
 use self::leader::{Facts, Leader};
-pub(crate) use self::log::{Lease, Log, LogFile, LogPosition};
+pub(crate) use self::log::{Lease, Log, LogFile};
 use self::node::{Contradiction, Node};
 pub(crate) use self::outlook::{Position, group_name};
 pub(crate) use self::owner::{CatchUpState, Committed, OwnerState, OwnerView};

@@ -8,9 +8,9 @@ use raft::{Config, ProgressState, Raft, RawNode, StateRole, Storage};
 
 use super::entries::{Entries, Memory};
 use super::frames::Body;
-use super::log::{Log, LogFile, LogPosition};
+use super::log::{Log, LogFile};
 use super::writes::{Write, Writes};
-use crate::format::{Membership, Reader, SEGMENT_BYTES};
+use crate::format::{LogPosition, Membership, Reader, SEGMENT_BYTES};
 use crate::interface::{Mutant, Rule};
 use crate::runtime::{Runtime, Share};
 

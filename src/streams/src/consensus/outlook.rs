@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Group, LogPosition};
+use super::Group;
 use crate::api::{ClusterInfo, PeerInfo, Time, short_hash};
+use crate::format::LogPosition;
 use crate::interface::Member;
 use crate::services::Ailment;
 

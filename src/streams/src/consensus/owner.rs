@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::frames::Body;
 use super::leader::Leader;
-use super::log::{Log, LogFile, LogPosition};
+use super::log::{Log, LogFile};
 use super::node::{self, Node};
 use super::{DIVERGED, Dismissal, Group};
-use crate::format::{Checkpoint, Membership};
+use crate::format::{Checkpoint, LogPosition, Membership};
 use crate::interface::{Member, Mutant, Rule};
 
 /// A committed entry.

@@ -3,8 +3,9 @@
 use raft::eraftpb::{HardState, Message};
 
 use super::entries::Entries;
-use super::log::{Log, LogFile, LogPosition};
+use super::log::{Log, LogFile};
 use crate::api::MILLISECOND;
+use crate::format::LogPosition;
 use crate::interface::Nanos;
 
 /// Time between a failed write and the next one.

@@ -1,7 +1,5 @@
 //! List of the messages in a segment. It comes from a scan of the segment, or from its index file.
 
-use serde::{Deserialize, Serialize};
-
 use std::io;
 
 use ahash::AHashMap;
@@ -19,26 +17,6 @@ use crate::interface::Nanos;
 
 /// Smallest unit that a disk writes completely or not at all.
 const SECTOR_BYTES: usize = 512;
-
-/// The sequence of a message with its time. Its JSON is the pair of both.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(from = "(u64, Nanos)", into = "(u64, Nanos)")]
-pub(crate) struct TimedSequence {
-    pub(crate) sequence: u64,
-    pub(crate) time: Nanos,
-}
-
-impl From<(u64, Nanos)> for TimedSequence {
-    fn from((sequence, time): (u64, Nanos)) -> Self {
-        Self { sequence, time }
-    }
-}
-
-impl From<TimedSequence> for (u64, Nanos) {
-    fn from(it: TimedSequence) -> Self {
-        (it.sequence, it.time)
-    }
-}
 
 /// Place and properties of one stored message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

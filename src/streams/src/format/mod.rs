@@ -9,6 +9,7 @@ mod ledger;
 mod notes;
 mod numbers;
 mod packed;
+mod pairs;
 mod record;
 mod replica;
 mod short_deflate;
@@ -17,7 +18,7 @@ mod summary;
 mod tests;
 
 pub(crate) use dictionary::Dictionary;
-pub(crate) use index::{Ending, Entry, Packing, SegmentIndex, TimedSequence};
+pub(crate) use index::{Ending, Entry, Packing, SegmentIndex};
 pub(crate) use journal::{
     Batch, Death, Journal, Position, Progress, RECEIPT_START, StoredConsumer, Unacknowledged,
 };
@@ -25,6 +26,7 @@ pub(crate) use ledger::Ledger;
 pub(crate) use notes::{ConsumerNote, Losses, RemovedId};
 pub(crate) use numbers::{Reader, Runs, Searcher, put, put_all, put_bytes};
 pub(crate) use packed::{GAIN_BYTES_MIN, Packer, Unpacked, Unpacker};
+pub(crate) use pairs::{LogPosition, TimedSequence};
 pub(crate) use record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, NUMBER_MAX, PAGE_BYTES, Record, Records,
     SEGMENT_BYTES, SEQUENCE_MAX, Salt, Version, decode_messages, stored_length, unknown,

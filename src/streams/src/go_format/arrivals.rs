@@ -59,7 +59,7 @@ struct Collector<'a> {
 }
 
 impl<'a> Collector<'a> {
-    fn new(config: &'a StreamConfig, (queue, created): (&'a str, Nanos), gaps: &Runs) -> Self {
+    fn new(config: &'a StreamConfig, queue: &'a str, created: Nanos, gaps: &Runs) -> Self {
         Self {
             config,
             queue,
@@ -131,7 +131,7 @@ impl<'a> Collector<'a> {
             full_since: copy
                 .ends
                 .filter(|_| is_full)
-                .map_or(0, |[first, _]| first.1),
+                .map_or(0, |[first, _]| first.time),
         }
     }
 }
@@ -141,7 +141,7 @@ impl<'a> Collector<'a> {
 fn birth(queue: &GoCopy) -> Nanos {
     let created = queue.definition.created;
     match queue.ends {
-        Some([(_, first), _]) if first < created => first.saturating_sub(SECOND),
+        Some([first, _]) if first.time < created => first.time.saturating_sub(SECOND),
         _ => created,
     }
 }
@@ -162,8 +162,8 @@ fn collectors<'a>(copy: &'a GoCopy, volumes: &[&Volume]) -> BTreeMap<&'a str, Co
             .filter(|it| !it.is_empty())?;
         let current = volumes.iter().filter(|it| it.shares_group(newest, &key));
         let created = current.filter_map(|it| it.copy(&key)).map(birth).min()?;
-        let queue = (&*source.name, created);
-        Some((queue.0, Collector::new(config, queue, &gaps)))
+        let queue = &*source.name;
+        Some((queue, Collector::new(config, queue, created, &gaps)))
     });
     collectors.collect()
 }
@@ -212,7 +212,7 @@ mod tests {
     /// ends with the sequence 6.
     fn arrival(config: &Value, records: &[(u64, &str)]) -> String {
         let config = serde_json::from_value(config.clone()).unwrap();
-        let mut collector = Collector::new(&config, ("Q", 2), &Runs::from(1..9));
+        let mut collector = Collector::new(&config, "Q", 2, &Runs::from(1..9));
         for (sequence, header) in records {
             let headers = format!("NATS/1.0\r\nNats-Stream-Source: {header}\r\n\r\n");
             collector.pass(&Record {
@@ -255,7 +255,7 @@ mod tests {
         let mut queue = GoCopy::default();
         queue.definition.created = 5 * SECOND;
         for (first, expected) in [(6, 5), (3, 2)] {
-            queue.ends = Some([(1, first * SECOND); 2]);
+            queue.ends = Some([(1, first * SECOND).into(); 2]);
             assert_eq!(birth(&queue), expected * SECOND);
         }
     }
@@ -265,7 +265,7 @@ mod tests {
         let copy = GoCopy {
             held: Runs::from(4..7),
             plain_bytes: 300,
-            ends: Some([(4, 40), (6, 60)]),
+            ends: Some([(4, 40).into(), (6, 60).into()]),
             ..GoCopy::default()
         };
         for (config, expected) in [
@@ -275,7 +275,7 @@ mod tests {
             (json!({"max_bytes": 400}), 0),
         ] {
             let config = serde_json::from_value(config).unwrap();
-            let mut collector = Collector::new(&config, ("Q", 0), &Runs::default());
+            let mut collector = Collector::new(&config, "Q", 0, &Runs::default());
             collector.pass(&Record::default());
             assert_eq!(collector.finish(&copy).full_since, expected);
         }

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::input::invalid;
-use super::raft::{DATA_BYTES_MAX, GoGroup, Place, expand};
+use super::raft::{DATA_BYTES_MAX, GoGroup, expand};
 use super::s2::Decoder;
 use crate::api::{ConsumerConfig, Time};
+use crate::format::LogPosition;
 use crate::interface::{Disk, Nanos};
 
 /// Kinds of the operations in the log of the group `_meta_`.
@@ -31,7 +32,7 @@ const LEVEL_KEY: &str = "_nats.req.level";
 /// The state of the group `_meta_` on one server.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Assignments {
-    pub(super) place: Place,
+    pub(super) place: LogPosition,
     /// Number of the servers with JetStream.
     pub(super) servers: usize,
     /// The streams by their [keys](super::GoStream::key).
@@ -49,15 +50,15 @@ pub(super) struct Assignment {
     pub(super) group: Group,
     pub(super) consumers: BTreeMap<String, AssignedConsumer>,
     /// The last entry that has changed its consumers, or else the snapshot.
-    pub(super) consumers_changed_at: Place,
+    pub(super) consumers_changed_at: LogPosition,
     #[serde(skip)]
     rules: Option<Rules>,
     /// The last entry that has changed its [`Rules`], if the log has one.
-    pub(super) rules_changed_at: Place,
+    pub(super) rules_changed_at: LogPosition,
     /// Whether an update in the log has raised or removed `max_msgs_per_subject`.
     pub(super) has_raised_subject_limit: bool,
     /// The place of the snapshot, if the stream is older than the log.
-    pub(super) snapshot: Option<Place>,
+    pub(super) snapshot: Option<LogPosition>,
     /// Whether its metadata has [`LEVEL_KEY`].
     pub(super) has_level: bool,
 }
@@ -72,7 +73,7 @@ pub(super) struct AssignedConsumer {
     /// The configuration.
     pub(super) consumer: Value,
     /// Its earlier filters, each set with the place of the entry that has replaced it.
-    pub(super) former_filters: Vec<(Place, Vec<String>)>,
+    pub(super) former_filters: Vec<(LogPosition, Vec<String>)>,
 }
 
 /// The Raft group of a stream.
@@ -157,7 +158,7 @@ impl Assignment {
     }
 
     /// Creates or updates a consumer by the entry at a `place`.
-    pub(super) fn put_consumer(&mut self, place: Place, mut new: AssignedConsumer) {
+    pub(super) fn put_consumer(&mut self, place: LogPosition, mut new: AssignedConsumer) {
         if let Some(old) = self
             .consumers
             .remove(&new.name)
@@ -205,7 +206,7 @@ impl Assignments {
                 all.apply(place, kind, data).map_err(invalid)
             })?
             .last;
-        Ok((all.place.1 > 0).then_some(all))
+        Ok((all.place.index > 0).then_some(all))
     }
 
     /// Returns a checksum of the streams that exist. It is 0 if there are none.
@@ -220,7 +221,7 @@ impl Assignments {
         )
     }
 
-    fn put(&mut self, place: Place, item: Item<Config>) {
+    fn put(&mut self, place: LogPosition, item: Item<Config>) {
         let stream = self
             .streams
             .entry(item.client.key(&item.stream.name))
@@ -245,7 +246,7 @@ impl Assignments {
         );
     }
 
-    fn apply(&mut self, place: Place, kind: u8, data: &[u8]) -> io::Result<()> {
+    fn apply(&mut self, place: LogPosition, kind: u8, data: &[u8]) -> io::Result<()> {
         let consumer: Item<String> = match kind {
             kind::ADD_STREAM | kind::UPDATE_STREAM | kind::REMOVE_STREAM => {
                 let item: Item<Config> = serde_json::from_slice(data)?;
@@ -300,7 +301,7 @@ mod tests {
             let entry = format!(
                 r#"{{"stream": {{{of_stream}}}, "Consumers": [{{"consumer": {{{of_consumer}}}}}]}}"#
             );
-            all.apply((1, 1), kind::ADD_STREAM, entry.as_bytes())
+            all.apply((1, 1).into(), kind::ADD_STREAM, entry.as_bytes())
                 .unwrap();
             assert_eq!(
                 all.streams["/"].logs_acknowledgements(),
@@ -325,12 +326,13 @@ mod tests {
         ];
         for (index, (kind, stream)) in (1..).zip(log) {
             let entry = format!(r#"{{"stream": {stream}}}"#);
-            all.apply((1, index), kind, entry.as_bytes()).unwrap();
+            all.apply((1, index).into(), kind, entry.as_bytes())
+                .unwrap();
         }
         let changes = all
             .streams
             .values()
-            .map(|it| (it.rules_changed_at.1, it.consumers_changed_at.1));
+            .map(|it| (it.rules_changed_at.index, it.consumers_changed_at.index));
         assert_eq!(Vec::from_iter(changes), [(2, 3), (0, 6)]);
     }
 }

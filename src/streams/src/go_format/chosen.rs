@@ -16,7 +16,7 @@ use super::tail::{Tail, logged_positions};
 use super::volume::Volume;
 use crate::api::source_keys::source_key;
 use crate::api::{PublishHeaders, StoredPosition, StreamConfig};
-use crate::format::{NUMBER_MAX, Record, RemovedId, Runs};
+use crate::format::{NUMBER_MAX, Record, RemovedId, Runs, TimedSequence};
 use crate::interface::{Disk, Nanos};
 
 /// Where and when a member imports.
@@ -100,16 +100,16 @@ fn add_tail(tail: &Tail, first: u64, content: &mut Content) {
 /// Adds the [`logged_positions`], except those from before a start was set.
 fn add_positions(
     config: &StreamConfig,
-    mut positions: BTreeMap<String, (u64, Nanos)>,
+    mut positions: BTreeMap<String, TimedSequence>,
     content: &mut Content,
 ) {
     for source in &config.sources {
         let key = source_key(source);
-        if let Some((position, time)) = positions.remove(&key)
-            && position + 1 >= source.opt_start_seq
+        if let Some(TimedSequence { sequence, time }) = positions.remove(&key)
+            && sequence + 1 >= source.opt_start_seq
         {
             let stored = StoredPosition {
-                sequence: Some(position),
+                sequence: Some(sequence),
                 bound: Some(time.cast_unsigned().min(NUMBER_MAX)),
                 ..StoredPosition::default()
             };

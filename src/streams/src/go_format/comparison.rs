@@ -43,7 +43,7 @@ impl Comparison {
                 progress.begin(format!("compares {:?}", stream.path()));
                 stream.read_messages(disk, progress, sink)
             };
-            let mut suspicions = Suspicions::read(disk, key, (member, own), all, &read, now)?;
+            let mut suspicions = Suspicions::read(disk, key, member, own, all, &read, now)?;
             let mut others = Vec::from_iter(all.iter().filter_map(|(member, volume, _)| {
                 let held = &volume.copy(key)?.held;
                 let is_partial = !copy.held.without(held).is_empty();

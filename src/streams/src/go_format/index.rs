@@ -63,6 +63,13 @@ impl Bitmap {
     }
 }
 
+/// The number of a stream's last block, and the hash of the last record in it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LastBlock {
+    pub(super) number: u64,
+    pub(super) hash: [u8; 8],
+}
+
 /// State of a stream at the time when its index was written.
 #[derive(Default)]
 pub(super) struct Index {
@@ -72,7 +79,7 @@ pub(super) struct Index {
     /// Whether the format shows such a version of nats-server.
     pub(super) is_before_2_14: bool,
     /// Number and last hash of the last block.
-    pub(super) end: (u64, [u8; 8]),
+    pub(super) end: LastBlock,
     /// First and last sequence of each block, by its number.
     blocks: BTreeMap<u64, (u64, u64)>,
     /// Whether a block that is not listed had no messages left.
@@ -141,7 +148,10 @@ impl Index {
             }
             index.add_block(number, first, last)?;
         }
-        index.end = (body.unsigned()?, body.array()?);
+        index.end = LastBlock {
+            number: body.unsigned()?,
+            hash: body.array()?,
+        };
         let hash = body.into_inner().1.finalize64();
         ensure(
             hash.to_le_bytes() == file.array()? && last_sequence <= NUMBER_MAX,
@@ -174,7 +184,7 @@ impl Index {
             }
         }
         self.messages = self.messages.saturating_add(messages);
-        self.end = self.end.max((number, hash));
+        self.end = self.end.max(LastBlock { number, hash });
         if last > self.last_sequence {
             self.last_sequence = last;
             self.last_time = signed(last_time);
@@ -205,7 +215,8 @@ impl Index {
 
     /// Returns whether a record of a block had been removed.
     pub(super) fn is_removed(&self, block: u64, sequence: u64) -> bool {
-        let is_covered = self.is_complete && block <= self.end.0 && sequence <= self.last_sequence;
+        let is_covered =
+            self.is_complete && block <= self.end.number && sequence <= self.last_sequence;
         self.blocks
             .get(&block)
             .map_or(is_covered, |&(first, last)| {

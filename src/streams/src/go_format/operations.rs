@@ -5,9 +5,9 @@ use std::io;
 use serde::Deserialize;
 
 use super::input::Input;
-use super::raft::{Extent, GoGroup, Place, expand, take_sized};
+use super::raft::{Extent, GoGroup, expand, take_sized};
 use crate::api::{PurgeRequest, SubjectTransform};
-use crate::format::Record;
+use crate::format::{LogPosition, Record};
 
 /// Kinds of the operations in the log of a stream.
 pub(super) mod kind {
@@ -82,11 +82,11 @@ impl<'a> Operation<'a> {
 /// Visits the operations after a `place`, except flow control.
 pub(super) fn replay(
     group: &GoGroup,
-    place: Place,
+    place: LogPosition,
     mut visit: impl FnMut(Operation) -> io::Result<()>,
 ) -> io::Result<Extent> {
-    group.replay(place, |(_, index), kind, data| {
-        decode(index, kind, data, &mut visit)
+    group.replay(place, |at, kind, data| {
+        decode(at.index, kind, data, &mut visit)
     })
 }
 

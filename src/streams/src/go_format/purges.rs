@@ -10,7 +10,7 @@ use std::io;
 use super::operations::{Removal, kind};
 use super::raft::GoGroup;
 use crate::api::is_valid_pattern;
-use crate::format::Record;
+use crate::format::{LogPosition, Record};
 use crate::subjects::{Filter, FilterIndex};
 
 /// The purges of one stream.
@@ -25,15 +25,18 @@ impl Purges {
     /// Reads the log up to the index `confirmed`.
     pub(super) fn read(group: &GoGroup, confirmed: u64) -> io::Result<Self> {
         let mut ends = BTreeMap::new();
-        group.replay(group.snapshot()?.0, |(_, index), kind, data| {
-            if kind == kind::PURGE
-                && index <= confirmed
-                && let Some(purged) = serde_json::from_slice::<Removal>(data)?.purged()
-            {
-                Self::add(&mut ends, purged);
-            }
-            Ok(())
-        })?;
+        group.replay(
+            group.snapshot()?.0,
+            |LogPosition { index, .. }, kind, data| {
+                if kind == kind::PURGE
+                    && index <= confirmed
+                    && let Some(purged) = serde_json::from_slice::<Removal>(data)?.purged()
+                {
+                    Self::add(&mut ends, purged);
+                }
+                Ok(())
+            },
+        )?;
         Ok(Self::new(ends))
     }
 

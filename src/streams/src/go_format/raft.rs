@@ -10,21 +10,18 @@ use super::input::{Input, ensure, hasher, invalid, open};
 use super::s2;
 use super::tree::{list, number_of, walk_directory};
 use crate::api::is_valid_name;
-use crate::format::NUMBER_MAX;
+use crate::format::{LogPosition, NUMBER_MAX};
 use crate::interface::Disk;
 
 /// Most bytes of a snapshot or an operation, also after its decompression.
 pub(super) const DATA_BYTES_MAX: u64 = 256 << 20;
-
-/// The term and the index of an entry.
-pub(super) type Place = (u64, u64);
 
 /// How far the log of a group has come on one server.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Extent {
     group: String,
     /// The last entry, which need not be committed.
-    pub(super) last: Place,
+    pub(super) last: LogPosition,
     /// An index that is committed.
     pub(super) committed: u64,
 }
@@ -32,28 +29,28 @@ pub(super) struct Extent {
 impl Extent {
     /// Returns whether this log lacks entries that the `other` one has committed.
     pub(super) fn is_behind(&self, other: &Self) -> bool {
-        self.group == other.group && (1..other.committed).contains(&self.last.1)
+        self.group == other.group && (1..other.committed).contains(&self.last.index)
     }
 
     /// Returns whether this log ends before the `other` one, or in an earlier term.
     pub(super) fn is_older(&self, other: &Self) -> bool {
-        self.group == other.group && self.last.1 > 0 && self.last < other.last
+        self.group == other.group && self.last.index > 0 && self.last < other.last
     }
 
     /// Returns whether this log has all operations of a snapshot at a `place`.
-    pub(super) fn reaches(&self, (term, index): Place) -> bool {
+    pub(super) fn reaches(&self, LogPosition { term, index }: LogPosition) -> bool {
         // The first entry of a term only lists the peers.
-        let lacks_only_election = self.committed == self.last.1
-            && term > self.last.0
-            && index.saturating_sub(self.last.1) == 1;
+        let lacks_only_election = self.committed == self.last.index
+            && term > self.last.term
+            && index.saturating_sub(self.last.index) == 1;
         // The leader of a later term has had all that was committed.
-        let is_later = self.last.0 >= term && self.last.1 >= index;
+        let is_later = self.last.term >= term && self.last.index >= index;
         index <= self.committed || is_later || lacks_only_election
     }
 
     /// Returns whether this log surely has an entry. A later term may have replaced it.
-    pub(super) fn has(&self, (term, index): Place) -> bool {
-        self.last.0 == term && self.last.1 >= index
+    pub(super) fn has(&self, LogPosition { term, index }: LogPosition) -> bool {
+        self.last.term == term && self.last.index >= index
     }
 }
 
@@ -101,13 +98,17 @@ impl<'a> GoGroup<'a> {
     }
 
     /// Returns the place and the data of the newest snapshot. Without one, both are empty.
-    pub(super) fn snapshot(&self) -> io::Result<(Place, Vec<u8>)> {
-        let place_of = |name: &String| -> Option<Place> {
+    pub(super) fn snapshot(&self) -> io::Result<(LogPosition, Vec<u8>)> {
+        let place_of = |name: &String| -> Option<LogPosition> {
             let (term, index) = name.strip_prefix("snap.")?.split_once('.')?;
-            term.parse().ok().zip(index.parse().ok())
+            Some(LogPosition {
+                term: term.parse().ok()?,
+                index: index.parse().ok()?,
+            })
         };
         let folder = format!("{}/snapshots", self.path);
-        let Some((term, index)) = list(self.disk, &folder)?.iter().filter_map(place_of).max()
+        let Some(place @ LogPosition { term, index }) =
+            list(self.disk, &folder)?.iter().filter_map(place_of).max()
         else {
             return Ok(Default::default());
         };
@@ -122,37 +123,40 @@ impl<'a> GoGroup<'a> {
         // The place and the peers come before the data.
         rest.pass(16)?;
         take_sized::<4>(&mut rest)?;
-        Ok(((term, index), rest.to_vec()))
+        Ok((place, rest.to_vec()))
     }
 
     /// Visits the place, the kind and the data of each operation after a `place`.
     pub(super) fn replay(
         &self,
-        mut place: Place,
-        mut visit: impl FnMut(Place, u8, &[u8]) -> io::Result<()>,
+        mut place: LogPosition,
+        mut visit: impl FnMut(LogPosition, u8, &[u8]) -> io::Result<()>,
     ) -> io::Result<Extent> {
-        let mut committed = place.1;
+        let mut committed = place.index;
         walk_directory(self.disk, &self.path, &mut |path, file, length| {
             let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
             };
             Block::read(self.name, number, file, length)?
                 .scan(true, |record, _| {
-                    if record.sequence <= place.1 || record.sequence > NUMBER_MAX {
+                    if record.sequence <= place.index || record.sequence > NUMBER_MAX {
                         return Ok(());
                     }
                     // A snapshot of nats-server 2.9 at the index 0 drops the entry with the peers.
-                    let is_second = matches!((place, record.sequence), ((1.., 0), 2));
+                    let is_second = place.term > 0 && place.index == 0 && record.sequence == 2;
                     ensure(
-                        record.sequence == place.1 + 1 || is_second,
+                        record.sequence == place.index + 1 || is_second,
                         "a log lacks entries",
                     )?;
                     // The head has the leader, the term, the committed index, and the previous
                     // place.
                     let mut rest = record.payload;
                     rest.pass(8)?;
-                    place = (u64::from_le_bytes(rest.array()?), record.sequence);
-                    committed = committed.max(u64::from_le_bytes(rest.array()?).min(place.1));
+                    place = LogPosition {
+                        term: u64::from_le_bytes(rest.array()?),
+                        index: record.sequence,
+                    };
+                    committed = committed.max(u64::from_le_bytes(rest.array()?).min(place.index));
                     rest.pass(16)?;
                     for _ in 0..u16::from_le_bytes(rest.array()?) {
                         // The other types concern only Raft.

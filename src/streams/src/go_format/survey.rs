@@ -17,7 +17,7 @@ use super::content::{
     CONSUMERS_BYTES_MAX, ConsumerGroups, Content, LastRecord, Sink, State, check_message,
 };
 use super::feeds;
-use super::index::{Bitmap, Index, StoredSource, read_sources};
+use super::index::{Bitmap, Index, LastBlock, StoredSource, read_sources};
 use super::input::{Input, ensure, hasher, invalid};
 use super::last_copies::LastCopies;
 use super::loss::{Suspects, unexplained};
@@ -28,7 +28,7 @@ use super::tree::{Visitor, number_of};
 use super::unindexed::{Changes, Unindexed};
 use crate::api::{Retention, StreamConfig, Time};
 use crate::files::ConsumerDefinition;
-use crate::format::{NUMBER_MAX, Record};
+use crate::format::{NUMBER_MAX, Record, TimedSequence};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_field;
 
@@ -106,9 +106,8 @@ pub(super) struct Survey {
     /// The time since which the configuration is unchanged, if that is known.
     configured_at: Option<Nanos>,
     /// Highest sequence of any record, and its time.
-    last: (u64, Nanos),
-    /// Number and last hash of the last block.
-    end: (u64, [u8; 8]),
+    last: TimedSequence,
+    end: LastBlock,
     suspects: Suspects,
 }
 
@@ -211,22 +210,28 @@ impl Survey {
     }
 
     fn add_block(&mut self, number: u64, file: &mut dyn Read, length: u64) -> io::Result<()> {
-        if self.end.0 == 0 {
+        if self.end.number == 0 {
             self.config()?;
         }
-        ensure(number > self.end.0, "the blocks are out of order")?;
+        ensure(number > self.end.number, "the blocks are out of order")?;
         let block = self.block(number, file, length)?;
         let is_tolerant = self.origin == Origin::Store;
-        if number > self.end.0 + 1 {
-            self.missing_block = (number - 1, self.last.0);
+        if number > self.end.number + 1 {
+            self.missing_block = (number - 1, self.last.sequence);
         }
-        self.end = (number, block.last_hash());
+        self.end = LastBlock {
+            number,
+            hash: block.last_hash(),
+        };
         let rest = block.scan(is_tolerant, |record, damage| {
             let sequence = record.sequence & NUMBER_MAX;
-            self.last = self.last.max((sequence, record.time));
+            self.last = self.last.max(TimedSequence {
+                sequence,
+                time: record.time,
+            });
             self.suspects.add_damage(damage);
             if record.sequence & TOMBSTONE != 0 {
-                self.deleted_at = self.last.0;
+                self.deleted_at = self.last.sequence;
                 return self.tombstones.insert(sequence);
             }
             self.suspects
@@ -246,13 +251,13 @@ impl Survey {
 
     /// Returns whether nats-server has added no record since it has written its index.
     pub(super) fn has_current_index(&self) -> bool {
-        self.index().end == self.end || self.last.0 == 0 && !self.suspects.has_damage()
+        self.index().end == self.end || self.last.sequence == 0 && !self.suspects.has_damage()
     }
 
     /// Returns whether the index counts messages that have not reached the blocks.
     fn has_early_index(&self) -> bool {
         self.index.as_ref().is_some_and(|it| {
-            it.end != self.end && it.last_sequence > self.last.0 && it.messages > 0
+            it.end != self.end && it.last_sequence > self.last.sequence && it.messages > 0
         }) && !self.suspects.has_damage()
     }
 
@@ -267,7 +272,7 @@ impl Survey {
         let is_usable = self.has_current_index()
             || self.index.is_none()
             || self.origin == Origin::Store
-            || index.last_sequence <= self.last.0;
+            || index.last_sequence <= self.last.sequence;
         walk(&mut |path, file, length| {
             let Some(number) = number_of(path, ".blk") else {
                 return Ok(());
@@ -308,7 +313,7 @@ impl Survey {
         let index = self.index();
         let found = Unindexed {
             indexed_until: index.last_time,
-            ..changes.finish(self.last.0)
+            ..changes.finish(self.last.sequence)
         };
         if self.has_current_index() {
             return found;
@@ -316,8 +321,8 @@ impl Survey {
         // nats-server 2.9 has an index for each block, and only its Raft log has all deletions.
         let is_2_9 = self.index.is_none() && index.last_sequence > 0;
         let unsure_until = match self.missing_block {
-            _ if is_2_9 && config.replicas() == 1 => self.last.0,
-            (block, before) if block >= index.end.0 => before,
+            _ if is_2_9 && config.replicas() == 1 => self.last.sequence,
+            (block, before) if block >= index.end.number => before,
             _ => 0,
         };
         Unindexed {
@@ -330,7 +335,13 @@ impl Survey {
     /// Returns a content that knows only where the stream ends.
     fn empty_content(&self) -> Content {
         let index = self.index();
-        let (last_sequence, time) = self.last.max((index.last_sequence, index.last_time));
+        let TimedSequence {
+            sequence: last_sequence,
+            time,
+        } = self.last.max(TimedSequence {
+            sequence: index.last_sequence,
+            time: index.last_time,
+        });
         Content {
             last_sequence: match self.has_current_index() {
                 true => last_sequence,

@@ -19,7 +19,7 @@ use crate::api::{
     Discard, PublishHeaders, Retention, StreamConfig, SubjectTransform, is_valid_literal,
     is_valid_pattern,
 };
-use crate::format::{Record, Runs};
+use crate::format::{Record, Runs, TimedSequence};
 use crate::interface::Nanos;
 use crate::links::protocol::{nats_fields, number};
 
@@ -100,9 +100,13 @@ pub(super) struct StoredEnd {
 
 impl StoredEnd {
     pub(super) fn new(config: &StreamConfig, content: &Content, size: Size) -> Self {
-        let (sequence, last_time) = content
-            .written_end
-            .unwrap_or((content.last_sequence, content.last_time));
+        let TimedSequence {
+            sequence,
+            time: last_time,
+        } = content.written_end.unwrap_or(TimedSequence {
+            sequence: content.last_sequence,
+            time: content.last_time,
+        });
         let record = content.last_record;
         let time = match config.retention {
             // The sequences and times are those of the origin.
@@ -179,7 +183,7 @@ pub(super) fn logged_positions(
     config: &StreamConfig,
     stored: StoredEnd,
     last: u64,
-) -> io::Result<BTreeMap<String, (u64, Nanos)>> {
+) -> io::Result<BTreeMap<String, TimedSequence>> {
     let mut positions = BTreeMap::new();
     if config.sources.is_empty() {
         return Ok(positions);
@@ -191,7 +195,13 @@ pub(super) fn logged_positions(
             && record.sequence.saturating_sub(shift) <= last
             && let Some((key, position)) = PublishHeaders::parse(record.headers).origin()
         {
-            positions.insert(key, (position, record.time));
+            positions.insert(
+                key,
+                TimedSequence {
+                    sequence: position,
+                    time: record.time,
+                },
+            );
         }
         Ok(())
     })?;

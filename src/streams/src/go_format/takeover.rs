@@ -18,10 +18,10 @@ use super::comparison::Comparison;
 use super::go_stream::{GoStream, STREAM_BYTES, Status};
 use super::import::unreadable;
 use super::progress::ImportProgress;
-use super::raft::Place;
 use super::room::make_room;
 use super::volume::Volume;
 use crate::files::{self, Directory, Trust};
+use crate::format::LogPosition;
 use crate::interface::{Disk, Member, Nanos};
 
 /// Name of the file with the [`Takings`].
@@ -36,7 +36,7 @@ pub(crate) struct Takings {
     digest: u32,
     /// The [place](Assignments::place) of the volume. Each election among nats-servers raises it on
     /// all volumes, so all members notice that their streams may be outdated.
-    place: Option<Place>,
+    place: Option<LogPosition>,
     /// The streams that this member imports, by their ids.
     pub(crate) imports: BTreeMap<u64, Import>,
 }

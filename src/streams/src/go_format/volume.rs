@@ -11,13 +11,13 @@ use super::assignments::{Assignment, Assignments};
 use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
-use super::raft::{Extent, GoGroup, Place};
+use super::raft::{Extent, GoGroup};
 use super::receipt::Receipt;
 use super::tail::{Size, StoredEnd, Tail};
 use super::unindexed::Unindexed;
 use crate::api::Retention;
 use crate::files::{SizeEstimate, StreamDefinition};
-use crate::format::{Record, Runs};
+use crate::format::{LogPosition, Record, Runs, TimedSequence};
 use crate::interface::{Disk, Nanos};
 
 /// The description of a volume.
@@ -50,7 +50,7 @@ pub(super) struct GoCopy {
     pub(super) held: Runs,
     pub(super) checksum: Checksum,
     /// Sequence and time of the first and of the last message that is not removed.
-    pub(super) ends: Option<[(u64, Nanos); 2]>,
+    pub(super) ends: Option<[TimedSequence; 2]>,
     /// The first message that is damaged or missing.
     pub(super) first_lost: Option<u64>,
     /// Whether the index has all records, as after an orderly stop.
@@ -91,7 +91,7 @@ impl GoCopy {
     /// Returns the extent of the Raft log, if the copy has one.
     pub(super) fn log(&self) -> Option<&Extent> {
         let extent = &self.tail.as_ref()?.extent;
-        (extent.last.1 > 0 && self.definition.config.replicas() > 1).then_some(extent)
+        (extent.last.index > 0 && self.definition.config.replicas() > 1).then_some(extent)
     }
 }
 
@@ -174,15 +174,15 @@ impl Volume {
     }
 
     /// Returns the last entry that this server had of the list of streams.
-    pub(super) fn place(&self) -> Option<Place> {
+    pub(super) fn place(&self) -> Option<LogPosition> {
         self.assignments.as_ref().map(|it| it.place)
     }
 
     /// Returns whether this server has missed operations of that list up to a place.
-    pub(super) fn has_missed(&self, (term, index): Place) -> bool {
+    pub(super) fn has_missed(&self, LogPosition { term, index }: LogPosition) -> bool {
         // The first entry of a term only lists the peers.
         self.place()
-            .is_some_and(|own| index.saturating_sub(own.1) > u64::from(term > own.0))
+            .is_some_and(|own| index.saturating_sub(own.index) > u64::from(term > own.term))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -243,7 +243,10 @@ impl Volume {
         let mut checksum = Checksum::default();
         let (content, receipt) = reader.read(&mut |record| {
             plain_bytes += record.length() as u64;
-            let end = (record.sequence, record.time);
+            let end = TimedSequence {
+                sequence: record.sequence,
+                time: record.time,
+            };
             ends.get_or_insert([end; 2])[1] = end;
             checksum.add(&record);
             size.add(&record);

@@ -12,9 +12,9 @@ use super::seat::Seat;
 use super::stop;
 use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
 use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress, Stage};
-use crate::consensus::{Assignment, Dismissal, Group, LogPosition};
+use crate::consensus::{Assignment, Dismissal, Group};
 use crate::files::{Builder, Directory};
-use crate::format::Version;
+use crate::format::{LogPosition, Version};
 use crate::interface::{Disk, Mutant, Nanos};
 use crate::links::Barrier;
 use crate::replica::Conversion;
@@ -210,7 +210,8 @@ impl Held {
         &mut self,
         seat: &Seat,
         is_hurried: bool,
-        (loading, depositor): (&Rc<Cell<usize>>, &mut Depositor),
+        loading: &Rc<Cell<usize>>,
+        depositor: &mut Depositor,
         local: &mut Local,
     ) -> bool {
         let was_live = self.entry.stage == Stage::Live;

@@ -139,7 +139,8 @@ impl Holdings {
     pub(super) fn run(
         &mut self,
         seat: &Seat,
-        (is_tick, is_hurried): (bool, bool),
+        is_tick: bool,
+        is_hurried: bool,
         local: &mut Local,
     ) -> Vec<Holding> {
         for task in self.depositor.run(&self.cluster, is_tick) {
@@ -171,12 +172,7 @@ impl Holdings {
         local: &mut Local,
     ) -> Option<Holding> {
         let (held, told) = self.held.get_mut(&id)?;
-        if !held.advance(
-            seat,
-            is_hurried,
-            (&self.loading, &mut self.depositor),
-            local,
-        ) {
+        if !held.advance(seat, is_hurried, &self.loading, &mut self.depositor, local) {
             self.strays
                 .extend(self.held.remove(&id)?.0.into_files().map(|it| (id, it)));
             return None;

@@ -226,7 +226,7 @@ impl Agent {
                 batch,
             }) => self
                 .registrar
-                .deposit(cluster, member, (stream, number), batch),
+                .deposit(cluster, member, stream, number, batch),
             Some(Message::Deposited { number, stream }) => {
                 self.holdings.confirm_deposit(stream, number)
             }
@@ -270,7 +270,7 @@ impl Agent {
         if is_hurried {
             self.hurry_at = now + HURRY_PERIOD;
         }
-        let changes = self.holdings.run(&self.seat, (is_tick, is_hurried), local);
+        let changes = self.holdings.run(&self.seat, is_tick, is_hurried, local);
         let is_due = is_tick || self.registrar.is_polling();
         if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_due {
             output.routes.extend(self.seat.advance(

@@ -64,17 +64,23 @@ fn stream_overview(roster: &Roster, entry: &Entry) -> GroupReport {
     }
 }
 
-/// Returns the absent ones of these voters, and how many of them a majority needs.
-fn shortfall<'a>(roster: &Roster, voters: &'a [Member]) -> (Vec<&'a Member>, usize) {
+/// The absent voters of a group.
+struct Shortfall<'a> {
+    absent: Vec<&'a Member>,
+    /// How many of them a majority needs.
+    needed: usize,
+}
+
+fn shortfall<'a>(roster: &Roster, voters: &'a [Member]) -> Shortfall<'a> {
     let mut absent = Vec::from_iter(voters.iter().filter(|it| !roster.is_present(it)));
     absent.sort();
     let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - absent.len());
     let needed = needed.min(absent.len());
-    (absent, needed)
+    Shortfall { absent, needed }
 }
 
-/// Says why a group with this [`shortfall`] has no leader.
-fn without_leader((absent, needed): (Vec<&Member>, usize)) -> String {
+/// Says why a group has no leader.
+fn without_leader(Shortfall { absent, needed }: Shortfall) -> String {
     let names = match needed {
         0 => return "its election has no result yet".to_owned(),
         1 => join_names(&absent, "or"),
@@ -112,7 +118,7 @@ fn is_impaired(report: &ClusterReport, member: &str) -> bool {
 fn add_impact(cluster: &Cluster, entry: &Entry, is_own: bool, report: &mut ClusterReport) {
     let roster = &*cluster.roster();
     let holders = &entry.holders;
-    let (absent, needed) = shortfall(roster, holders);
+    let Shortfall { absent, needed } = shortfall(roster, holders);
     let is_symptom = holders.iter().any(|it| is_impaired(report, it));
     // Before its first pulse, this member is absent from its own roster.
 
@@ -262,7 +268,7 @@ impl Agent {
             None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),
             lag => it.failure().or(lag).map(str::to_owned),
         });
-        let lacks_majority = shortfall(&cluster.roster(), &voters).1 > 0;
+        let lacks_majority = shortfall(&cluster.roster(), &voters).needed > 0;
         // Each side of a conflict sees it, and the one with the majority is right.
         let (conflicts, outsiders) = match lacks_majority || voters.is_empty() {
             true => (view.conflicts, Vec::new()),
@@ -414,7 +420,7 @@ impl Agent {
     fn add_faults(&self, entry: &Entry, groups: &Groups, report: &mut ClusterReport) {
         let is_symptom = entry.holders.iter().any(|it| is_impaired(report, it));
         let roster = self.cluster.roster();
-        let (absent, needed) = shortfall(&roster, &entry.holders);
+        let Shortfall { absent, needed } = shortfall(&roster, &entry.holders);
         // Without a leader, a removed member explains a fault, too.
         let lacks_holders = needed > 0 && !roster.is_led(entry);
         match self.lag(entry, groups) {
@@ -487,7 +493,8 @@ mod tests {
             (2, 2, "it needs n3 and n2 to elect a leader"),
             (3, 2, "it needs 2 of n3, n2 and n4 to elect a leader"),
         ] {
-            assert_eq!(without_leader((absent[..count].to_vec(), needed)), text);
+            let absent = absent[..count].to_vec();
+            assert_eq!(without_leader(Shortfall { absent, needed }), text);
         }
     }
 }

@@ -207,7 +207,8 @@ impl Conversion {
                 &mut Runs::from(next..u64::MAX),
                 runtime.scaled(SEGMENT_BYTES),
                 contents,
-                (runtime, salt),
+                runtime,
+                salt,
                 &mut bytes,
             )
             .await?;

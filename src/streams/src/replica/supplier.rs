@@ -71,12 +71,13 @@ impl Drafts {
         let runtime = home.runtime();
         let bytes_max = runtime.scaled(SEGMENT_BYTES);
         let step_end = bytes_max.min(draft.records.len() + runtime.scaled(STEP_BYTES));
-        let source = (runtime, home.directory.salt());
+
         let has_all = read(
             &mut draft.rest,
             step_end,
             contents,
-            source,
+            runtime,
+            home.directory.salt(),
             &mut draft.records,
         )
         .await?;
@@ -121,8 +122,8 @@ pub(super) async fn answer(
     } else {
         SMALL_BYTES
     });
-    let source = (home.runtime(), salt);
-    let mut is_complete = read(&mut rest, bytes_max, contents, source, &mut records).await?;
+    let runtime = home.runtime();
+    let mut is_complete = read(&mut rest, bytes_max, contents, runtime, salt, &mut records).await?;
     let mut snapshot = Vec::new();
     if fetch.wanted.is_empty() {
         // The contents may have removals that are not committed.
@@ -168,7 +169,8 @@ pub(super) async fn read(
     wanted: &mut Runs,
     bytes_max: usize,
     contents: &mut Contents,
-    (runtime, salt): (&Runtime, Salt),
+    runtime: &Runtime,
+    salt: Salt,
     out: &mut Vec<u8>,
 ) -> Result<bool, Fault> {
     let store = contents.search();

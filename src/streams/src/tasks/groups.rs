@@ -294,11 +294,12 @@ impl Groups {
         if let Some(file) = self.logs.poll_own(slot.id, &mut slot.log, runtime) {
             group.end_write(file);
         }
-        if let Some(write) = group.take_output(|it| frames.push(RouteCommand::Send(it))) {
+        if let Some((file, part)) = group.take_output(|it| frames.push(RouteCommand::Send(it))) {
             self.logs.write(
                 slot.id,
                 &mut slot.log,
-                write,
+                file,
+                part,
                 group.may_share_log(),
                 runtime,
             );

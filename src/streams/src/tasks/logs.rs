@@ -101,7 +101,8 @@ impl Logs {
         &mut self,
         group: u64,
         own: &mut LogWriter,
-        (file, part): (LogFile, Log),
+        file: LogFile,
+        part: Log,
         may_share: bool,
         runtime: &Runtime,
     ) {

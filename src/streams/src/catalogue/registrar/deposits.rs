@@ -25,7 +25,8 @@ impl Deposits {
         &mut self,
         cluster: &Cluster,
         holder: Member,
-        (stream, number): (u64, u64),
+        stream: u64,
+        number: u64,
         batch: DepositBatch,
     ) {
         let entry = cluster.catalogue().get(stream);

@@ -136,17 +136,19 @@ impl Registrar {
         self.stages.has_barriers()
     }
 
-    /// Proposes the changed consumers of a stream. `ids` are those of the stream and of the batch.
+    /// Proposes the changed consumers of a stream. `number` is that of the batch.
     pub(crate) fn deposit(
         &mut self,
         cluster: &Cluster,
         holder: Member,
-        ids: (u64, u64),
+        stream: u64,
+        number: u64,
         batch: DepositBatch,
     ) {
         self.follow_reign(cluster);
         if cluster.is_leader() && cluster.catalogue().takes_deposits() {
-            self.deposits.propose(cluster, holder, ids, batch);
+            self.deposits
+                .propose(cluster, holder, stream, number, batch);
         }
     }
 

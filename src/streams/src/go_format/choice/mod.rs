@@ -25,7 +25,7 @@ use super::tail::Tail;
 use super::volume::{GoCopy, Volume};
 use crate::api::{Retention, SECOND, StreamConfig};
 use crate::files::StreamDefinition;
-use crate::format::{Record, Runs};
+use crate::format::{Record, Runs, TimedSequence};
 use crate::interface::{Member, Nanos};
 use crate::subjects::Filter;
 
@@ -267,7 +267,9 @@ impl<'a> Volumes<'a> {
             true => choice.doubt_all_jobs(),
             false => choice.doubt_removed_jobs(&copies),
         }
-        choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| it.extent.last.1);
+        choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| {
+            it.extent.last.index
+        });
         choice.holders = Vec::from_iter(copies.iter().take(replicas).map(|it| it.member.clone()));
         choice.may_be_raised = choice.suspects_lower_limit(&copies);
         choice
@@ -400,9 +402,9 @@ fn remove_abandoned(
     let is_abandoned = |old: &mut Candidate| {
         let was_alone = old.copy.definition.config.replicas() == 1
             && old.shares_server(key, last) != Some(true);
-        let is_contradicted = old.copy.ends.is_some_and(|[_, (sequence, time)]| {
+        let is_contradicted = old.copy.ends.is_some_and(|[_, last]| {
             let mut ends = current.iter().filter_map(|it| it.ends).flatten();
-            ends.any(|it| it.0 <= sequence && it.1 > time)
+            ends.any(|it| it.sequence <= last.sequence && it.time > last.time)
         });
         !old.knows_group && !current.is_empty() && (was_alone || is_contradicted)
     };
@@ -487,8 +489,8 @@ fn confirmed_index(copies: &[Candidate], replicas: usize) -> u64 {
         return 0;
     };
     let shared = majority_log(copies, replicas).map(|it| it.extent.last);
-    let shared = shared.filter(|(term, _)| copies[0].knows_group && *term == own.last.0);
-    own.committed.max(shared.map_or(0, |(_, index)| index))
+    let shared = shared.filter(|it| copies[0].knows_group && it.term == own.last.term);
+    own.committed.max(shared.map_or(0, |it| it.index))
 }
 
 /// Returns why the first copy may lack acknowledged messages that the volumes have.
@@ -500,12 +502,16 @@ fn doubt_about_messages(copies: &[Candidate], tail: Option<&Tail>) -> Option<Str
     }
     let GoCopy { ends, end, .. } = copies[0].copy;
     // The time of a removed message can be missing, or come from another clock.
-    let removed =
-        (end.last_time > 0).then(|| (end.sequence, end.last_time.saturating_add(CREATION_SPREAD)));
+    let removed = (end.last_time > 0).then(|| TimedSequence {
+        sequence: end.sequence,
+        time: end.last_time.saturating_add(CREATION_SPREAD),
+    });
     let last = ends.map(|[_, last]| last).or(removed);
     let has_reused_sequence = |other: &GoCopy| {
         let both = last.zip(other.ends);
-        both.is_some_and(|(own, [_, other])| other.0 <= own.0 && other.1 > own.1)
+        both.is_some_and(|(own, [_, other])| {
+            other.sequence <= own.sequence && other.time > own.time
+        })
     };
     if 2 * count(copies, has_reused_sequence) > copies.len() {
         return Some(format!(

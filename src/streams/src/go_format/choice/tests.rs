@@ -36,7 +36,9 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
         let last = times.len() as u64;
         let mut copy = GoCopy {
             held: Runs::from(1..last + 1),
-            ends: times.last().map(|it| [(1, times[0]), (last, *it)]),
+            ends: times
+                .last()
+                .map(|it| [(1, times[0]).into(), (last, *it).into()]),
             ..GoCopy::default()
         };
         copy.end.sequence = last;
@@ -45,7 +47,7 @@ fn volume(index: u64, peers: &str, times: Option<&[Nanos]>) -> Volume {
     });
     Volume {
         assignments: Some(Assignments {
-            place: (1, index),
+            place: (1, index).into(),
             servers: 3,
             streams: [(KEY.to_owned(), stream)].into(),
             ..Assignments::default()
@@ -118,9 +120,9 @@ fn logged_removal_needs_a_majority() {
             let mut volume = volume(1, "abc", Some(&[1, 2]));
             let copy = volume.copies.get_mut(KEY).unwrap().as_mut().unwrap();
             let tail = copy.tail.insert(Tail::default());
-            tail.extent.last = (terms[at], 1);
+            tail.extent.last = (terms[at], 1).into();
             if at < logs {
-                tail.extent.last.1 = 2;
+                tail.extent.last.index = 2;
                 tail.removed.push(2..3);
             }
             volume
@@ -164,7 +166,7 @@ fn with_copies(change: impl Fn(usize, &mut GoCopy)) -> [Volume; 3] {
     [0, 1, 2].map(|at| {
         let mut volume = volume(1, "abc", Some(&[1, 2]));
         let copy = volume.copies.get_mut(KEY).unwrap().as_mut().unwrap();
-        copy.tail.insert(Tail::default()).extent.last = (1, 2);
+        copy.tail.insert(Tail::default()).extent.last = (1, 2).into();
         change(at, copy);
         volume
     })
@@ -218,7 +220,7 @@ fn update_after_the_index_may_hide_a_lower_limit() {
         });
         for volume in &mut all {
             let stream = assignment(volume);
-            stream.snapshot = is_in_snapshot.then_some((1, 1));
+            stream.snapshot = is_in_snapshot.then_some((1, 1).into());
             stream.has_raised_subject_limit = is_raised;
         }
         assert_eq!(
@@ -245,7 +247,7 @@ fn update_long_before_the_first_unindexed_message_is_in_the_index() {
             copy.configured_at = seconds * SECOND;
         });
         all.iter_mut()
-            .for_each(|it| assignment(it).snapshot = Some((1, 1)));
+            .for_each(|it| assignment(it).snapshot = Some((1, 1).into()));
         assert_eq!(with_choice(all, |it| it.may_be_raised), expected);
     }
 }
@@ -347,8 +349,8 @@ fn copy_that_may_have_missed_an_update_needs_a_majority() {
     for (rules, is_heard) in [((1, 1), true), ((1, 2), false)] {
         let mut all = diverged(["xx", ".x", ".x"], |_, _| {});
         for volume in &mut all.0[1..] {
-            volume.assignments.as_mut().unwrap().place = (1, 2);
-            assignment(volume).rules_changed_at = rules;
+            volume.assignments.as_mut().unwrap().place = (1, 2).into();
+            assignment(volume).rules_changed_at = rules.into();
         }
         let found = with_comparison(all, |it| (it.doubt.is_some(), it.warnings.is_empty()));
         assert_eq!(found, (is_heard, is_heard), "{rules:?}");
@@ -357,7 +359,8 @@ fn copy_that_may_have_missed_an_update_needs_a_majority() {
 
 #[test]
 fn election_is_no_missed_change() {
-    let missed = [(1, 1), (1, 2), (2, 2), (2, 3)].map(|it| volume(1, "a", None).has_missed(it));
+    let missed =
+        [(1, 1), (1, 2), (2, 2), (2, 3)].map(|it| volume(1, "a", None).has_missed(it.into()));
     assert_eq!(missed, [false, true, false, true]);
 }
 
@@ -430,11 +433,11 @@ fn missed_limit_brings_nothing_back_in_silence() {
             copy.configured_at = (at < 2).into();
         });
         for volume in &mut all.0[..2] {
-            volume.assignments.as_mut().unwrap().place = (1, 3);
+            volume.assignments.as_mut().unwrap().place = (1, 3).into();
             let stream = assignment(volume);
             match is_logged {
-                true => stream.rules_changed_at = (1, 3),
-                false => stream.snapshot = Some((1, 3)),
+                true => stream.rules_changed_at = (1, 3).into(),
+                false => stream.snapshot = Some((1, 3).into()),
             }
         }
         with_comparison(all, |it| {

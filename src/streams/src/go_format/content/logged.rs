@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Pending, Sequences, State};
 use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy};
+use crate::format::LogPosition;
 use crate::go_format::input::{Input, signed};
-use crate::go_format::raft::{Extent, GoGroup, Place};
+use crate::go_format::raft::{Extent, GoGroup};
 
 /// Kinds of the operations in the log of a consumer.
 mod kind {
@@ -26,7 +27,7 @@ mod kind {
 pub(in crate::go_format) struct ConsumerLog {
     extent: Extent,
     /// The place of the last reset.
-    reset: Place,
+    reset: LogPosition,
     /// The highest consumer sequence that is acknowledged after it.
     acknowledged: u64,
 }
@@ -66,7 +67,7 @@ impl ConsumerLog {
     /// Returns whether this one of `all` logs has a reset that only a minority can have had.
     pub(in crate::go_format) fn has_lone_reset(&self, all: &[&Self], lost: usize) -> bool {
         let agreeing = all.iter().filter(|it| it.extent.has(self.reset));
-        self.reset.1 > self.extent.committed && 2 * agreeing.count() + lost <= all.len()
+        self.reset.index > self.extent.committed && 2 * agreeing.count() + lost <= all.len()
     }
 }
 
@@ -112,8 +113,8 @@ impl State {
                 _ => self.delivered.consumer_seq.max(log.acknowledged),
             },
         };
-        group.replay(place, |(_, index), kind, data| {
-            replay.apply(kind, data, index <= log.extent.committed)
+        group.replay(place, |at, kind, data| {
+            replay.apply(kind, data, at.index <= log.extent.committed)
         })?;
         Ok(replay.state)
     }
@@ -288,9 +289,9 @@ mod tests {
             log
         };
         let [before, reset, later] = [
-            log((1, 4), (0, 0)),
-            log((1, 5), (1, 5)),
-            log((2, 5), (0, 0)),
+            log((1, 4).into(), (0, 0).into()),
+            log((1, 5).into(), (1, 5).into()),
+            log((2, 5).into(), (0, 0).into()),
         ];
         assert!(reset.has_lone_reset(&[&reset, &before, &before], 0));
         assert!(reset.is_behind(&[&reset, &later], 1));

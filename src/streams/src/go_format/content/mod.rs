@@ -17,7 +17,9 @@ use crate::api::{
     StreamConfig, Ttl, is_valid_name,
 };
 use crate::files::{ConsumerDefinition, Rollbacks};
-use crate::format::{Death, NUMBER_MAX, Position, Record, RemovedId, Runs, Unacknowledged};
+use crate::format::{
+    Death, NUMBER_MAX, Position, Record, RemovedId, Runs, TimedSequence, Unacknowledged,
+};
 use crate::interface::Nanos;
 
 /// Limit for the definitions and states of all consumers in an archive.
@@ -36,7 +38,7 @@ pub(crate) struct Content {
     pub(crate) last_time: Nanos,
     pub(super) last_record: LastRecord,
     /// The last sequence and time in the blocks, if their index was written ahead of them.
-    pub(super) written_end: Option<(u64, Nanos)>,
+    pub(super) written_end: Option<TimedSequence>,
     pub(super) unindexed: Unindexed,
     /// Whether single messages were left out whose removal the blocks lack.
     pub(super) has_logged_removals: bool,

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::tallies::{Tallies, subject_id};
 use crate::api::{Discard, PublishHeaders, StreamConfig};
-use crate::format::{Record, Runs};
+use crate::format::{LogPosition, Record, Runs};
 use crate::go_format::input::invalid;
 use crate::go_format::operations::{Removal, decode, kind, renamed};
 use crate::go_format::purges::Purges;
-use crate::go_format::raft::{GoGroup, Place};
+use crate::go_format::raft::GoGroup;
 use crate::go_format::tail::Size;
 use crate::interface::Nanos;
 
@@ -48,7 +48,7 @@ pub(super) struct Log<'a> {
     pub(super) group: &'a GoGroup<'a>,
     pub(super) config: &'a StreamConfig,
     /// The place of the snapshot.
-    pub(super) start: Place,
+    pub(super) start: LogPosition,
     /// The last sequence of the snapshot.
     pub(super) last_sequence: u64,
 }
@@ -63,7 +63,7 @@ pub(super) enum Change<'a> {
 
 impl Log<'_> {
     /// Visits each change with the place of its entry.
-    pub(super) fn replay(&self, mut visit: impl FnMut(Place, Change)) -> io::Result<()> {
+    pub(super) fn replay(&self, mut visit: impl FnMut(LogPosition, Change)) -> io::Result<()> {
         let transform = self.config.subject_transform.as_ref();
         let transform = transform.and_then(|it| it.compile().ok());
         let mut subject = Vec::new();
@@ -79,7 +79,7 @@ impl Log<'_> {
                 return Ok(());
             }
             last = last.saturating_add(1);
-            decode(place.1, kind, data, |operation| {
+            decode(place.index, kind, data, |operation| {
                 if let Some(record) = operation.message() {
                     let record = renamed(record, transform.as_ref(), &mut subject);
                     visit(place, Change::Message(&record));
@@ -91,7 +91,7 @@ impl Log<'_> {
     }
 
     /// Returns the number of messages at the wanted places.
-    pub(super) fn count(&self, is_wanted: impl Fn(Place) -> bool) -> io::Result<u64> {
+    pub(super) fn count(&self, is_wanted: impl Fn(LogPosition) -> bool) -> io::Result<u64> {
         let mut count = 0;
         self.replay(|place, change| {
             count += u64::from(matches!(change, Change::Message(_)) && is_wanted(place));
@@ -100,7 +100,7 @@ impl Log<'_> {
     }
 
     /// Sums up the entries at the wanted places.
-    pub(super) fn effects(&self, is_wanted: impl Fn(Place) -> bool) -> io::Result<Effects> {
+    pub(super) fn effects(&self, is_wanted: impl Fn(LogPosition) -> bool) -> io::Result<Effects> {
         let mut effects = Effects::default();
         let mut deleted = Vec::new();
         self.replay(|place, change| match change {

@@ -183,7 +183,8 @@ impl<'a> Suspicions<'a> {
     pub(super) fn read(
         disk: &dyn Disk,
         key: &str,
-        (member, own): (&Member, &'a Volume),
+        member: &Member,
+        own: &'a Volume,
         all: &[(&Member, &'a Volume, &Sequels)],
         read_copy: ReadCopy,
         now: Nanos,

@@ -211,7 +211,7 @@ mod tests {
     fn volume(index: u64, consumers: &str, are_logged: bool) -> Volume {
         let mut stream = Assignment::default();
         stream.has_level = are_logged;
-        stream.consumers_changed_at = (1, index);
+        stream.consumers_changed_at = (1, index).into();
         let mut copy = GoCopy::default();
         for word in consumers.split_whitespace() {
             let name = word[..1].to_owned();
@@ -220,7 +220,7 @@ mod tests {
                 consumer: json!({"filter_subject": word[1..2], "metadata": {"_nats.req.level": "0"}}),
                 ..AssignedConsumer::default()
             };
-            stream.put_consumer((1, index), consumer);
+            stream.put_consumer((1, index).into(), consumer);
             if let Ok(position) = word[2..].trim_end_matches('!').parse() {
                 let mut state = SavedConsumer {
                     definition: ConsumerDefinition::new(0, Default::default()),
@@ -237,7 +237,7 @@ mod tests {
         }
         Volume {
             assignments: Some(Assignments {
-                place: (1, index),
+                place: (1, index).into(),
                 streams: [("S".to_owned(), stream)].into(),
                 ..Assignments::default()
             }),

@@ -12,10 +12,11 @@ use super::ReadCopy;
 use super::effects::{Effects, Log, can_displace};
 use super::start::{Start, Supplement};
 use crate::api::{Retention, StreamConfig};
+use crate::format::LogPosition;
 use crate::go_format::arrivals::Arrivals;
 use crate::go_format::go_stream::GoStream;
 use crate::go_format::progress::ImportProgress;
-use crate::go_format::raft::{Extent, GoGroup, Place};
+use crate::go_format::raft::{Extent, GoGroup};
 use crate::go_format::snapshot::Snapshot;
 use crate::go_format::volume::{GoCopy, Volume, different_gaps, tolerate};
 use crate::interface::{Disk, Member};
@@ -48,9 +49,9 @@ fn is_append_only(config: &StreamConfig) -> bool {
 
 /// Returns whether a majority of the `replicas` can have had an entry, although some of their
 /// `logs` lack it. A missing log may have had any entry.
-fn may_be_committed(place: Place, logs: &[&Extent], replicas: usize) -> bool {
+fn may_be_committed(place: LogPosition, logs: &[&Extent], replicas: usize) -> bool {
     let lacking = logs.iter().filter(|it| it.last < place).count();
-    2 * lacking < replicas || logs.iter().any(|it| place.1 <= it.committed)
+    2 * lacking < replicas || logs.iter().any(|it| place.index <= it.committed)
 }
 
 /// Returns whether a copy has missed entries of the `other` one. The sequences decide first,
@@ -89,7 +90,7 @@ impl Sequel {
         };
         let counts = |place| may_be_committed(place, logs, config.replicas());
         if let Some(extent) = older.log().filter(|it| it.reaches(place)) {
-            let is_missed = |it: Place| it.1 > extent.committed && !extent.has(it);
+            let is_missed = |it: LogPosition| it.index > extent.committed && !extent.has(it);
             if is_complete(older.sequence_max(), log.count(is_missed)?) {
                 return Ok(Some(Self {
                     start: None,
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
     use crate::go_format::tail::Tail;
 
-    fn log(last: Place, committed: u64) -> Extent {
+    fn log(last: LogPosition, committed: u64) -> Extent {
         let mut log = Extent::default();
         log.last = last;
         log.committed = committed;
@@ -215,7 +216,11 @@ mod tests {
 
     #[test]
     fn entry_counts_unless_half_of_the_replicas_lack_it() {
-        let [old, new, committed] = [log((1, 4), 3), log((1, 5), 4), log((1, 6), 5)];
+        let [old, new, committed] = [
+            log((1, 4).into(), 3),
+            log((1, 5).into(), 4),
+            log((1, 6).into(), 5),
+        ];
         for (logs, replicas, expected) in [
             (&[&new, &new, &old][..], 3, true),
             (&[&new, &old, &old], 3, false),
@@ -223,7 +228,7 @@ mod tests {
             (&[&new, &old], 3, true),
             (&[&new, &old], 2, false),
         ] {
-            assert_eq!(may_be_committed((1, 5), logs, replicas), expected);
+            assert_eq!(may_be_committed((1, 5).into(), logs, replicas), expected);
         }
     }
 
@@ -233,7 +238,7 @@ mod tests {
         copy.definition.config.num_replicas = 3;
         copy.end.sequence = stored;
         copy.tail = Some(Tail {
-            extent: log((1, index), index),
+            extent: log((1, index).into(), index),
             sequence_max: logged,
             ..Tail::default()
         });
@@ -263,7 +268,7 @@ mod tests {
             (3, (3, 5), false),
             (4, (3, 6), false),
         ] {
-            let found = log((2, 4), committed).reaches(snapshot);
+            let found = log((2, 4).into(), committed).reaches(snapshot.into());
             assert_eq!(found, expected, "{snapshot:?}");
         }
     }
