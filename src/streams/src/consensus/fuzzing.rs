@@ -124,7 +124,7 @@ impl Puppet {
         // Rounds that are this far apart reach all followers at once.
         self.group
             .runtime
-            .set_now(self.group.runtime.now() + super::reserve::PERIOD);
+            .set_now(self.group.runtime.now() + super::delayed::PERIOD);
         if let Some(reign) = self.group.begin_reign(self.group.committed()) {
             self.group.begin_round(reign, effects.map(Into::into));
         }

@@ -10,10 +10,11 @@
 //! | `outlook.rs` | its state for clients and operators |
 //! | `node.rs`, `entries.rs` | the library, and its storage |
 //! | `writes.rs`, `log.rs` | the order of writes and messages, and the layout of the log |
-//! | `shared_log.rs`, `reserve.rs` | syncs that several groups or several rounds share |
+//! | `shared_log.rs`, `delayed.rs` | syncs that several groups or several rounds share |
 //! | `leader.rs`, `seating.rs` | rounds and stepdowns, and changes of the membership |
 //! | `frames.rs`, `peers.rs` | the encoding of messages, and what they tell of their senders |
 
+mod delayed;
 mod entries;
 mod frames;
 pub(crate) mod fuzzing;
@@ -23,7 +24,6 @@ mod node;
 mod outlook;
 mod owner;
 mod peers;
-mod reserve;
 mod seating;
 mod shared_log;
 #[cfg(test)]
@@ -38,6 +38,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use raft::eraftpb::MessageType;
 
+use self::delayed::DelayedFrames;
 pub(crate) use self::entries::Memory;
 pub(crate) use self::frames::group_of;
 pub use self::frames::pledge_in;
@@ -48,7 +49,6 @@ use self::node::{Contradiction, Node};
 pub(crate) use self::outlook::{Position, group_name};
 pub(crate) use self::owner::{CatchUpState, Committed, OwnerState, OwnerView};
 use self::peers::Peers;
-use self::reserve::Reserve;
 pub(crate) use self::shared_log::SharedLog;
 use crate::api::MILLISECOND;
 use crate::format::Membership;
@@ -137,7 +137,7 @@ pub(crate) struct Group {
     invites_at: Nanos,
     mail: BTreeMap<(u8, Member), Bytes>,
     frames: Vec<Frame>,
-    reserve: Reserve,
+    delayed: DelayedFrames,
     /// What the owner could know at the last [`take_news`](Self::take_news).
     known: Option<OwnerView>,
 }
@@ -172,7 +172,7 @@ impl Group {
             invites_at: 0,
             mail: BTreeMap::new(),
             frames: Vec::new(),
-            reserve: Reserve::default(),
+            delayed: DelayedFrames::default(),
             known: None,
         }
     }
@@ -302,13 +302,13 @@ impl Group {
                 && self
                     .node
                     .as_ref()
-                    .is_some_and(|it| reserve::is_spare(to, it, &self.peers));
-            self.reserve
+                    .is_some_and(|it| delayed::is_spare(to, it, &self.peers));
+            self.delayed
                 .send(frame, is_spare, self.runtime.now(), &mut self.frames);
         }
     }
 
-    /// Returns whether appends may wait in the [`Reserve`].
+    /// Returns whether appends may wait in the [`DelayedFrames`].
     fn may_hold_back(&self) -> bool {
         self.leader
             .as_ref()
@@ -318,7 +318,7 @@ impl Group {
 
     /// Returns when [`take_output`](Self::take_output) has further frames without any input.
     pub(crate) fn next_output(&self) -> Nanos {
-        self.reserve.due()
+        self.delayed.due()
     }
 
     fn send_to_replica(&mut self, to: u64, body: Body) {
@@ -528,8 +528,8 @@ impl Group {
     /// caller must run it, and call [`end_write`](Self::end_write).
     pub(crate) fn take_output(&mut self, send: impl FnMut(Frame)) -> Option<(LogFile, Log)> {
         self.change(|_| Ok(()));
-        if self.reserve.due() <= self.runtime.now() || !self.may_hold_back() {
-            self.reserve.release(self.runtime.now(), &mut self.frames);
+        if self.delayed.due() <= self.runtime.now() || !self.may_hold_back() {
+            self.delayed.release(self.runtime.now(), &mut self.frames);
         }
         self.frames.drain(..).for_each(send);
         let synced_start = self

@@ -401,7 +401,7 @@ fn lost_connections_depose_a_leader_early_only_if_a_majority_has_lost_them() {
 }
 
 #[test]
-fn reserve_takes_the_place_of_a_follower_that_stalls() {
+fn spare_follower_takes_the_place_of_a_follower_that_stalls() {
     let mut trio = Trio::led();
     trio.0[0].begin_round(Some(b"first"));
     trio.settle();

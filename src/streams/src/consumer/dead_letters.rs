@@ -75,7 +75,7 @@ impl Sender {
 
     /// Checks that no failed stream may have the next letter. It could find that letter in its
     /// files later, so no other stream may get it.
-    fn check_doubt(&self, context: &Context) -> Result<(), String> {
+    fn check_unknown_position(&self, context: &Context) -> Result<(), String> {
         let streams = context.account().streams();
         if self.is_in_doubt
             && let Some((name, listed)) = streams.iter().find(|(_, it)| it.task == self.target)
@@ -425,7 +425,7 @@ impl Sender {
         let chosen = if account.services().is_clustered() {
             self.bind(first.series, owner, context)?.zip(Some(u64::MAX))
         } else {
-            self.check_doubt(context)?;
+            self.check_unknown_position(context)?;
             holder_of(first, context).or(owner.zip(Some(u64::MAX)))
         };
         let (name, number_max) = chosen.ok_or("no stream has this subject")?;

@@ -11,7 +11,7 @@ use crate::api::{
 };
 use crate::format::{Batch, Runs};
 use crate::interface::{LinkId, Nanos, Narrowing};
-use crate::runtime::{IdMap, NEVER, Place, Runtime, Schedule};
+use crate::runtime::{IdMap, NEVER, Runtime, Schedule, Scheduled};
 use crate::store::{Fault, Reader, Store};
 use crate::subjects::{Filter, FilterIndex};
 
@@ -34,7 +34,7 @@ struct Slot {
     consumer: Consumer,
     row: Row,
     reader: Reader,
-    place: Place,
+    place: Scheduled,
     /// Whether the consumer is in [`Consumers::blocked`].
     is_blocked: bool,
     /// Whether the consumer is in [`Consumers::waiting_to_read`].
@@ -171,7 +171,7 @@ impl Consumers {
             state_bytes: consumer.state_bytes(),
             consumer,
             reader: Reader::default(),
-            place: Place::default(),
+            place: Scheduled::default(),
             is_blocked: false,
             waits_to_read: false,
             receivers: 0,

@@ -33,7 +33,7 @@ use self::ids::Ids;
 pub(crate) use self::ids::{ID_STATE_BYTES, short_id};
 use self::lifetimes::Lifetimes;
 pub(crate) use self::lifetimes::Successor;
-pub(crate) use self::positions::{Marks, Origin, Positions, SourcePosition, digest};
+pub(crate) use self::positions::{Origin, OriginHeaders, Positions, SourcePosition, digest};
 pub(crate) use self::recover::Reading;
 pub(crate) use self::replica::Applied;
 use self::write::{FailedErasures, Unjournaled};

@@ -24,7 +24,7 @@ pub(super) enum Finding {
 
 /// State of a message in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum JournalState {
     /// The message must exist.
     Expected,
     /// The message has been reported as lost, and nobody has removed it.
@@ -70,36 +70,38 @@ pub(super) enum Verdict {
 }
 
 /// Decides about one message, for recovery and for the check of a store.
-pub(super) fn judge(finding: Finding, place: Place, kind: StreamKind) -> Verdict {
+pub(super) fn judge(finding: Finding, place: JournalState, kind: StreamKind) -> Verdict {
     use Finding::{Absent, CopyBehindGap, Damaged, Displaced, Intact, Skipped, Torn, Unchained};
     match (finding, place, kind) {
         // A confirmed removal stays in effect, whatever the files still have.
-        (_, Place::Removed, _) => Verdict::Removed,
+        (_, JournalState::Removed, _) => Verdict::Removed,
         // Older servers recorded each loss as a removal, so somebody may still want the record.
-        (Intact | Unchained | CopyBehindGap | Displaced, Place::LostAndRemoved, _) => {
+        (Intact | Unchained | CopyBehindGap | Displaced, JournalState::LostAndRemoved, _) => {
             Verdict::SetAside
         }
-        (Skipped | Absent | Torn | Damaged, Place::LostAndRemoved, _) => Verdict::Removed,
+        (Skipped | Absent | Torn | Damaged, JournalState::LostAndRemoved, _) => Verdict::Removed,
         // A sequence is served from one segment only, and its content must never change.
         (Displaced, _, _) => Verdict::SetAside,
-        (Intact | Unchained | CopyBehindGap, Place::Expected, _) => Verdict::Keep,
-        (Intact | Unchained | CopyBehindGap, Place::Lost, _) => Verdict::Return,
+        (Intact | Unchained | CopyBehindGap, JournalState::Expected, _) => Verdict::Keep,
+        (Intact | Unchained | CopyBehindGap, JournalState::Lost, _) => Verdict::Return,
         // The segments are synced before the journal, so no torn write explains these.
-        (Skipped | Absent | Torn | Damaged, Place::Expected, _) => Verdict::Lost,
-        (Skipped | Absent | Torn | Damaged, Place::Lost, _) => Verdict::StillLost,
+        (Skipped | Absent | Torn | Damaged, JournalState::Expected, _) => Verdict::Lost,
+        (Skipped | Absent | Torn | Damaged, JournalState::Lost, _) => Verdict::StillLost,
         // A put is confirmed after the sync of its segment alone.
-        (Intact, Place::AfterMark, _) => Verdict::Keep,
+        (Intact, JournalState::AfterMark, _) => Verdict::Keep,
         // A chain is confirmed only after the journal has it.
-        (Unchained, Place::AfterMark, _) => Verdict::TornWrite,
+        (Unchained, JournalState::AfterMark, _) => Verdict::TornWrite,
         // The position in the origin would otherwise pass the message in the gap.
-        (CopyBehindGap, Place::AfterMark, _) => Verdict::FetchAgain,
-        (Torn | Damaged, Place::AfterMark, StreamKind::Mirror) => Verdict::FetchAgain,
-        (Skipped, Place::AfterMark, _) => Verdict::Removed,
+        (CopyBehindGap, JournalState::AfterMark, _) => Verdict::FetchAgain,
+        (Torn | Damaged, JournalState::AfterMark, StreamKind::Mirror) => Verdict::FetchAgain,
+        (Skipped, JournalState::AfterMark, _) => Verdict::Removed,
         // These streams skip sequences, also between two segments.
-        (Absent, Place::AfterMark, StreamKind::Interest | StreamKind::Mirror) => Verdict::Removed,
-        (Torn, Place::AfterMark, _) => Verdict::TornWrite,
+        (Absent, JournalState::AfterMark, StreamKind::Interest | StreamKind::Mirror) => {
+            Verdict::Removed
+        }
+        (Torn, JournalState::AfterMark, _) => Verdict::TornWrite,
         // The message may have been confirmed.
-        (Absent | Damaged, Place::AfterMark, _) => Verdict::Lost,
+        (Absent | Damaged, JournalState::AfterMark, _) => Verdict::Lost,
     }
 }
 
@@ -112,10 +114,10 @@ mod tests {
     #[test]
     fn each_combination_has_its_verdict() {
         let places = [
-            Place::Expected,
-            Place::Lost,
-            Place::Removed,
-            Place::LostAndRemoved,
+            JournalState::Expected,
+            JournalState::Lost,
+            JournalState::Removed,
+            JournalState::LostAndRemoved,
         ];
         let kinds = [StreamKind::Dense, StreamKind::Interest, StreamKind::Mirror];
         let missing = [Lost, StillLost, Removed, Removed];
@@ -142,7 +144,7 @@ mod tests {
             for (kind, expected) in kinds.into_iter().zip(after_mark) {
                 let verdicts = places.map(|place| judge(finding, place, kind));
                 assert_eq!(verdicts, up_to_mark, "{finding:?} in {kind:?}");
-                let verdict = judge(finding, Place::AfterMark, kind);
+                let verdict = judge(finding, JournalState::AfterMark, kind);
                 assert_eq!(verdict, expected, "{finding:?} in {kind:?}");
             }
         }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::directory::SegmentName;
-use super::judge::{Finding, Place, StreamKind, Verdict, judge};
+use super::judge::{Finding, JournalState, StreamKind, Verdict, judge};
 use crate::api::{Retention, StreamConfig};
 use crate::format::{Ending, Entry, Flags, Journal, Runs, SegmentIndex};
 
@@ -35,11 +35,11 @@ pub(crate) struct Survey<'a> {
     kind: StreamKind,
     /// The segments that are still to come, in their order.
     remaining: &'a [SegmentName],
-    /// Ranges of sequences with the same [`Place`], each given by its first sequence, in rising
+    /// Ranges of sequences with the same [`JournalState`], each given by its first sequence, in rising
     /// order. The first one starts at 0.
-    places: Vec<(u64, Place)>,
+    places: Vec<(u64, JournalState)>,
     /// The result of the last search in `places`.
-    current: (Range<u64>, Place),
+    current: (Range<u64>, JournalState),
     kept: Runs,
     /// Whether a damaged record follows the mark.
     has_gap: bool,
@@ -51,18 +51,18 @@ pub(crate) struct Survey<'a> {
 }
 
 /// Divides all sequences by what the journal says about them.
-fn places(journal: &Journal) -> Vec<(u64, Place)> {
+fn places(journal: &Journal) -> Vec<(u64, JournalState)> {
     let removed = journal.expected.gaps(0..journal.mark + 1);
     let listed = journal.lost.iter().map(|it| *it..it.saturating_add(1));
     let listed = Runs::from_unordered(listed.collect()).union(&journal.notes.losses.abandoned);
     let never_listed = removed.without(&listed);
     let never_lost = journal.expected.without(&journal.notes.losses.sequences);
-    let mut places = vec![(journal.mark + 1, Place::AfterMark)];
+    let mut places = vec![(journal.mark + 1, JournalState::AfterMark)];
     for (runs, place) in [
-        (journal.expected.without(&never_lost), Place::Lost),
-        (never_lost, Place::Expected),
-        (removed.without(&never_listed), Place::LostAndRemoved),
-        (never_listed, Place::Removed),
+        (journal.expected.without(&never_lost), JournalState::Lost),
+        (never_lost, JournalState::Expected),
+        (removed.without(&never_listed), JournalState::LostAndRemoved),
+        (never_listed, JournalState::Removed),
     ] {
         places.extend(runs.iter().map(|run| (run.start, place)));
     }
@@ -90,7 +90,7 @@ impl<'a> Survey<'a> {
             kind,
             remaining: segments,
             places: places(journal),
-            current: (0..0, Place::Removed),
+            current: (0..0, JournalState::Removed),
             kept: Runs::default(),
             has_gap: false,
             covered: Vec::new(),
@@ -100,7 +100,7 @@ impl<'a> Survey<'a> {
     }
 
     #[inline]
-    fn place(&mut self, sequence: u64) -> Place {
+    fn place(&mut self, sequence: u64) -> JournalState {
         if !self.current.0.contains(&sequence) {
             let next = self.places.partition_point(|(start, _)| *start <= sequence);
             let (start, place) = self.places[next - 1];
@@ -173,7 +173,7 @@ impl<'a> Survey<'a> {
             let is_covered = sequence <= self.verdicts.last;
             let finding = if is_covered || sequence >= reused_from {
                 Finding::Displaced
-            } else if place == Place::AfterMark {
+            } else if place == JournalState::AfterMark {
                 self.judge_gap_before(entry, first == Some(sequence), listing)
             } else {
                 Finding::Intact
@@ -233,7 +233,7 @@ impl<'a> Survey<'a> {
             } else {
                 Finding::Skipped
             };
-            self.judge_missing(finding, Place::AfterMark, gap);
+            self.judge_missing(finding, JournalState::AfterMark, gap);
         }
         if listing
             .unchained
@@ -270,11 +270,15 @@ impl<'a> Survey<'a> {
         // the mark are judged at the end, because another segment can have them.
         let following = self.remaining.first().map_or(u64::MAX, |it| it.first);
         let end = following.min(listing.last_broken(first) + 1);
-        self.judge_missing(finding, Place::AfterMark, self.next_after_mark()..end);
+        self.judge_missing(
+            finding,
+            JournalState::AfterMark,
+            self.next_after_mark()..end,
+        );
     }
 
     /// Judges sequences without a record that can be served.
-    fn judge_missing(&mut self, finding: Finding, place: Place, run: Range<u64>) {
+    fn judge_missing(&mut self, finding: Finding, place: JournalState, run: Range<u64>) {
         if run.is_empty() {
             return;
         }

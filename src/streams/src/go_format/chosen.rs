@@ -165,8 +165,8 @@ pub(super) fn read(site: Site, choice: &Choice, sink: Sink) -> io::Result<Conten
         ends.pass(&record);
         sink(record)
     };
-    let (mut content, receipt) = reader.read(&mut keep)?;
-    if receipt.stamp != copy.receipt.stamp {
+    let (mut content, import_record) = reader.read(&mut keep)?;
+    if import_record.stamp != copy.import_record.stamp {
         return Err(io::Error::other(
             "its files have changed. Stop nats-server, and restart",
         ));

@@ -12,7 +12,7 @@ use super::assignments::Assignments;
 use super::content::{ConsumerGroups, Content};
 use super::go_stream::{GO_ROOT, GoStream, Reader, STREAM_BYTES};
 use super::import::{SPARE_BYTES, Selection, own_streams, select_one, unreadable};
-use super::receipt::stamp;
+use super::record::stamp;
 use super::survey::OUTDATED_INDEX;
 use super::takeover::{GoStore, replica_bytes};
 use super::tree::list;

@@ -8,7 +8,7 @@ use super::build::build;
 use super::content::{ConsumerGroups, Content, SavedConsumer, Sink};
 use super::input::{Input, invalid};
 use super::progress::ImportProgress;
-use super::receipt::{Entry, Receipt, ReceiptFile, stamp};
+use super::record::{Entry, ImportRecord, RecordFile, stamp};
 use super::survey::{Origin, Survey};
 use super::tree::{Visitor, list, walk_directory};
 use crate::api::{ApiError, SECOND, Storage, StreamConfig, is_valid_name, is_valid_pattern};
@@ -19,7 +19,7 @@ use crate::interface::{Disk, Nanos};
 /// Directory of nats-server, below the store directory.
 pub(super) const GO_ROOT: &str = "jetstream";
 
-/// Room for the directory, the journal and the receipt of a stream, in bytes.
+/// Room for the directory, the journal and the import record of a stream, in bytes.
 pub(super) const STREAM_BYTES: u64 = 32 << 10;
 
 /// Checks a configuration of nats-server without its harmless parts. Returns warnings about those.
@@ -45,10 +45,10 @@ pub(crate) struct GoStream {
     pub(crate) name: String,
 }
 
-/// How a stream compares with its receipt.
+/// How a stream compares with its import record.
 #[derive(PartialEq, Eq)]
 pub(super) enum Status {
-    /// The stream has no receipt.
+    /// The stream has no import record.
     New,
     Unchanged,
     Changed,
@@ -107,7 +107,7 @@ impl Reader<'_> {
     }
 
     /// Reads the messages of the stream, and passes them to `sink`.
-    pub(super) fn read(&self, sink: Sink) -> io::Result<(Content, Receipt)> {
+    pub(super) fn read(&self, sink: Sink) -> io::Result<(Content, ImportRecord)> {
         let config = &self.definition.config;
         let walk = |visit: Visitor| walk_directory(self.disk, &self.path, visit);
         let mut times = 0_i64;
@@ -118,8 +118,9 @@ impl Reader<'_> {
         let warnings = self.warnings.iter().map(|it| (*it).to_owned());
         content.warnings.extend(warnings);
         let is_exact = self.survey.has_current_index();
-        let receipt = Receipt::new(self.stamp.clone(), config, &content, times, is_exact);
-        Ok((content, receipt))
+        let import_record =
+            ImportRecord::new(self.stamp.clone(), config, &content, times, is_exact);
+        Ok((content, import_record))
     }
 }
 
@@ -175,13 +176,8 @@ impl GoStream {
         format!("{GO_ROOT}/{}/streams/{}", self.account, self.name)
     }
 
-    pub(super) fn receipt_file(&self) -> ReceiptFile {
-        ReceiptFile::new(&self.path())
-    }
-
-    /// Makes sure that no later start imports the stream.
-    pub(crate) fn write_receipt(&self, disk: &dyn Disk) -> io::Result<()> {
-        self.receipt_file().write_final(disk)
+    pub(crate) fn record_file(&self) -> RecordFile {
+        RecordFile::new(&self.path())
     }
 
     /// Runs the first pass over the files.
@@ -242,21 +238,21 @@ impl GoStream {
         Ok(!self.is_defined(disk)? && list(disk, &format!("{}/msgs", self.path()))?.is_empty())
     }
 
-    /// Compares the stream with its receipt.
+    /// Compares the stream with its import record.
     pub(super) fn status(&self, disk: &dyn Disk) -> io::Result<Status> {
-        let file = self.receipt_file();
-        let receipt = match file.read(disk)? {
+        let file = self.record_file();
+        let import_record = match file.read(disk)? {
             Entry::Missing => return Ok(Status::New),
-            Entry::Imported(receipt) if self.is_defined(disk)? => receipt,
+            Entry::Imported(import_record) if self.is_defined(disk)? => import_record,
             Entry::Imported(_) | Entry::Final => return Ok(Status::Unchanged),
         };
         let compare = || {
-            if stamp(disk, &self.path())? == receipt.stamp {
+            if stamp(disk, &self.path())? == import_record.stamp {
                 return Ok(Status::Unchanged);
             }
             log::info!("Comparing {:?} with what was imported", self.path());
             let (_, current) = self.open(disk)?.read(&mut |_| Ok(()))?;
-            if !receipt.covers(&current) {
+            if !import_record.covers(&current) {
                 return Ok(Status::Changed);
             }
             // After an error, the next start only has to compare again.
@@ -294,7 +290,7 @@ impl GoStream {
         Ok(STREAM_BYTES + estimate.total()?)
     }
 
-    /// Copies the stream to a single server, and prepares its receipt. `others` are the streams
+    /// Copies the stream to a single server, and prepares its import record. `others` are the streams
     /// that its account had before this start.
     pub(super) fn import(
         &self,
@@ -318,7 +314,7 @@ impl GoStream {
         Ok(directory)
     }
 
-    /// Writes the stream into a `directory`, and prepares its receipt. `observe` gets each message.
+    /// Writes the stream into a `directory`, and prepares its import record. `observe` gets each message.
     pub(super) fn copy(
         &self,
         reader: &Reader,
@@ -327,17 +323,17 @@ impl GoStream {
     ) -> io::Result<Content> {
         let disk = reader.disk;
         build(disk, directory, &reader.definition, |sink| {
-            let (mut content, receipt) = reader.read(&mut |record| {
+            let (mut content, import_record) = reader.read(&mut |record| {
                 observe(record)?;
                 sink(record)
             })?;
             content
                 .consumers
                 .retain(|_, it| !it.definition.config.mem_storage);
-            self.receipt_file().prepare(disk, &receipt)?;
+            self.record_file().prepare(disk, &import_record)?;
             Ok(content)
         })
-        .inspect_err(|_| self.receipt_file().withdraw(disk))
+        .inspect_err(|_| self.record_file().withdraw(disk))
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! | nats-server's stream | we have one of that name | we have none |
 //! | --- | --- | --- |
-//! | matches its receipt | ours is served | it stays deleted |
-//! | differs, or has no receipt | the start is refused | it is imported |
+//! | matches its import record | ours is served | it stays deleted |
+//! | differs, or has no import record | the start is refused | it is imported |
 //! | cannot be read | the start is refused | the start is refused |
 //!
 //! A stream that cannot be imported keeps its name reserved, and each start tries it again.
@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind};
 
 use super::go_stream::{GoStream, Status};
 use super::progress::ImportProgress;
-use super::receipt::ReceiptFile;
+use super::record::RecordFile;
 use crate::api::StreamConfig;
 use crate::files::{self, Directory, Trust};
 use crate::interface::Disk;
@@ -69,7 +69,7 @@ pub(super) enum Selection {
     Conflict(String),
 }
 
-/// Compares a stream with its receipt, and with our `own` streams.
+/// Compares a stream with its import record, and with our `own` streams.
 pub(super) fn select_one(
     disk: &dyn Disk,
     stream: &GoStream,
@@ -81,7 +81,7 @@ pub(super) fn select_one(
         .get(&stream.account)
         .and_then(|own| own.paths.get(&stream.name));
     if ours.is_some() {
-        stream.receipt_file().confirm(disk)?;
+        stream.record_file().confirm(disk)?;
     }
     let (ours, reason) = match (stream.status(disk).map_err(about)?, ours) {
         (Status::Unchanged, _) => return Ok(Selection::Skip),
@@ -159,7 +159,7 @@ pub(crate) fn import_all(
     if streams.is_empty() {
         return Ok(refused);
     }
-    ReceiptFile::sync_all(disk)?;
+    RecordFile::sync_all(disk)?;
     let own = own_streams(disk, directories);
     let streams = select(disk, streams, &own)?;
     let total = streams.len();
@@ -184,7 +184,7 @@ pub(crate) fn import_all(
         match result {
             Ok(directory) => {
                 directories.push(directory);
-                stream.receipt_file().confirm(disk)?;
+                stream.record_file().confirm(disk)?;
             }
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 return Err(unreadable(io::Error::other(format!("{path:?}: {error}"))));

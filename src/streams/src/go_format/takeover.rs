@@ -1,6 +1,6 @@
 //! The files of one member in the takeover of a cluster of nats-servers.
 //!
-//! The member first syncs its [`Takings`], then imports them, and at last writes a receipt for each
+//! The member first syncs its [`Takings`], then imports them, and at last writes an import record for each
 //! stream on its volume. The id of an import follows from its content, so an attempt after a crash
 //! keeps the finished ones.
 
@@ -178,7 +178,7 @@ pub(crate) fn take_over(
     for key in volumes.assigned("memory") {
         log::warn!("Import leaves out the stream {key:?}, which was in memory");
     }
-    write_receipts(disk, volume)?;
+    write_final_records(disk, volume)?;
     takings.digest = volume.digest();
     files::rescue::write(disk, FILE, Some(&takings))
 }
@@ -216,11 +216,11 @@ fn import(site: Site, directory: &Directory, choice: &Choice, place: &str) -> io
     Ok(())
 }
 
-fn write_receipts(disk: &dyn Disk, volume: &Volume) -> io::Result<()> {
+fn write_final_records(disk: &dyn Disk, volume: &Volume) -> io::Result<()> {
     volume.copies.iter().try_for_each(|(key, copy)| {
-        let file = GoStream::of_key(key).receipt_file();
+        let file = GoStream::of_key(key).record_file();
         match copy {
-            Ok(copy) => file.write(disk, &copy.receipt),
+            Ok(copy) => file.write(disk, &copy.import_record),
             Err(_) => file.write_final(disk),
         }
     })

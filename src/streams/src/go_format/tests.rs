@@ -336,7 +336,7 @@ fn start_and_stop_of_nats_server_is_no_change() {
 }
 
 #[test]
-fn empty_receipt_holds_for_any_content() {
+fn empty_import_record_holds_for_any_content() {
     let (disk, _) = changed_after_import("msgs/3.blk", &block(&[9]));
     let [name] = disk
         .list(&format!("{ROOT}/imported"))
@@ -345,7 +345,7 @@ fn empty_receipt_holds_for_any_content() {
         .unwrap();
     disk.put(&format!("{ROOT}/imported/{name}"), b"");
     assert_eq!(start(&disk).unwrap().0.len(), 1);
-    // Without a receipt, our stream is just another one of that name.
+    // Without an import record, our stream is just another one of that name.
     disk.remove(&format!("{ROOT}/imported/{name}")).unwrap();
     assert!(start(&disk).is_err());
 }

@@ -12,7 +12,7 @@ use super::content::{ConsumerGroups, ConsumerLog, SavedConsumer};
 use super::go_stream::GoStream;
 use super::progress::ImportProgress;
 use super::raft::{Extent, GoGroup};
-use super::receipt::Receipt;
+use super::record::ImportRecord;
 use super::tail::{Size, StoredEnd, Tail};
 use super::unindexed::Unindexed;
 use crate::api::Retention;
@@ -72,7 +72,8 @@ pub(super) struct GoCopy {
     pub(super) consumers: BTreeMap<String, SavedConsumer>,
     /// The positions of its sources and what belongs to them, by their keys.
     pub(super) sources: BTreeMap<String, u64>,
-    pub(super) receipt: Receipt,
+    #[serde(rename = "receipt")]
+    pub(super) import_record: ImportRecord,
 }
 
 impl GoCopy {
@@ -241,7 +242,7 @@ impl Volume {
         let mut ends = None;
         let mut size = Size::default();
         let mut checksum = Checksum::default();
-        let (content, receipt) = reader.read(&mut |record| {
+        let (content, import_record) = reader.read(&mut |record| {
             plain_bytes += record.length() as u64;
             let end = TimedSequence {
                 sequence: record.sequence,
@@ -287,7 +288,7 @@ impl Volume {
             consumer_logs,
             finished: finished.iter().collect(),
             sources: content.sources.into_iter().collect(),
-            receipt,
+            import_record,
         })
     }
 }

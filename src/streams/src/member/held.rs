@@ -1,14 +1,14 @@
 //! One stream on this member, from its creation to the deletion of its files.
 //!
 //! Each step compares the entry with what the member has, so it can be repeated after a crash. Only
-//! a [fresh](Seat::is_fresh) catalogue creates or deletes files, or lets a stream without a group
+//! a [fresh](CatalogueReplica::is_fresh) catalogue creates or deletes files, or lets a stream without a group
 //! serve.
 
 use std::cell::Cell;
 use std::io;
 use std::rc::{Rc, Weak};
 
-use super::seat::Seat;
+use super::catalogue_replica::CatalogueReplica;
 use super::stop;
 use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
 use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress, Stage};
@@ -208,7 +208,7 @@ impl Held {
     /// Returns `false` once the stream no longer concerns this member.
     pub(super) fn advance(
         &mut self,
-        seat: &Seat,
+        catalogue_replica: &CatalogueReplica,
         is_hurried: bool,
         loading: &Rc<Cell<usize>>,
         depositor: &mut Depositor,
@@ -225,15 +225,17 @@ impl Held {
         let is_deleted = self.entry.stage > Stage::Live;
         let is_holder = !is_deleted && self.entry.holders.contains(self.cluster.own());
         let may_run = is_holder
-            && (is_listed || !seat.is_fresh())
-            && seat.may_hold(&self.entry)
+            && (is_listed || !catalogue_replica.is_fresh())
+            && catalogue_replica.may_hold(&self.entry)
             && self.entry.doubt.is_none();
         if was_serving && is_deleted {
             self.barrier = Barrier::exit(local.services.links());
         }
         self.poll(depositor, local);
         match self.state {
-            State::Idle | State::Gone if may_run => self.start(seat, loading, depositor, local),
+            State::Idle | State::Gone if may_run => {
+                self.start(catalogue_replica, loading, depositor, local)
+            }
             State::Running(task) if !may_run => self.dismiss(
                 task,
                 if is_deleted {
@@ -249,7 +251,9 @@ impl Held {
                 local.tasks.send(task, Command::Attach)
             }
             State::Idle | State::Gone if !is_listed => return false,
-            State::Idle if !is_holder && seat.is_fresh() => self.delete_files(seat),
+            State::Idle if !is_holder && catalogue_replica.is_fresh() => {
+                self.delete_files(catalogue_replica)
+            }
             _ => {}
         }
         if let State::Running(task) = self.state {
@@ -267,9 +271,12 @@ impl Held {
         true
     }
 
-    fn delete_files(&mut self, seat: &Seat) {
+    fn delete_files(&mut self, catalogue_replica: &CatalogueReplica) {
         // An old entry may lack a later move back to this member, and these may be the last files.
-        debug_assert!(seat.is_fresh(), "only a fresh catalogue deletes files");
+        debug_assert!(
+            catalogue_replica.is_fresh(),
+            "only a fresh catalogue deletes files"
+        );
         debug_assert!(
             self.entry.stage > Stage::Live || self.entry.dropped.contains(self.cluster.own()),
             "only a committed deletion or move deletes files"
@@ -340,7 +347,7 @@ impl Held {
     /// Creates the files or starts the task, if that is due.
     fn start(
         &mut self,
-        seat: &Seat,
+        catalogue_replica: &CatalogueReplica,
         loading: &Rc<Cell<usize>>,
         depositor: &mut Depositor,
         local: &mut Local,
@@ -350,10 +357,11 @@ impl Held {
         let is_planned = entry.stage == Stage::Planned;
         let replica = self.files.clone().filter(Directory::is_replica);
         let may_start = if entry.is_starting() {
-            seat.is_fresh() && is_first
+            catalogue_replica.is_fresh() && is_first
         } else {
             // The catalogue may take a stop record for the last word of this replica.
-            seat.is_fresh() || (entry.has_group && replica.is_some() && !seat.stop().has_mark())
+            catalogue_replica.is_fresh()
+                || (entry.has_group && replica.is_some() && !catalogue_replica.stop().has_mark())
         };
         self.state = State::Idle;
         // An earlier stream with this name may not have ended yet.
@@ -364,7 +372,7 @@ impl Held {
             return;
         } else if is_planned && entry.restore.is_some() && !(self.is_filled() && replica.is_some())
         {
-            return self.start_restore(seat, depositor, local);
+            return self.start_restore(catalogue_replica, depositor, local);
         }
         let account = self.account.clone();
         let definition = entry.definition();
@@ -430,12 +438,17 @@ impl Held {
         }
     }
 
-    fn start_restore(&mut self, seat: &Seat, depositor: &mut Depositor, local: &mut Local) {
+    fn start_restore(
+        &mut self,
+        catalogue_replica: &CatalogueReplica,
+        depositor: &mut Depositor,
+        local: &mut Local,
+    ) {
         let Some(call) = self
             .entry
             .restore
             .clone()
-            .filter(|it| it.run == seat.run() && self.restore.is_none())
+            .filter(|it| it.run == catalogue_replica.run() && self.restore.is_none())
         else {
             return self.fail("its restore has failed".to_owned());
         };

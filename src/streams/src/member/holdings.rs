@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::advisories;
+use super::catalogue_replica::CatalogueReplica;
 use super::held::Held;
-use super::seat::Seat;
 use crate::api::SECOND;
 use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress};
 use crate::files::Directory;
@@ -138,7 +138,7 @@ impl Holdings {
     /// with news.
     pub(super) fn run(
         &mut self,
-        seat: &Seat,
+        catalogue_replica: &CatalogueReplica,
         is_tick: bool,
         is_hurried: bool,
         local: &mut Local,
@@ -160,19 +160,25 @@ impl Holdings {
         self.busy
             .retain(|id, until| self.cluster.now() < *until && self.held.contains_key(id));
         ids.into_iter()
-            .filter_map(|id| self.advance(id, seat, is_tick || is_hurried, local))
+            .filter_map(|id| self.advance(id, catalogue_replica, is_tick || is_hurried, local))
             .collect()
     }
 
     fn advance(
         &mut self,
         id: u64,
-        seat: &Seat,
+        catalogue_replica: &CatalogueReplica,
         is_hurried: bool,
         local: &mut Local,
     ) -> Option<Holding> {
         let (held, told) = self.held.get_mut(&id)?;
-        if !held.advance(seat, is_hurried, &self.loading, &mut self.depositor, local) {
+        if !held.advance(
+            catalogue_replica,
+            is_hurried,
+            &self.loading,
+            &mut self.depositor,
+            local,
+        ) {
             self.strays
                 .extend(self.held.remove(&id)?.0.into_files().map(|it| (id, it)));
             return None;

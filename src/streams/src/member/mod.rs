@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `seat.rs` | founding or joining, and the own replica of the catalogue |
+//! | `catalogue_replica.rs` | founding or joining, and the own replica of the catalogue |
 //! | `takeover.rs`, `exchange.rs` | the import of the volumes of nats-servers |
 //! | `rescue.rs` | a new catalogue after a lost majority |
 //! | `blank.rs` | the way out of a cluster whose files nobody has |
@@ -16,13 +16,13 @@
 mod advisories;
 mod answers;
 mod blank;
+mod catalogue_replica;
 mod exchange;
 mod held;
 mod holdings;
 mod reception;
 mod report;
 mod rescue;
-mod seat;
 mod stop;
 mod takeover;
 mod watch;
@@ -30,9 +30,9 @@ mod watch;
 use std::io;
 use std::rc::Rc;
 
+use self::catalogue_replica::CatalogueReplica;
 use self::holdings::Holdings;
 use self::reception::Reception;
-use self::seat::Seat;
 use self::watch::Watch;
 use crate::api::{ApiError, MILLISECOND, Request, StepDown};
 use crate::catalogue::{Cluster, Courier, Inventory, Message, Registrar, Stage};
@@ -53,7 +53,7 @@ const HURRY_PERIOD: Nanos = 5 * MILLISECOND;
 /// The part of a server that belongs to its cluster.
 pub(crate) struct Agent {
     cluster: Rc<Cluster>,
-    seat: Seat,
+    catalogue_replica: CatalogueReplica,
     holdings: Holdings,
     reception: Reception,
     watch: Watch,
@@ -75,7 +75,7 @@ impl Agent {
         let directories = inventory.iter().flat_map(|it| it.directories.clone());
         Self {
             holdings: Holdings::new(cluster.clone(), directories),
-            seat: Seat::new(cluster.clone(), inventory, local),
+            catalogue_replica: CatalogueReplica::new(cluster.clone(), inventory, local),
             reception: Reception::new(cluster.clone()),
             cluster,
             watch: Watch::default(),
@@ -107,34 +107,34 @@ impl Agent {
     }
 
     pub(crate) fn is_importing(&self) -> bool {
-        self.seat.takeover().is_working()
+        self.catalogue_replica.takeover().is_working()
     }
 
     pub(crate) fn note_reload(&mut self) {
-        self.seat.note_reload();
+        self.catalogue_replica.note_reload();
     }
 
-    /// See [`Seat::admits`].
+    /// See [`CatalogueReplica::admits`].
     pub(crate) fn admits(&self, member: &Member, group: u64) -> bool {
-        self.seat.admits(member, group)
+        self.catalogue_replica.admits(member, group)
     }
 
     pub(crate) fn leave(&mut self) {
-        self.seat.leave();
+        self.catalogue_replica.leave();
         self.has_news = true;
     }
 
     /// Begins the stop record, unless no majority could commit it.
     pub(crate) fn stop(&mut self, groups: &mut Groups) {
-        if self.seat.is_fresh() && self.cluster.missing_majority().is_none() {
+        if self.catalogue_replica.is_fresh() && self.cluster.missing_majority().is_none() {
             let ends = self.holdings.stop(groups);
-            self.seat.stop_mut().begin(ends);
+            self.catalogue_replica.stop_mut().begin(ends);
         }
     }
 
     /// Returns whether the end of the process should wait for the stop record.
     pub(crate) fn delays_stop(&self) -> bool {
-        self.seat.stop().is_pending()
+        self.catalogue_replica.stop().is_pending()
     }
 
     /// Returns a request if this member must answer it now.
@@ -157,7 +157,7 @@ impl Agent {
     ) -> Option<TaskId> {
         match Request::addressee(call) {
             Some(name) => Some(account.streams().get(name)?.task),
-            None => Some(groups.find(self.seat.id())?.0),
+            None => Some(groups.find(self.catalogue_replica.id())?.0),
         }
     }
 
@@ -179,7 +179,13 @@ impl Agent {
         request: &StepDown,
         local: &mut Local,
     ) -> Result<(), ApiError> {
-        answers::step_down(&self.cluster, self.seat.id(), account, request, local)
+        answers::step_down(
+            &self.cluster,
+            self.catalogue_replica.id(),
+            account,
+            request,
+            local,
+        )
     }
 
     pub(crate) fn send_parcel(&mut self, parcel: Parcel) {
@@ -230,15 +236,16 @@ impl Agent {
             Some(Message::Deposited { number, stream }) => {
                 self.holdings.confirm_deposit(stream, number)
             }
-            Some(Message::Volume(run, volume)) => {
-                self.seat.takeover_mut().note_volume(member, run, volume)
-            }
+            Some(Message::Volume(run, volume)) => self
+                .catalogue_replica
+                .takeover_mut()
+                .note_volume(member, run, volume),
             Some(Message::Sequels(processes, sequels)) => self
-                .seat
+                .catalogue_replica
                 .takeover_mut()
                 .note_sequels(member, processes, sequels),
             Some(Message::Comparison(processes, comparison)) => self
-                .seat
+                .catalogue_replica
                 .takeover_mut()
                 .note_comparison(member, processes, comparison),
             Some(Message::Outcome(number, outcome)) => self.courier.complete(number, outcome),
@@ -258,28 +265,30 @@ impl Agent {
             self.report_in = self.report_in.saturating_sub(ticks);
             self.tick_at = now + TICK;
             cluster.tick();
-            if let Some(directories) = self.seat.take_over() {
+            if let Some(directories) = self.catalogue_replica.take_over() {
                 self.holdings = Holdings::new(cluster.clone(), directories.into_iter());
             }
-            self.seat.tick(local);
+            self.catalogue_replica.tick(local);
             self.watch.tick(&cluster, local);
         }
-        let is_fresh = self.seat.is_fresh();
-        self.has_news |= self.seat.stop_mut().advance(is_fresh);
+        let is_fresh = self.catalogue_replica.is_fresh();
+        self.has_news |= self.catalogue_replica.stop_mut().advance(is_fresh);
         let is_hurried = self.hurry_at <= now;
         if is_hurried {
             self.hurry_at = now + HURRY_PERIOD;
         }
-        let changes = self.holdings.run(&self.seat, is_tick, is_hurried, local);
+        let changes = self
+            .holdings
+            .run(&self.catalogue_replica, is_tick, is_hurried, local);
         let is_due = is_tick || self.registrar.is_polling();
         if std::mem::take(&mut self.has_news) | cluster.proposals().take_news() | is_due {
-            output.routes.extend(self.seat.advance(
+            output.routes.extend(self.catalogue_replica.advance(
                 self.report_in == 0,
                 self.holdings.strays(),
                 local,
             ));
             self.registrar.run(&cluster, |name| local.account(name));
-            self.seat.start_round(local);
+            self.catalogue_replica.start_round(local);
         }
         if self.report_in == 0 {
             self.report_in = REPORT_TICKS;

@@ -192,7 +192,7 @@ impl Agent {
                 .filter(|it| is_own(it))
                 .find_map(|it| self.need(Some(it), groups))
         });
-        if with_overview && self.seat.id() != 0 {
+        if with_overview && self.catalogue_replica.id() != 0 {
             let roster = self.cluster.roster();
             live.sort_by_cached_key(|entry| {
                 let is_well = |it: &Member| fault(&roster, it, Some(entry)).is_none();
@@ -223,7 +223,7 @@ impl Agent {
         let own = self.cluster.own();
         let roster = self.cluster.roster();
         let voters = groups
-            .get(entry.map_or(self.seat.id(), |it| it.id))
+            .get(entry.map_or(self.catalogue_replica.id(), |it| it.id))
             .map(|it| it.voters())
             .filter(|it| !it.is_empty())
             .or_else(|| Some(entry?.holders.clone()))?;
@@ -246,9 +246,9 @@ impl Agent {
     fn report_of_seat(&self, groups: &Groups) -> ClusterReport {
         let cluster = &self.cluster;
         let view = cluster.roster().view().cloned().unwrap_or_default();
-        let group = self.seat.describe(groups);
+        let group = self.catalogue_replica.describe(groups);
         let size = groups
-            .get(self.seat.id())
+            .get(self.catalogue_replica.id())
             .map_or(1 + view.members.len(), |it| {
                 group.replicas.len() + usize::from(it.heard_leader().is_some())
             });
@@ -257,15 +257,17 @@ impl Agent {
             meta["peer"] = json!(short_hash(&group.leader));
             meta["leader"] = json!(group.leader);
         }
-        let founding = self
-            .founding(groups)
-            .filter(|_| self.seat.fault().is_none() && !self.seat.is_guest());
-        let replica = groups.get(self.seat.id()).filter(|_| founding.is_none());
+        let founding = self.founding(groups).filter(|_| {
+            self.catalogue_replica.fault().is_none() && !self.catalogue_replica.is_guest()
+        });
+        let replica = groups
+            .get(self.catalogue_replica.id())
+            .filter(|_| founding.is_none());
         let voters = replica.as_ref().map(|it| it.voters()).unwrap_or_default();
         let is_leaderless = replica.is_some() && group.leader.is_empty() && !groups.lack_room();
         let lag = replica.and_then(|it| match it.lag() {
             _ if is_leaderless => Some(without_leader(shortfall(&cluster.roster(), &voters))),
-            None if !self.seat.is_fresh() => Some("it is catching up".to_owned()),
+            None if !self.catalogue_replica.is_fresh() => Some("it is catching up".to_owned()),
             lag => it.failure().or(lag).map(str::to_owned),
         });
         let lacks_majority = shortfall(&cluster.roster(), &voters).needed > 0;
@@ -277,26 +279,29 @@ impl Agent {
         ClusterReport {
             meta,
             is_leader: cluster.is_leader(),
-            has_company: self.seat.id() != 0 || !view.members.is_empty(),
-            is_guest: self.seat.is_guest(),
+            has_company: self.catalogue_replica.id() != 0 || !view.members.is_empty(),
+            is_guest: self.catalogue_replica.is_guest(),
             groups: groups.iter().count() as u64,
             handovers: groups.iter().filter(|it| it.is_stepping_down()).count() as u64,
-            takeover: self.seat.takeover().status(),
+            takeover: self.catalogue_replica.takeover().status(),
             founding,
             conflicts: conflicts
                 .into_iter()
-                .chain(self.seat.fault().cloned())
+                .chain(self.catalogue_replica.fault().cloned())
                 .collect(),
             outsiders,
             lost_files: self.lost_files().filter(|_| is_leaderless),
             catalogue: lag,
             is_catalogue_leaderless: is_leaderless,
             needs_rescue: lacks_majority,
-            rescue: self.seat.rescue().wait(self.seat.id(), groups),
-            is_removed: self.seat.is_removed(),
+            rescue: self
+                .catalogue_replica
+                .rescue()
+                .wait(self.catalogue_replica.id(), groups),
+            is_removed: self.catalogue_replica.is_removed(),
             obstacle: self.obstacle(),
             ill_members: self.ill_members(),
-            is_superseded: self.seat.is_superseded(),
+            is_superseded: self.catalogue_replica.is_superseded(),
             strays: self.strays(),
             ..ClusterReport::default()
         }
@@ -307,7 +312,7 @@ impl Agent {
             .holdings
             .strays()
             .values()
-            .filter(|_| self.seat.is_fresh());
+            .filter(|_| self.catalogue_replica.is_fresh());
         all.map(|it| it.path().to_owned()).collect()
     }
 
@@ -371,7 +376,7 @@ impl Agent {
 
     /// Returns what the founding waits for, unless it is over.
     fn founding(&self, groups: &Groups) -> Option<String> {
-        let Some(group) = groups.get(self.seat.id()) else {
+        let Some(group) = groups.get(self.catalogue_replica.id()) else {
             return Some(
                 Founding::agreement(&self.cluster)
                     .err()
@@ -410,7 +415,7 @@ impl Agent {
                 return Some((without_leader(shortfall), true));
             }
             Some(group) => group.lag()?,
-            None if !self.seat.is_fresh() => "it waits for the catalogue",
+            None if !self.catalogue_replica.is_fresh() => "it waits for the catalogue",
             None if self.holdings.is_loaded(entry.id) => return None,
             None => "it is loading",
         };
@@ -432,7 +437,7 @@ impl Agent {
             }
             Some((reason, false)) => {
                 // Without a majority, the catalogue lets no stream start.
-                let waits = report.needs_rescue && !self.seat.is_fresh();
+                let waits = report.needs_rescue && !self.catalogue_replica.is_fresh();
                 let is_symptom = waits || is_impaired(report, self.cluster.own());
                 report.behind.push(stream_fault(entry, reason, is_symptom));
             }

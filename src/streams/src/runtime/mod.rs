@@ -21,7 +21,7 @@ use std::task::Poll;
 pub(crate) use self::long_jobs::Interruption;
 use self::long_jobs::LongJobs;
 pub(crate) use self::panics::{Guarded, Panic, catch_panic};
-pub(crate) use self::schedule::{Place, Schedule};
+pub(crate) use self::schedule::{Schedule, Scheduled};
 pub(crate) use self::share::Share;
 pub(crate) use self::watch::DiskSample;
 use self::watch::DiskWatch;

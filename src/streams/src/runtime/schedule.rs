@@ -6,12 +6,12 @@ use super::NEVER;
 use crate::interface::Nanos;
 
 /// State of one member of a [`Schedule`]. It is kept beside the member, which spares a look-up.
-pub(crate) struct Place {
+pub(crate) struct Scheduled {
     is_ready: bool,
     timer: Nanos,
 }
 
-impl Default for Place {
+impl Default for Scheduled {
     fn default() -> Self {
         Self {
             is_ready: false,
@@ -30,7 +30,7 @@ pub(crate) struct Schedule<Id> {
 impl<Id: Copy + Ord> Schedule<Id> {
     /// Queues a member, unless it is in the queue already.
     #[inline]
-    pub(crate) fn wake(&mut self, id: Id, place: &mut Place) {
+    pub(crate) fn wake(&mut self, id: Id, place: &mut Scheduled) {
         if !std::mem::replace(&mut place.is_ready, true) {
             self.ready.push_back(id);
         }
@@ -38,7 +38,7 @@ impl<Id: Copy + Ord> Schedule<Id> {
 
     /// Lets the timer of a member end at `time`, unless it ends earlier.
     #[inline]
-    pub(crate) fn wake_at(&mut self, id: Id, place: &mut Place, time: Nanos) {
+    pub(crate) fn wake_at(&mut self, id: Id, place: &mut Scheduled, time: Nanos) {
         if time < place.timer {
             self.timers.remove(&(place.timer, id));
             self.timers.insert((time, id));
@@ -47,7 +47,7 @@ impl<Id: Copy + Ord> Schedule<Id> {
     }
 
     /// Removes the timer of a member that has gone. The queue may still return its id.
-    pub(crate) fn remove(&mut self, id: Id, place: &Place) {
+    pub(crate) fn remove(&mut self, id: Id, place: &Scheduled) {
         self.timers.remove(&(place.timer, id));
     }
 
@@ -59,12 +59,12 @@ impl<Id: Copy + Ord> Schedule<Id> {
     }
 
     /// Queues a member whose timer has ended.
-    pub(crate) fn fire(&mut self, id: Id, place: &mut Place) {
+    pub(crate) fn fire(&mut self, id: Id, place: &mut Scheduled) {
         place.timer = NEVER;
         self.wake(id, place);
     }
 
-    /// Takes the next member from the queue. The caller must call [`Place::leave_queue`].
+    /// Takes the next member from the queue. The caller must call [`Scheduled::leave_queue`].
     #[inline]
     pub(crate) fn pop_ready(&mut self) -> Option<Id> {
         self.ready.pop_front()
@@ -85,7 +85,7 @@ impl<Id: Copy + Ord> Schedule<Id> {
     }
 }
 
-impl Place {
+impl Scheduled {
     /// Notes that [`Schedule::pop_ready`] has returned the member, so that it can be woken again.
     #[inline]
     pub(crate) fn leave_queue(&mut self) {
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn member_is_queued_once_and_keeps_its_earliest_timer() {
         let mut schedule = Schedule::default();
-        let mut place = Place::default();
+        let mut place = Scheduled::default();
         for time in [30, 20, 40] {
             schedule.wake_at(7, &mut place, time);
         }

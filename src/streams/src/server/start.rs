@@ -129,7 +129,7 @@ impl Streams {
                 log::error!("JetStream is unavailable until a restart: {error}")
             });
             let found = found.map(|(directories, refused)| {
-                self.reserve_names(refused);
+                self.keep_names(refused);
                 directories
             });
             self.start = found.map_or(Start::Failed, |waiting| Start::Loading {
@@ -171,7 +171,7 @@ impl Streams {
             && self.services.links().are_all_confirmed()
     }
 
-    fn reserve_names(&mut self, refused: Vec<(GoStream, String)>) {
+    fn keep_names(&mut self, refused: Vec<(GoStream, String)>) {
         for (go_stream, reason) in refused {
             let account = self
                 .accounts
@@ -181,7 +181,7 @@ impl Streams {
                 ..StreamConfig::default()
             };
             self.spawn_empty(&account, config, |stream| {
-                stream.reserve(go_stream, reason);
+                stream.keep_name(go_stream.record_file(), reason);
                 None
             });
         }

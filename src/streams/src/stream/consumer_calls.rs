@@ -297,7 +297,7 @@ impl ConsumerCalls<'_> {
         }
         let accepted = result?;
         // A source asks again at once after this refusal, so no job is kept for it.
-        continuity::check_doubt(self.contents, config).await?;
+        continuity::check_unknown_position(self.contents, config).await?;
         Ok(accepted)
     }
 

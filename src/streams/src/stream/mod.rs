@@ -61,7 +61,7 @@ use crate::consensus::Dismissal;
 use crate::consumer::{ConsumerId, Consumers};
 use crate::contents::{Contents, Reading};
 use crate::files::{Directory, Found, StreamDefinition, Trust};
-use crate::go_format::GoStream;
+use crate::go_format::RecordFile;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::links::{Address, Ping, Purpose};
@@ -85,8 +85,8 @@ pub(crate) struct Stream {
     sources: Sources,
     subscriptions: Subscriptions,
     backups: Backups,
-    /// The stream of nats-server that could not be imported, and whose name this one keeps.
-    unimported: Option<GoStream>,
+    /// If this stream only keeps the name of one that was not imported, what records its deletion.
+    unimported: Option<RecordFile>,
     outage: Option<Box<Outage>>,
     timers: Timers,
     buffers: Buffers,
@@ -97,7 +97,7 @@ impl Stream {
     /// Lists an empty stream in its account.
     ///
     /// The caller then fills it from files, a backup or a group, or calls
-    /// [`reserve`](Self::reserve).
+    /// [`keep_name`](Self::keep_name).
     pub(crate) fn new(
         mailbox: Rc<Mailbox>,
         account: Rc<Account>,
@@ -126,9 +126,9 @@ impl Stream {
     }
 
     /// Keeps the name of a stream that could not be imported, until a client deletes it.
-    pub(crate) fn reserve(&mut self, stream: GoStream, reason: String) {
+    pub(crate) fn keep_name(&mut self, record: RecordFile, reason: String) {
         self.go_offline(reason);
-        self.unimported = Some(stream);
+        self.unimported = Some(record);
     }
 
     pub(crate) fn account(&self) -> &Rc<Account> {
@@ -674,8 +674,8 @@ impl Stream {
     }
 
     async fn delete(&mut self) -> Result<(), ApiError> {
-        if let Some(stream) = self.unimported.clone() {
-            reading::release(&self.contents, stream).await?;
+        if let Some(record) = self.unimported.clone() {
+            reading::release(&self.contents, record).await?;
         }
         self.come_to_rest().await;
         if let Err(error) = writing::delete_files(&self.contents).await {

@@ -8,7 +8,7 @@ use crate::commit::Health;
 use crate::consumer::Consumers;
 use crate::contents::Contents;
 use crate::files::{self, Directory, Found, Trust};
-use crate::go_format::GoStream;
+use crate::go_format::RecordFile;
 use crate::interface::Nanos;
 use crate::services::Account;
 
@@ -81,10 +81,10 @@ pub(super) async fn open_again(
 }
 
 /// Records that a client has deleted a stream of nats-server, so that no start imports it.
-pub(super) async fn release(contents: &Contents, stream: GoStream) -> Result<(), ApiError> {
+pub(super) async fn release(contents: &Contents, record: RecordFile) -> Result<(), ApiError> {
     let job = contents
         .runtime()
-        .spawn(move |disk| stream.write_receipt(disk));
+        .spawn(move |disk| record.write_final(disk));
     job.wait()
         .await
         .map_err(|error| ApiError::stream_delete(error.kind()))

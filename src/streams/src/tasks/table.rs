@@ -8,7 +8,7 @@ use super::worker::{Driver, Turn, Worker};
 use crate::api::ConsumerInfo;
 use crate::consumer::{Board, stored_info};
 use crate::interface::{LinkId, Nanos};
-use crate::runtime::{IdMap, Place, Runtime, Schedule, TaskId};
+use crate::runtime::{IdMap, Runtime, Schedule, Scheduled, TaskId};
 use crate::services::{Account, Listed};
 use crate::stream::{Command, Mailbox, Stream};
 
@@ -30,7 +30,7 @@ struct Task {
     turn: Option<Turn>,
     /// The consumers of the stream at the start of its last turn.
     board: Option<Board>,
-    place: Place,
+    place: Scheduled,
     /// The backlog at the last poll.
     backlog: usize,
     /// The link that brings the stream's messages, if it can be paused.
@@ -71,7 +71,7 @@ impl Tasks {
                 is_replica: false,
                 board: None,
                 turn,
-                place: Place::default(),
+                place: Scheduled::default(),
                 backlog: 0,
                 link: None,
                 checks: self.checks,

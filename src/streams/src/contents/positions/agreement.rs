@@ -1,6 +1,6 @@
 //! Whether a copy trusts the floor of its durable consumer.
 //!
-//! A copy cannot tell whether it has been loaded from an older volume. It therefore doubts the
+//! A copy cannot tell whether it has been loaded from an older volume. It therefore suspects the
 //! first floor that it hears. A later one beyond its position is the will of the consumer's owner.
 
 /// How far the position of a copy agrees with its durable consumer.
@@ -18,7 +18,7 @@ impl Agreement {
     /// Returns the sequence from which a copy at `position` may have lost confirmed messages.
     ///
     /// An imported position can be too low, so one without a floor counts only if it `is_own`.
-    pub(crate) fn first_in_doubt(self, position: u64, is_own: bool) -> Option<u64> {
+    pub(crate) fn first_suspect(self, position: u64, is_own: bool) -> Option<u64> {
         if self.reach > 0 {
             return Some(position + 1);
         }

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use super::marks::{Marks, Place};
+use super::origin_headers::{InputSequence, OriginHeaders};
 use crate::api::{PublishHeaders, SECOND};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_field;
@@ -17,7 +17,7 @@ const IDLE_AFTER: Nanos = 3600 * SECOND;
 /// The last run of copied messages from one epoch of an input.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Input {
-    /// See [`Place::id`].
+    /// See [`InputSequence::id`].
     id: u64,
     /// Sequence of the first message in the input.
     first: u64,
@@ -44,11 +44,13 @@ pub(crate) fn digest(payload: &[u8]) -> u32 {
 }
 
 /// Returns the place of a delivery. The `salt` of the origin stands for a plain epoch.
-pub(super) fn place(headers: &[u8], time: Nanos, salt: u64) -> Option<Place> {
-    place_in(headers, time, || Marks::epoch_in(headers).unwrap_or(salt))
+pub(super) fn place(headers: &[u8], time: Nanos, salt: u64) -> Option<InputSequence> {
+    place_in(headers, time, || {
+        OriginHeaders::epoch_in(headers).unwrap_or(salt)
+    })
 }
 
-fn place_in(headers: &[u8], time: Nanos, epoch: impl FnOnce() -> u64) -> Option<Place> {
+fn place_in(headers: &[u8], time: Nanos, epoch: impl FnOnce() -> u64) -> Option<InputSequence> {
     let fields = PublishHeaders {
         source: nats_field(headers, "Stream-Source")?,
         ..PublishHeaders::default()
@@ -62,7 +64,7 @@ fn place_in(headers: &[u8], time: Nanos, epoch: impl FnOnce() -> u64) -> Option<
         .fold(0xcbf2_9ce4_8422_2325 ^ epoch(), mix)
         << 4
         >> 4;
-    Some(Place { id, time, sequence })
+    Some(InputSequence { id, time, sequence })
 }
 
 /// The inputs of one origin, in the order of their ids.
@@ -79,7 +81,7 @@ impl Inputs {
     }
 
     /// Notes a copied message. Beyond `most` inputs, a new one can only replace an idle one.
-    pub(super) fn note(&mut self, place: Place, digest: impl FnOnce() -> u32, most: usize) {
+    pub(super) fn note(&mut self, place: InputSequence, digest: impl FnOnce() -> u32, most: usize) {
         let new_run = || Input {
             id: place.id,
             first: place.sequence,
@@ -107,11 +109,11 @@ impl Inputs {
     }
 
     /// Returns the [`place`] under which a delivery may have been copied before. After a loss, the
-    /// origin can mark an epoch that was plain, which has then begun before the last plain copy.
-    pub(super) fn former_place(&self, headers: &[u8], salt: u64) -> Option<Place> {
+    /// origin can name an epoch that was plain, which has then begun before the last plain copy.
+    pub(super) fn former_place(&self, headers: &[u8], salt: u64) -> Option<InputSequence> {
         let own = place(headers, 0, salt)?;
         let plain = || {
-            let epoch = Marks::epoch_in(headers).filter(|_| self.find(own.id).is_err())?;
+            let epoch = OriginHeaders::epoch_in(headers).filter(|_| self.find(own.id).is_err())?;
             let plain = place_in(headers, 0, || salt)?;
             (epoch < self.0[self.find(plain.id).ok()?].time.cast_unsigned()).then_some(plain)
         };
@@ -119,14 +121,14 @@ impl Inputs {
     }
 
     /// Returns whether a place is the first copied one of its input, and had another `payload`.
-    pub(super) fn begins_again(&self, place: Place, payload: &[u8]) -> bool {
+    pub(super) fn begins_again(&self, place: InputSequence, payload: &[u8]) -> bool {
         self.find(place.id).map(|it| self.0[it]).is_ok_and(|run| {
             run.first == place.sequence && run.digest.is_some_and(|it| it != digest(payload))
         })
     }
 
     /// Compares a place with the copied run of its input, if the input is known.
-    pub(super) fn compare(&self, place: Place) -> Option<Ordering> {
+    pub(super) fn compare(&self, place: InputSequence) -> Option<Ordering> {
         let run = self.0[self.find(place.id).ok()?];
         Some(
             place
@@ -140,7 +142,7 @@ impl Inputs {
     pub(super) fn is_repeat(&self, headers: &[u8], time: Nanos, start: Nanos, salt: u64) -> bool {
         // A backup can bring back the original of a message that was copied as a repeat.
         let original = (time < start).then_some(time.cast_unsigned().saturating_add(1));
-        let Some(since) = Marks::since_in(headers).or(original) else {
+        let Some(since) = OriginHeaders::since_in(headers).or(original) else {
             return false;
         };
         let copied_until = |epoch: u64| {
@@ -151,8 +153,8 @@ impl Inputs {
         };
         // An input that was rolled back after the last copy can use its sequences again.
         let has_plain_copy = || copied_until(salt).is_some_and(|it| since <= it);
-        match Marks::epoch_in(headers) {
-            // The origin may have lost its plain epoch. The time in an old mark no longer holds.
+        match OriginHeaders::epoch_in(headers) {
+            // The origin may have lost its plain epoch. The time in an old origin header no longer holds.
             Some(epoch) => copied_until(epoch).is_some() || (time >= start && has_plain_copy()),
             None => has_plain_copy(),
         }
@@ -210,7 +212,7 @@ mod tests {
             (4, IDLE_AFTER + 3),
         ] {
             inputs.note(
-                Place {
+                InputSequence {
                     id,
                     time,
                     sequence: 1,

@@ -2,20 +2,20 @@
 
 mod agreement;
 mod branches;
-mod doubt;
 mod horizon;
 mod inputs;
-mod marks;
 mod origin;
+mod origin_headers;
 mod position;
 mod roots;
 mod spans;
+mod unknown;
 
 use std::collections::BTreeMap;
 
 pub(crate) use self::inputs::digest;
-pub(crate) use self::marks::Marks;
 pub(crate) use self::origin::Origin;
+pub(crate) use self::origin_headers::OriginHeaders;
 pub(crate) use self::position::SourcePosition;
 
 use crate::api::source_keys::{readings, source_key};

@@ -1,7 +1,7 @@
 //! The *roots* of an origin: the first named [epochs](Epochs) of its histories.
 //!
 //! A sequence and the epoch in which it was given name exactly one message. A source therefore
-//! marks each copy with that epoch, except for one *plain* epoch, so that streams without a
+//! adds that epoch to each copy, except for one *plain* epoch, so that streams without a
 //! rollback pay nothing. All backups of the source agree on it, but a stream with another root can
 //! have chosen another one.
 
@@ -32,7 +32,7 @@ impl Roots {
     }
 
     /// Chooses the plain epoch, and returns whether that is news. After a rollback of the `origin`
-    /// or of the `copy` it is too late, because lost copies of other epochs may have had no mark.
+    /// or of the `copy` it is too late, because lost copies of other epochs may have had no origin header.
     pub(super) fn choose_plain(&mut self, origin: &Epochs, copy: &Epochs) -> bool {
         let may_choose =
             self.plain == 0 && [origin, copy].iter().all(|it| it.root() == it.present());

@@ -127,7 +127,7 @@ impl SourceCalls<'_> {
         let history = config.origin_history();
         if position.relies_on_go_consumer() && !reader.origin().is_old() {
             // The info of a nats-server can count deliveries that it will repeat.
-            position.end_doubt(if history.is_some() { passed } else { 0 });
+            position.resolve_unknown(if history.is_some() { passed } else { 0 });
             committer.demand_journal();
         }
         let is_told = history.is_some() || named.is_some();

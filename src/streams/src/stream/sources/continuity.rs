@@ -13,7 +13,7 @@ use super::lost_end::check_end;
 use crate::api::{
     self, ApiError, ConsumerConfig, Epochs, Retention, SECOND, Storage, StreamConfig,
 };
-use crate::contents::{Contents, Marks};
+use crate::contents::{Contents, OriginHeaders};
 use crate::interface::Nanos;
 use crate::services::Account;
 use crate::store::Fault;
@@ -88,7 +88,7 @@ pub(crate) async fn check_named(
 }
 
 /// Refuses an imported source that could get finished jobs again, and tells it where these end.
-pub(crate) async fn check_doubt(
+pub(crate) async fn check_unknown_position(
     contents: &mut Contents,
     config: &mut ConsumerConfig,
 ) -> Result<(), Failure> {
@@ -147,7 +147,7 @@ async fn refill(
     let last = position.min(contents.store().last());
     if let Some(entry) = contents.search().entry(last).await?.filter(|_| last > kept) {
         let headers = contents.search().read(&entry).await?.headers;
-        let is_new = entry.time >= time && Marks::since_in(headers).is_none();
+        let is_new = entry.time >= time && OriginHeaders::since_in(headers).is_none();
         if is_new || may_read_queue(account, &config) {
             return Ok(Refill::Different);
         }

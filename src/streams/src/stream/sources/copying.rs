@@ -3,7 +3,7 @@
 use super::calls::SourceCalls;
 use super::prints::Print;
 use super::verdict::{Delivery, Evidence, Verdict};
-use crate::contents::{Marks, digest};
+use crate::contents::{OriginHeaders, digest};
 use crate::format::Record;
 use crate::links::protocol::Message;
 use crate::store::Fault;
@@ -22,20 +22,30 @@ impl SourceCalls<'_> {
         let Some((delivery, is_suspect)) = self.receive(message) else {
             return Ok(());
         };
-        let marks = self.marks(&delivery);
+        let origin_headers = self.origin_headers(&delivery);
         let spec = self.reader.spec();
         let mut renamed = Vec::new();
         let subject = spec.subject(message.subject, self.account.runtime(), &mut renamed);
         let mut record = self.contents.next_record(
             intake.transformed(subject, &mut buffers.subject),
-            spec.headers(message, delivery.sequence, marks, &mut buffers.headers),
+            spec.headers(
+                message,
+                delivery.sequence,
+                origin_headers,
+                &mut buffers.headers,
+            ),
             message.payload,
         );
-        let mut unmarked = Vec::new();
-        let is_unmarked = marks != Marks::default() && !self.has_room_for_marks(&record);
-        if is_unmarked {
-            record.headers =
-                spec.headers(message, delivery.sequence, Marks::default(), &mut unmarked);
+        let mut plain_headers = Vec::new();
+        let lacks_room = origin_headers != OriginHeaders::default()
+            && !self.has_room_for_origin_headers(&record);
+        if lacks_room {
+            record.headers = spec.headers(
+                message,
+                delivery.sequence,
+                OriginHeaders::default(),
+                &mut plain_headers,
+            );
         }
         if spec.is_mirror() {
             record.sequence = delivery.sequence;
@@ -55,7 +65,7 @@ impl SourceCalls<'_> {
         let (reader, position, committer) = self.parts();
         reader.note_copied(&delivery, position, committer);
         // Only the journal has the input of a copy without its origin headers.
-        if position.raise_lead(lead) || position.needs_journal_for(delivery.time) || is_unmarked {
+        if position.raise_lead(lead) || position.needs_journal_for(delivery.time) || lacks_room {
             committer.demand_journal();
         }
         self.advance_to_copy(&delivery);
@@ -124,9 +134,9 @@ impl SourceCalls<'_> {
 
     /// Returns the origin headers for the copy of a delivery.
     #[inline]
-    fn marks(&mut self, delivery: &Delivery) -> Marks {
+    fn origin_headers(&mut self, delivery: &Delivery) -> OriginHeaders {
         if self.reader.spec().is_mirror() {
-            return Marks::default();
+            return OriginHeaders::default();
         }
         let rolled_back = self.contents.rolled_back_at();
         let store = self.contents.store();
@@ -134,12 +144,12 @@ impl SourceCalls<'_> {
         let is_replayed = store.directory().is_some() && !store.is_replica();
         let headers = is_replayed.then_some(delivery.message.headers);
         self.position()
-            .marks(delivery.sequence, delivery.time, headers, rolled_back)
+            .origin_headers(delivery.sequence, delivery.time, headers, rolled_back)
     }
 
     /// Returns whether a copy may keep its origin headers. A nats-server closes a connection at a
     /// message beyond its `max_payload`, which is probably the same as here.
-    fn has_room_for_marks(&self, record: &Record) -> bool {
+    fn has_room_for_origin_headers(&self, record: &Record) -> bool {
         record.headers.len() + record.payload.len() <= self.account.services().options().max_payload
             && check_size(self.contents, record).is_ok()
     }

@@ -5,7 +5,7 @@
 //! undone. Even a work queue can keep copied jobs: for a worker, or on replicas before 2.11.
 //!
 //! Where nats-server would fetch those messages again, the search is *waived*. The source then skips
-//! only what an imported work queue [refuses](super::continuity::check_doubt).
+//! only what an imported work queue [refuses](super::continuity::check_unknown_position).
 
 use super::calls::SourceCalls;
 use super::search::Search;
@@ -19,13 +19,13 @@ impl SourceCalls<'_> {
         if position.has_undecided_start() {
             self.decide_start(place);
         } else if reader.wants_old_jobs() {
-            position.waive_doubt();
+            position.waive_unknown();
             committer.demand_journal();
             reader.end_dating(account);
         } else {
             let last = reader.search().map_or(place, Search::last_met);
             let named = reader.sample().and_then(|it| it.named);
-            self.skip_doubt(place, last, named);
+            self.skip_unknown(place, last, named);
         }
     }
 
@@ -52,11 +52,11 @@ impl SourceCalls<'_> {
              nats-server does before 2.14"
             )
         });
-        self.skip_doubt(last, last, origin);
+        self.skip_unknown(last, last, origin);
     }
 
     /// Goes on after `place`, and warns of the skipped messages up to the sequence `last`.
-    pub(super) fn skip_doubt(&mut self, place: u64, last: u64, named: Option<Origin>) {
+    pub(super) fn skip_unknown(&mut self, place: u64, last: u64, named: Option<Origin>) {
         let (reader, position, _) = self.parts();
         let start = position.binding_start(reader.spec().source().opt_start_seq);
         let first = reader
@@ -65,7 +65,7 @@ impl SourceCalls<'_> {
             .first
             .max(position.sequence + 1)
             .max(start);
-        position.skip_doubt(place);
+        position.skip_unknown(place);
         position.set_origin(named.unwrap_or_default());
         if first <= last {
             let detour = match first == start {

@@ -1,6 +1,6 @@
 //! Recognizing the messages that an origin fetches again after it has lost its end.
 //!
-//! Such an origin knows of no loss, and so adds no marks. A copied place in one of its inputs
+//! Such an origin knows of no loss, and so adds no origin headers. A copied place in one of its inputs
 //! proves no repeat, because that input can have lost its end, too. The copy therefore looks for
 //! the same content among its last messages.
 

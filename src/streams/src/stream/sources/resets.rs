@@ -27,16 +27,16 @@ impl SourceCalls<'_> {
             _ => named.is_some() && position.exact_time() > 0 && floor < position.sequence,
         };
         let copied = position.sequence;
-        let doubted = position.agreement().first_in_doubt(copied, is_restored);
+        let suspect = position.agreement().first_suspect(copied, is_restored);
         let has_no_identity = identity.is_none() && matches!(known, Origin::SeenAt(_));
         let reach = position.agreement().reach();
-        let is_floor_in_doubt = (may_be_successor || (has_no_identity && floor != copied))
+        let is_floor_suspect = (may_be_successor || (has_no_identity && floor != copied))
             && copied > 0
-            && doubted == Some(copied + 1);
+            && suspect == Some(copied + 1);
         let start = info["config"]["opt_start_seq"].as_u64().unwrap_or(0).max(1);
-        let next = start.max(doubted.unwrap_or(floor + 1));
+        let next = start.max(suspect.unwrap_or(floor + 1));
         // A copied message must show that the floor belongs to the same history.
-        let first = match is_floor_in_doubt {
+        let first = match is_floor_suspect {
             true => start.max(copied.min(floor).saturating_sub(reach)),
             false => next,
         };
@@ -48,7 +48,7 @@ impl SourceCalls<'_> {
                 origin: origin.unwrap_or(known),
                 is_certain: may_be_successor,
                 kept: floor,
-                reach: (is_floor_in_doubt && first > start && !is_refused).then_some(reach),
+                reach: (is_floor_suspect && first > start && !is_refused).then_some(reach),
                 is_floor_ahead: floor > copied || reach > 0,
             });
         }
@@ -97,8 +97,8 @@ impl SourceCalls<'_> {
         let (reader, position, committer) = self.parts();
         let copied = position.sequence;
         let is_own = position.go_consumer().is_none() || position.exact_time() > 0;
-        let doubted = position.agreement().first_in_doubt(copied, is_own);
-        let next = doubted.map_or(floor + 1, |it| it.max(config.opt_start_seq));
+        let suspect = position.agreement().first_suspect(copied, is_own);
+        let next = suspect.map_or(floor + 1, |it| it.max(config.opt_start_seq));
 
         if next <= floor && reader.rewind_own(next, account, committer.gate()) {
             return;

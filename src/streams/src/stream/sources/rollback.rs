@@ -34,9 +34,9 @@ impl SourceCalls<'_> {
         let before = position.sequence;
         if let Some(last) = error.as_ref().and_then(ApiError::last_doubted_job)
             && last <= SEQUENCE_MAX / 2
-            && position.waived_doubt_end().is_some()
+            && position.waived_until().is_some()
         {
-            return self.skip_doubt(last, last, None);
+            return self.skip_unknown(last, last, None);
         }
         let is_following = match (changed, &error) {
             (Some((kept, history)), _)
@@ -97,7 +97,7 @@ impl SourceCalls<'_> {
 
     /// Handles an origin whose state shows that it is created anew.
     pub(super) fn handle_new_origin(&mut self) {
-        if self.position().doubt_end().is_some() {
+        if self.position().unknown_until().is_some() {
             return self.handle_refusal(Some(ApiError::ORIGIN_CREATED_ANEW));
         }
         // The spans are needed if it gets its old messages back.
@@ -172,8 +172,8 @@ impl SourceCalls<'_> {
         let account = self.account;
         let (reader, position, _) = self.parts();
         let before = position.sequence;
-        if position.doubt_end().is_some() {
-            return self.skip_doubt(place, place, named);
+        if position.unknown_until().is_some() {
+            return self.skip_unknown(place, place, named);
         } else if place < before && reader.spec().is_mirror() {
             let error = match place {
                 0 => ApiError::ORIGIN_CREATED_ANEW,

@@ -6,13 +6,13 @@ mod times;
 use self::times::LEAD_STEP;
 use super::agreement::Agreement;
 use super::branches::Branches;
-use super::doubt::Doubt;
 use super::horizon::Horizon;
 use super::inputs::{self, Inputs};
-use super::marks::{Marks, Place};
 use super::origin::Origin;
+use super::origin_headers::{InputSequence, OriginHeaders};
 use super::roots::Roots;
 use super::spans::Spans;
+use super::unknown::UnknownPosition;
 use crate::api::source_keys::{GoConsumer, StartRule};
 use crate::api::{Epochs, SECOND};
 use crate::interface::Nanos;
@@ -58,9 +58,9 @@ pub(crate) struct SourcePosition {
     spans: Spans,
     /// See [`unswept`](Self::unswept). Only a stored 0 replaces a sequence in the journal.
     unswept: Option<u64>,
-    doubt: Option<Doubt>,
-    /// Whether the journal can have a doubt, which only zeros replace.
-    has_had_doubt: bool,
+    unknown: Option<UnknownPosition>,
+    /// Whether the journal can have an unknown position, which only zeros replace.
+    was_unknown: bool,
     /// Whether a new start has replaced the position, and the reader does not know that yet.
     is_reset: bool,
 }
@@ -74,7 +74,7 @@ impl SourcePosition {
         }
     }
 
-    /// Follows the configuration. If there is a doubt, a new start replaces the position.
+    /// Follows the configuration. A new start replaces an unknown position.
     pub(super) fn configure(&mut self, start: u64, inputs_max: usize) {
         self.inputs_max = inputs_max;
         let is_new = std::mem::replace(&mut self.start, start) != start && start > 0;
@@ -83,7 +83,7 @@ impl SourcePosition {
         }
         if is_new
             && self
-                .doubt
+                .unknown
                 .as_mut()
                 .is_some_and(|it| it.decide(self.sequence))
         {
@@ -121,8 +121,8 @@ impl SourcePosition {
     /// Returns the `configured` start, or 0 if it does not apply.
     pub(crate) fn binding_start(&self, configured: u64) -> u64 {
         let reached = self.sequence.max(self.horizon.left());
-        let is_skipped = self.doubt
-            == Some(Doubt::Skipped {
+        let is_skipped = self.unknown
+            == Some(UnknownPosition::Skipped {
                 last: self.sequence,
             });
         let has_begun = self.sequence > 0 && reached + 1 < configured && !is_skipped;
@@ -145,11 +145,11 @@ impl SourcePosition {
         self.start_rule = Some(StartRule::Binding);
     }
 
-    /// Replaces the start by a doubt about all messages before the time `end`.
+    /// Replaces the start by an unknown position before the time `end`.
     pub(crate) fn drop_start(&mut self, end: Nanos) {
         self.start_rule = Some(StartRule::Void);
-        self.doubt = Some(Doubt::Open { position: 0, end });
-        self.has_had_doubt = true;
+        self.unknown = Some(UnknownPosition::Open { position: 0, end });
+        self.was_unknown = true;
     }
 
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
@@ -206,9 +206,9 @@ impl SourcePosition {
         if sequence != self.sequence {
             self.set_unswept(None);
             // A decision stays without its sequences, because the name of the consumer follows it.
-            self.doubt = self
+            self.unknown = self
                 .is_decided()
-                .then_some(Doubt::Decided { last: 0, copied: 0 });
+                .then_some(UnknownPosition::Decided { last: 0, copied: 0 });
         }
         self.move_to(sequence);
     }
@@ -276,7 +276,7 @@ impl SourcePosition {
         self.roots.choose_plain(origin, copy)
     }
 
-    /// Returns whether a delivery could get wrong marks until the origin has told its history.
+    /// Returns whether a delivery could get wrong origin headers until the origin has told its history.
     pub(crate) fn awaits_history(&self) -> bool {
         // A store of an older server has an epoch without a root.
         !self.roots.is_known() || self.origin.epoch().is_none()
@@ -349,18 +349,18 @@ impl SourcePosition {
         if self.has_horizon() {
             self.horizon.extend(self.time.saturating_add(LEAD_STEP));
         }
-        if let Some(place) = Place::marked_in(headers) {
+        if let Some(place) = InputSequence::named_in(headers) {
             self.inputs.note(place, || digest, self.inputs_max);
         }
     }
 
     #[inline]
-    fn place(&self, headers: &[u8], time: Nanos) -> Option<Place> {
+    fn place(&self, headers: &[u8], time: Nanos) -> Option<InputSequence> {
         let headers = Some(headers).filter(|it| !it.is_empty())?;
         inputs::place(headers, time, self.roots.salt())
     }
 
-    fn former_place(&self, headers: &[u8]) -> Option<Place> {
+    fn former_place(&self, headers: &[u8]) -> Option<InputSequence> {
         self.inputs.former_place(headers, self.roots.salt())
     }
 
@@ -395,22 +395,22 @@ impl SourcePosition {
         epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it, self.roots.salt()))
     }
 
-    /// Returns the marks for the copy of a delivery, in a stream that was last `rolled_back` at a
+    /// Returns the origin headers for the copy of a delivery, in a stream that was last `rolled_back` at a
     /// time. Its `headers` matter only if recovery can find the copy without its position.
     #[inline]
-    pub(crate) fn marks(
+    pub(crate) fn origin_headers(
         &self,
         sequence: u64,
         time: Nanos,
         headers: Option<&[u8]>,
         rolled_back: Option<Nanos>,
-    ) -> Marks {
+    ) -> OriginHeaders {
         let birth = self
             .origin
             .epoch()
             .map(|present| self.branches.first_named_with(sequence).unwrap_or(present));
         let plain = birth.filter(|it| self.roots.is_plain(*it));
-        Marks {
+        OriginHeaders {
             epoch: birth.filter(|_| plain.is_none()),
             since: rolled_back
                 .filter(|it| time < *it)
@@ -419,7 +419,7 @@ impl SourcePosition {
         }
     }
 
-    /// Returns [`Marks::since`] for a delivery, which may come from the `plain` epoch.
+    /// Returns [`OriginHeaders::since`] for a delivery, which may come from the `plain` epoch.
     fn unchanged_since(&self, sequence: u64, time: Nanos, plain: Option<Nanos>) -> Nanos {
         let Origin::CreatedAt(present) = self.origin else {
             return time;
@@ -437,29 +437,32 @@ impl SourcePosition {
     /// Returns the time before which nats-server may have copied further messages before an import,
     /// if the source must skip those.
     #[inline]
-    pub(crate) fn doubt_end(&self) -> Option<Nanos> {
-        self.doubt.filter(|it| !it.is_waived())?.end(self.sequence)
+    pub(crate) fn unknown_until(&self) -> Option<Nanos> {
+        self.unknown
+            .filter(|it| !it.is_waived())?
+            .end(self.sequence)
     }
 
-    /// Works like [`doubt_end`](Self::doubt_end) if the source may fetch those messages again.
-    pub(crate) fn waived_doubt_end(&self) -> Option<Nanos> {
-        self.doubt.filter(|it| it.is_waived())?.end(self.sequence)
+    /// Works like [`unknown_until`](Self::unknown_until) if the source may fetch those messages again.
+    pub(crate) fn waived_until(&self) -> Option<Nanos> {
+        self.unknown.filter(|it| it.is_waived())?.end(self.sequence)
     }
 
-    /// Lets the source fetch the messages in doubt, unless their origin doubts them, too.
-    pub(crate) fn waive_doubt(&mut self) {
-        self.doubt.iter_mut().for_each(Doubt::waive);
+    /// Lets the source fetch the uncertain messages, unless their origin refuses that.
+    pub(crate) fn waive_unknown(&mut self) {
+        self.unknown.iter_mut().for_each(UnknownPosition::waive);
     }
 
     /// Returns whether an imported source must take samples to find its position. It need not while
     /// the origin may have the consumer of nats-server, which knows that position.
     pub(crate) fn lacks_place(&self) -> bool {
-        self.has_undecided_start() || (self.doubt_end().is_some() && self.go_consumer().is_none())
+        self.has_undecided_start()
+            || (self.unknown_until().is_some() && self.go_consumer().is_none())
     }
 
-    /// Returns whether an operator has set a start for the messages in doubt.
+    /// Returns whether an operator has set a start for the uncertain messages.
     pub(crate) fn is_decided(&self) -> bool {
-        matches!(self.doubt, Some(Doubt::Decided { .. }))
+        matches!(self.unknown, Some(UnknownPosition::Decided { .. }))
     }
 
     /// Returns the consumer that nats-server may have left on the origin.
@@ -472,7 +475,7 @@ impl SourcePosition {
     pub(crate) fn relies_on_go_consumer(&self) -> bool {
         self.go_consumer()
             .is_some_and(|it| it != GoConsumer::Mirror)
-            && (self.doubt_end().is_some() || (self.seen_at() == 0 && !self.is_decided()))
+            && (self.unknown_until().is_some() || (self.seen_at() == 0 && !self.is_decided()))
     }
 
     /// Notes that the origin has no consumer of nats-server.
@@ -480,17 +483,17 @@ impl SourcePosition {
         self.go_consumer = self.go_consumer.and(Some(GoConsumer::Missing));
     }
 
-    /// Lets the messages in doubt be copied, except those up to `copied`.
-    pub(crate) fn end_doubt(&mut self, copied: u64) {
+    /// Lets the uncertain messages be copied, except those up to `copied`.
+    pub(crate) fn resolve_unknown(&mut self, copied: u64) {
         self.move_to(self.sequence.max(copied));
-        self.doubt = None;
+        self.unknown = None;
     }
 
-    /// Skips the messages in doubt, and goes on after the sequence `place`.
-    pub(crate) fn skip_doubt(&mut self, place: u64) {
-        let end = self.doubt.and_then(|it| it.end(self.sequence));
+    /// Skips the uncertain messages, and goes on after the sequence `place`.
+    pub(crate) fn skip_unknown(&mut self, place: u64) {
+        let end = self.unknown.and_then(|it| it.end(self.sequence));
         self.advance(self.sequence.max(place), end.unwrap_or(0));
-        self.doubt = Some(Doubt::Skipped {
+        self.unknown = Some(UnknownPosition::Skipped {
             last: self.sequence,
         });
     }
@@ -503,7 +506,7 @@ impl SourcePosition {
         sequence: u64,
         is_before_start: impl FnOnce() -> bool,
     ) -> bool {
-        self.doubt.is_some_and(|it| {
+        self.unknown.is_some_and(|it| {
             let is_starting = self.sequence == 0 && self.start_rule != Some(StartRule::Void);
             !it.is_waived()
                 && (it.position_after(sequence).is_some() || (is_starting && is_before_start()))
@@ -512,7 +515,7 @@ impl SourcePosition {
 
     /// Moves past all that was copied before an operator's start, if a `sequence` is among that.
     pub(crate) fn pass_decided(&mut self, sequence: u64) {
-        if let Some(copied) = self.doubt.and_then(|it| it.position_after(sequence)) {
+        if let Some(copied) = self.unknown.and_then(|it| it.position_after(sequence)) {
             self.move_to(copied);
         }
     }

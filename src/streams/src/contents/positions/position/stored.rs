@@ -9,12 +9,12 @@ use crate::api::source_keys::{GoConsumer, StartRule};
 use crate::contents::positions::INPUTS_MAX;
 use crate::contents::positions::agreement::Agreement;
 use crate::contents::positions::branches::Branches;
-use crate::contents::positions::doubt::Doubt;
 use crate::contents::positions::horizon::Horizon;
 use crate::contents::positions::inputs::Inputs;
 use crate::contents::positions::origin::Origin;
 use crate::contents::positions::roots::Roots;
 use crate::contents::positions::spans::Spans;
+use crate::contents::positions::unknown::UnknownPosition;
 
 /// Reads up to `length` rows of `N` stored numbers each. A backup can claim any length, so reading
 /// stops at a row whose first number is 0.
@@ -45,7 +45,7 @@ impl SourcePosition {
             ..StoredPosition::default()
         };
         self.store_origin(&mut stored);
-        self.store_doubt(self.doubt, &mut stored);
+        self.store_unknown(self.unknown, &mut stored);
         self.horizon.store(self.time, &mut stored);
         stored
     }
@@ -82,7 +82,7 @@ impl SourcePosition {
             ..StoredPosition::default()
         };
         self.store_origin(&mut stored);
-        self.store_doubt(None, &mut stored);
+        self.store_unknown(None, &mut stored);
         stored
     }
 
@@ -93,9 +93,10 @@ impl SourcePosition {
         self.roots.store(stored);
     }
 
-    fn store_doubt(&self, doubt: Option<Doubt>, stored: &mut StoredPosition) {
-        if self.has_had_doubt {
-            [stored.doubt, stored.uncopied, stored.decided] = Doubt::numbers(doubt).map(Some);
+    fn store_unknown(&self, unknown: Option<UnknownPosition>, stored: &mut StoredPosition) {
+        if self.was_unknown {
+            [stored.doubt, stored.uncopied, stored.decided] =
+                UnknownPosition::numbers(unknown).map(Some);
         }
     }
 
@@ -121,9 +122,10 @@ impl SourcePosition {
         self.roots = Roots::load(stored);
         self.horizon = Horizon::load(self.time, stored);
         self.spans = Spans::load(&stored.spans).unwrap_or_default();
-        self.doubt =
-            Doubt::from_numbers([stored.doubt, stored.uncopied, stored.decided].map(number));
-        self.has_had_doubt = self.doubt.is_some();
+        self.unknown = UnknownPosition::from_numbers(
+            [stored.doubt, stored.uncopied, stored.decided].map(number),
+        );
+        self.was_unknown = self.unknown.is_some();
         self.agreement = Agreement::load(stored.accepted);
         self.start_rule = stored.moved.and_then(StartRule::from_number);
         self.go_consumer = stored.consumer.and_then(GoConsumer::from_number);

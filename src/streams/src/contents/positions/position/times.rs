@@ -7,7 +7,7 @@ use super::SourcePosition;
 use crate::api::{CopiedEnd, MILLISECOND, Span};
 use crate::contents::positions::origin::Origin;
 use crate::contents::positions::spans::Spans;
-use crate::contents::positions::{INPUTS_MAX, Marks};
+use crate::contents::positions::{INPUTS_MAX, OriginHeaders};
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;
 
@@ -115,7 +115,7 @@ impl SourcePosition {
 
     /// Returns whether a delivery has an epoch of its input that is newer than all lost messages.
     pub(crate) fn has_epoch_after_loss(&self, headers: &[u8]) -> bool {
-        let times = Marks::epoch_in(headers).zip(self.spans.earlier_end());
+        let times = OriginHeaders::epoch_in(headers).zip(self.spans.earlier_end());
         times.is_some_and(|(epoch, end)| epoch.cast_signed() > end)
     }
 

@@ -204,7 +204,7 @@ impl SourceReader {
         if position.relies_on_go_consumer() {
             config.set_start_stale();
         }
-        if let Some(end) = position.waived_doubt_end()
+        if let Some(end) = position.waived_until()
             && position.go_consumer().is_none()
         {
             config.set_doubt_end(end);

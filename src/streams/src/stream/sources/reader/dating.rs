@@ -34,7 +34,7 @@ impl SourceReader {
         if self.needs_only_end(position) {
             None
         } else if self.origin.state().is_in_files {
-            position.doubt_end().map(Start::Time)
+            position.unknown_until().map(Start::Time)
         } else if self.origin.is_work_queue() == Some(true) {
             None
         } else {
@@ -64,8 +64,8 @@ impl SourceReader {
         }
     }
 
-    /// Compares the `first` message of a sample with the time at which the doubt of an imported
-    /// source ends. Returns the place if the search is over.
+    /// Compares the `first` message of a sample with the time before which the position of an
+    /// imported source is unknown. Returns the position if the search is over.
     pub(super) fn date_sample(
         &self,
         search: &mut Search,
@@ -76,7 +76,7 @@ impl SourceReader {
         if self.needs_only_end(position) {
             return Some(sample.start);
         }
-        let is_new = |time| position.doubt_end() <= Some(time);
+        let is_new = |time| position.unknown_until() <= Some(time);
         search.note(sample.start, first.map(|it| (it.sequence, is_new(it.time))));
         search.is_over().then(|| search.place())
     }

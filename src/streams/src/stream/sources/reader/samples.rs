@@ -124,7 +124,7 @@ impl SourceReader {
         let is_due = self.comparison.needs_search()
             && self.spec.is_external()
             && position.needs_comparison()
-            && position.doubt_end().is_none();
+            && position.unknown_until().is_none();
         let first = position.binding_start(self.spec.source().opt_start_seq);
         Search::new(first, position.sequence).filter(|_| is_due)
     }

@@ -7,7 +7,7 @@ use super::backoff::SILENCE_MAX;
 use crate::api::source_keys::source_key;
 use crate::api::{ConsumerConfig, SECOND, Source, SubjectTransform, subjects};
 use crate::commit::Gate;
-use crate::contents::{Marks, SourcePosition};
+use crate::contents::{OriginHeaders, SourcePosition};
 use crate::interface::Nanos;
 use crate::links::protocol::{Headers, Message};
 use crate::runtime::Runtime;
@@ -164,7 +164,7 @@ impl SourceSpec {
         &self,
         message: Message,
         sequence: u64,
-        marks: Marks,
+        origin_headers: OriginHeaders,
         buffer: &'a mut Vec<u8>,
     ) -> &'a [u8] {
         if self.is_mirror {
@@ -182,7 +182,7 @@ impl SourceSpec {
             b" ",
             message.subject,
         ];
-        let [epoch, since, input] = Marks::LINES;
+        let [epoch, since, input] = OriginHeaders::LINES;
         let headers = Headers::copy(
             buffer,
             message.headers,
@@ -195,7 +195,7 @@ impl SourceSpec {
                 input,
             ],
         );
-        marks
+        origin_headers
             .add_to(headers)
             .with("Stream-Source", |out| {
                 words.iter().for_each(|word| out.extend_from_slice(word))

@@ -1,4 +1,4 @@
-//! The *marks*: fields that a source adds to a copy, so that [repeats](super::inputs) are known.
+//! The *origin headers*: fields that a source adds to a copy, so that [repeats](super::inputs) are known.
 //!
 //! No name may contain `Stream-Source`, for which nats-server 2.9 would take it.
 
@@ -9,7 +9,7 @@ use crate::links::protocol::{Headers, nats_field, number};
 
 /// The place of a message in an input of its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct InputSequence {
     /// Hash of the input's key and epoch.
     pub(super) id: u64,
     /// Time of the message in the origin.
@@ -18,7 +18,7 @@ pub(super) struct Place {
     pub(super) sequence: u64,
 }
 
-impl Place {
+impl InputSequence {
     /// Appends the three numbers in base 64, without the high zeros of the last one.
     fn encode(self, out: &mut Vec<u8>) {
         let numbers = [self.id, self.time.cast_unsigned(), self.sequence].map(u64::to_le_bytes);
@@ -28,8 +28,8 @@ impl Place {
         BASE64URL_NOPAD.encode_mut(bytes, &mut out[start..]);
     }
 
-    /// Returns the place that the marks of a stored copy have.
-    pub(super) fn marked_in(headers: &[u8]) -> Option<Self> {
+    /// Returns the place that the origin headers of a stored copy have.
+    pub(super) fn named_in(headers: &[u8]) -> Option<Self> {
         let text = nats_field(headers, "Input")?;
         let mut numbers = [[0; 8]; 3];
         let length = BASE64URL_NOPAD.decode_len(text.len()).ok()?;
@@ -44,20 +44,20 @@ impl Place {
     }
 }
 
-/// The marks of one copy. Most copies have none.
+/// The origin headers of one copy. Most copies have none.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Marks {
+pub(crate) struct OriginHeaders {
     /// The epoch in which the origin has stored the message, unless it is [plain](super::roots).
     pub(super) epoch: Option<Nanos>,
     /// For an old message that is fetched after a rollback: a time since which no other message
     /// with its sequence has been copied without an epoch.
     pub(super) since: Option<Nanos>,
     /// What recovery needs of the field `Nats-Stream-Source` that the copy replaces.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<InputSequence>,
 }
 
-impl Marks {
-    /// The starts of the lines of all marks.
+impl OriginHeaders {
+    /// The starts of the lines of all origin headers.
     pub(crate) const LINES: [&str; 3] = ["Nats-Origin-Epoch:", "Nats-Origin-Since:", "Nats-Input:"];
 
     pub(super) fn epoch_in(headers: &[u8]) -> Option<u64> {
@@ -85,27 +85,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_read_back_and_leave_the_next_copy() {
+    fn origin_headers_are_read_back_and_leave_the_next_copy() {
         for sequence in [0, 1, 256, u64::MAX] {
-            let place = Some(Place {
+            let place = Some(InputSequence {
                 id: 7,
                 time: 8,
                 sequence,
             });
-            let marks = Marks {
+            let origin_headers = OriginHeaders {
                 epoch: Some(5),
                 since: Some(6),
                 place,
             };
             let buffer = &mut Vec::new();
-            let headers = marks.add_to(Headers::copy(buffer, b"", &[])).end();
-            assert_eq!(Place::marked_in(headers), place);
+            let headers = origin_headers.add_to(Headers::copy(buffer, b"", &[])).end();
+            assert_eq!(InputSequence::named_in(headers), place);
             assert_eq!(
-                Marks::epoch_in(headers).zip(Marks::since_in(headers)),
+                OriginHeaders::epoch_in(headers).zip(OriginHeaders::since_in(headers)),
                 Some((5, 6))
             );
             assert_eq!(
-                Headers::copy(&mut Vec::new(), headers, &Marks::LINES).end(),
+                Headers::copy(&mut Vec::new(), headers, &OriginHeaders::LINES).end(),
                 b""
             );
         }

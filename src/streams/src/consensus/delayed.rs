@@ -1,7 +1,7 @@
-//! The appends for the *reserve*: those followers that a majority does not need.
+//! The delayed appends for *spare* followers, which a majority does not need.
 //!
 //! They get the entries of several rounds at once, and so save most of their syncs. If a needed
-//! follower stalls, a round waits for up to twice the [`PERIOD`], and the reserve then takes its
+//! follower stalls, a round waits for up to twice the [`PERIOD`], and a spare one then takes its
 //! place.
 
 use super::node::Node;
@@ -10,14 +10,14 @@ use crate::api::MILLISECOND;
 use crate::interface::{Frame, Nanos};
 use crate::runtime::NEVER;
 
-/// Shortest time between two deliveries to the reserve.
+/// Shortest time between two deliveries to a spare follower.
 pub(super) const PERIOD: Nanos = 10 * MILLISECOND;
 /// Most frames that wait. The library sends twice as many without an answer.
 const FRAMES_MAX: usize = 32;
 
 /// The frames that a leader holds back.
 #[derive(Default)]
-pub(super) struct Reserve {
+pub(super) struct DelayedFrames {
     frames: Vec<Frame>,
     sent_at: Nanos,
 }
@@ -32,7 +32,7 @@ pub(super) fn is_spare(replica: u64, node: &Node, peers: &Peers) -> bool {
         })
 }
 
-impl Reserve {
+impl DelayedFrames {
     /// Adds an append to `out`, or holds it back. The appends for one member keep their order.
     pub(super) fn send(&mut self, frame: Frame, is_spare: bool, now: Nanos, out: &mut Vec<Frame>) {
         if !is_spare {

@@ -1,27 +1,28 @@
-//! What nats-server may have copied beyond the position of an imported source, and then removed.
+//! The *unknown position* of an imported source: nats-server may have copied messages beyond the
+//! stored one, and then removed them. These are the *uncertain* messages.
 
 use crate::interface::Nanos;
 
-/// The state of the messages in doubt.
+/// What a source does with the uncertain messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(super) enum UnknownPosition {
     /// The messages after `position` that are older than `end` may have been copied. The first copy
     /// ends this.
     Open { position: u64, end: Nanos },
     /// Like [`Open`](Self::Open), but nats-server would fetch these messages again. So does the
     /// source, except for the jobs that the import of a work queue may have brought back.
     Waived { position: u64, end: Nanos },
-    /// The source has skipped the messages in doubt, which end with `last`.
+    /// The source has skipped the uncertain messages, which end with `last`.
     Skipped { last: u64 },
     /// An operator has set a start, from which the source fetches the messages up to `last` after
     /// all. It has those after them up to `copied`.
     Decided { last: u64, copied: u64 },
 }
 
-impl Doubt {
+impl UnknownPosition {
     /// Returns the stored numbers `doubt`, `uncopied` and `decided`.
-    pub(super) fn numbers(doubt: Option<Self>) -> [u64; 3] {
-        match doubt {
+    pub(super) fn numbers(unknown: Option<Self>) -> [u64; 3] {
+        match unknown {
             None => [0; 3],
             Some(Self::Open { position, end }) => [position, end.cast_unsigned(), 0],
             Some(Self::Waived { position, end }) => [position, end.cast_unsigned(), 1],
@@ -49,7 +50,7 @@ impl Doubt {
         })
     }
 
-    /// Returns the time before which the next messages of a source at this `sequence` are in doubt.
+    /// Returns the time before which the next messages of a source at this `sequence` are uncertain.
     pub(super) fn end(self, sequence: u64) -> Option<Nanos> {
         match self {
             Self::Open { position, end } | Self::Waived { position, end } => {
@@ -100,43 +101,46 @@ mod tests {
 
     #[test]
     fn start_fetches_the_skipped_messages_and_no_later_one() {
-        let mut doubt = Doubt::Skipped { last: 3 };
-        assert!(doubt.decide(7));
+        let mut unknown = UnknownPosition::Skipped { last: 3 };
+        assert!(unknown.decide(7));
         assert_eq!(
-            [3, 4, 8].map(|it| doubt.position_after(it)),
+            [3, 4, 8].map(|it| unknown.position_after(it)),
             [None, Some(7), None]
         );
-        assert!(!doubt.decide(8));
+        assert!(!unknown.decide(8));
     }
 
     #[test]
-    fn start_ends_a_waived_doubt_and_repeats_no_copy() {
-        let mut doubt = Doubt::Waived {
+    fn start_ends_a_waived_position_and_repeats_no_copy() {
+        let mut unknown = UnknownPosition::Waived {
             position: 3,
             end: 9,
         };
-        assert!(!doubt.decide(4));
-        assert!(doubt.decide(3));
-        assert_eq!(doubt.end(3), None);
-        assert_eq!([1, 4].map(|it| doubt.position_after(it)), [Some(3), None]);
+        assert!(!unknown.decide(4));
+        assert!(unknown.decide(3));
+        assert_eq!(unknown.end(3), None);
+        assert_eq!([1, 4].map(|it| unknown.position_after(it)), [Some(3), None]);
     }
 
     #[test]
     fn each_state_has_its_own_numbers() {
-        for doubt in [
+        for unknown in [
             None,
-            Some(Doubt::Open {
+            Some(UnknownPosition::Open {
                 position: 0,
                 end: 9,
             }),
-            Some(Doubt::Waived {
+            Some(UnknownPosition::Waived {
                 position: 0,
                 end: 9,
             }),
-            Some(Doubt::Skipped { last: 3 }),
-            Some(Doubt::Decided { last: 0, copied: 0 }),
+            Some(UnknownPosition::Skipped { last: 3 }),
+            Some(UnknownPosition::Decided { last: 0, copied: 0 }),
         ] {
-            assert_eq!(Doubt::from_numbers(Doubt::numbers(doubt)), doubt);
+            assert_eq!(
+                UnknownPosition::from_numbers(UnknownPosition::numbers(unknown)),
+                unknown
+            );
         }
     }
 }

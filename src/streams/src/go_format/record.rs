@@ -1,8 +1,8 @@
-//! A *receipt* tells that a stream of nats-server was taken over, and what it contained.
+//! An *import record* tells that a stream of nats-server was taken over, and what it contained.
 //!
-//! nats-server rewrites files when it only starts and stops. A receipt therefore has a *stamp* of
+//! nats-server rewrites files when it only starts and stops. An import record therefore has a *stamp* of
 //! the files, which each start compares, and digests of their meaning for when the stamp differs.
-//! An empty receipt holds whatever the files contain.
+//! An empty import record holds whatever the files contain.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -17,13 +17,13 @@ use crate::api::StreamConfig;
 use crate::files::ROOT;
 use crate::interface::Disk;
 
-/// Most bytes of a receipt that are read.
-const RECEIPT_BYTES_MAX: u64 = 4096;
+/// Most bytes of an import record that are read.
+const RECORD_BYTES_MAX: u64 = 4096;
 
 /// Digests of the content that a stream of nats-server had at its import. The default matches
 /// nothing.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Receipt {
+pub(super) struct ImportRecord {
     pub(super) stamp: String,
     /// Digest of what only clients change: the configurations, and how far everything has come.
     progress: String,
@@ -60,7 +60,7 @@ fn add_config(digest: &mut Sha256, config: &impl Serialize) {
     digest.update(config.to_string());
 }
 
-impl Receipt {
+impl ImportRecord {
     /// Describes a stream. `times` is the sum of the times of its messages. Unless it `is_exact`,
     /// the next start of nats-server may find other removals than we have.
     pub(super) fn new(
@@ -78,7 +78,7 @@ impl Receipt {
         }
         for (name, saved) in &content.consumers {
             // nats-server removes the other consumers by itself.
-            // Older receipts lack the consumers of mirrors and sources.
+            // Older import records lack the consumers of mirrors and sources.
             if saved.definition.config.inactive_threshold == 0 && !saved.definition.config.sourcing
             {
                 add_config(&mut progress, &saved.definition.config);
@@ -100,53 +100,54 @@ impl Receipt {
         }
     }
 
-    /// Returns whether no client has changed the stream between this receipt and a `later` one.
+    /// Returns whether no client has changed the stream between this import record and a `later` one.
     pub(super) fn covers(&self, later: &Self) -> bool {
         self.progress == later.progress && (!self.is_stable || self.remainder == later.remainder)
     }
 }
 
-/// Content of a [`ReceiptFile`].
+/// Content of a [`RecordFile`].
 pub(super) enum Entry {
     Missing,
     /// The stream is never read again.
     Final,
-    Imported(Receipt),
+    Imported(ImportRecord),
 }
 
-/// The file for the receipt of one stream.
+/// The file for the import record of one stream.
 ///
-/// A receipt is durable before clients can delete the stream. It is *prepared* before the stream
+/// An import record is durable before clients can delete the stream. It is *prepared* before the stream
 /// appears, so that a start after a crash can tell that stream from one that a client has created.
-pub(super) struct ReceiptFile(String);
+#[derive(Clone)]
+pub(crate) struct RecordFile(String);
 
-fn receipts() -> String {
+fn folder() -> String {
     format!("{ROOT}/imported")
 }
 
 fn write(disk: &dyn Disk, path: &str, data: &[u8]) -> io::Result<()> {
     let temporary = format!("{path}.tmp");
-    disk.create_directory(&receipts())?;
+    disk.create_directory(&folder())?;
     disk.sync_directory(ROOT)?;
     disk.create(&temporary)?;
     disk.write(&temporary, 0, data)?;
     disk.sync(&temporary)?;
     disk.rename(&temporary, path)?;
-    disk.sync_directory(&receipts())
+    disk.sync_directory(&folder())
 }
 
-impl ReceiptFile {
+impl RecordFile {
     /// Returns the file for the stream in a directory of nats-server.
     pub(super) fn new(directory: &str) -> Self {
         let name = HEXLOWER.encode(&Sha256::digest(directory));
-        Self(format!("{}/{name}", receipts()))
+        Self(format!("{}/{name}", folder()))
     }
 
     /// Syncs what a killed server may have left.
     pub(super) fn sync_all(disk: &dyn Disk) -> io::Result<()> {
-        match disk.list(&receipts()) {
+        match disk.list(&folder()) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            _ => disk.sync_directory(&receipts()),
+            _ => disk.sync_directory(&folder()),
         }
     }
 
@@ -165,35 +166,36 @@ impl ReceiptFile {
         }
         let mut json = Vec::new();
         open(disk, &self.0)
-            .take(RECEIPT_BYTES_MAX)
+            .take(RECORD_BYTES_MAX)
             .read_to_end(&mut json)?;
         Ok(Entry::Imported(
             serde_json::from_slice(&json).unwrap_or_default(),
         ))
     }
 
-    pub(super) fn write(&self, disk: &dyn Disk, receipt: &Receipt) -> io::Result<()> {
-        write(disk, &self.0, &serde_json::to_vec(receipt)?)
+    pub(super) fn write(&self, disk: &dyn Disk, import_record: &ImportRecord) -> io::Result<()> {
+        write(disk, &self.0, &serde_json::to_vec(import_record)?)
     }
 
-    pub(super) fn write_final(&self, disk: &dyn Disk) -> io::Result<()> {
+    /// Makes sure that no later start imports the stream.
+    pub(crate) fn write_final(&self, disk: &dyn Disk) -> io::Result<()> {
         write(disk, &self.0, b"")
     }
 
-    pub(super) fn prepare(&self, disk: &dyn Disk, receipt: &Receipt) -> io::Result<()> {
-        write(disk, &self.prepared(), &serde_json::to_vec(receipt)?)
+    pub(super) fn prepare(&self, disk: &dyn Disk, import_record: &ImportRecord) -> io::Result<()> {
+        write(disk, &self.prepared(), &serde_json::to_vec(import_record)?)
     }
 
-    /// Puts the prepared receipt into effect, if there is one.
+    /// Puts the prepared import record into effect, if there is one.
     pub(super) fn confirm(&self, disk: &dyn Disk) -> io::Result<()> {
         if disk.length(&self.prepared()).is_ok() {
             disk.rename(&self.prepared(), &self.0)?;
-            disk.sync_directory(&receipts())?;
+            disk.sync_directory(&folder())?;
         }
         Ok(())
     }
 
-    /// Removes the prepared receipt of a stream that has not appeared.
+    /// Removes the prepared import record of a stream that has not appeared.
     pub(super) fn withdraw(&self, disk: &dyn Disk) {
         let _ = disk.remove(&self.prepared());
     }

@@ -1,4 +1,4 @@
-//! The place of this member in its cluster: its replica of the catalogue, and its pulse.
+//! This member's replica of the catalogue, with the founding of the cluster and the pulse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,8 +31,8 @@ const MEMBERS_MAX: usize = 60;
 /// Ticks after which an absent member no longer counts for the majority of the catalogue.
 const ABSENT_TICKS: u32 = 3000;
 
-/// What this member is to its cluster.
-pub(super) struct Seat {
+/// This member's replica of the catalogue, which makes it a member of its cluster.
+pub(super) struct CatalogueReplica {
     cluster: Rc<Cluster>,
     /// Id of the catalogue's group, or 0.
     id: u64,
@@ -59,14 +59,14 @@ pub(super) struct Seat {
     standing: Standing,
 }
 
-impl Seat {
+impl CatalogueReplica {
     pub(super) fn new(
         cluster: Rc<Cluster>,
         mut inventory: io::Result<Inventory>,
         local: &mut Local,
     ) -> Self {
         let is_empty = |it: &Inventory| it.directories.is_empty() && !it.go_store.is_used;
-        let mut seat = Self {
+        let mut replica = Self {
             id: 0,
             blank: inventory.as_ref().is_ok_and(is_empty).then_some(Blank::NEW),
             stop: Stop::new(
@@ -101,13 +101,13 @@ impl Seat {
         };
         match inventory {
             Ok(Inventory { cluster: 0, .. }) => {}
-            Ok(inventory) => seat.open(inventory.cluster, &[], local),
+            Ok(inventory) => replica.open(inventory.cluster, &[], local),
             Err(error) => log::error!(
                 "JetStream is unavailable until a restart: {}",
                 Printable(error.to_string().as_bytes())
             ),
         }
-        seat
+        replica
     }
 
     pub(super) fn id(&self) -> u64 {
