@@ -8,12 +8,12 @@ use std::io;
 
 use gnatsd_core::quote::Printable;
 
-use super::assignments::Assignments;
 use super::content::{ConsumerGroups, Content};
-use super::go_stream::{GO_ROOT, GoStream, Reader, STREAM_BYTES};
+use super::import::go_stream::{GO_ROOT, GoStream, Reader, STREAM_BYTES};
+use super::import::record::stamp;
 use super::import::{SPARE_BYTES, Selection, own_streams, select_one, unreadable};
-use super::record::stamp;
 use super::survey::OUTDATED_INDEX;
+use super::takeover::assignments::Assignments;
 use super::takeover::{GoStore, replica_bytes};
 use super::tree::list;
 use crate::api::is_valid_name;

@@ -9,10 +9,10 @@ use std::io::{self, Write};
 use data_encoding::HEXLOWER;
 use highway::HighwayHash;
 
+use super::backup::restore::Upload;
 use super::block::{checksum, split};
 use super::import::import_all;
 use super::input::hasher;
-use super::restore::Upload;
 use super::s2::expand;
 use crate::api::StreamConfig;
 use crate::files::{self, Directory, ROOT, StreamDefinition, Trust};
