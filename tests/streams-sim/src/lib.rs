@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   tests > history, sample > cluster, members, model > client > server > broker >
-//!   router > message
+//!   router > digest, message
 //! ```
 #![forbid(unsafe_code)]
 

@@ -27,14 +27,16 @@ pub(crate) struct StoredPosition {
     pub(crate) lost: Option<u64>,
     pub(crate) highest: Option<u64>,
 
+    /// With the next two fields, the `UnknownPosition::numbers` of an imported source.
     pub(crate) doubt: Option<u64>,
     pub(crate) uncopied: Option<u64>,
     pub(crate) decided: Option<u64>,
     pub(crate) accepted: Option<u64>,
-    pub(crate) moved: Option<u64>,
+    pub(crate) start_rule: Option<u64>,
     pub(crate) time: Option<u64>,
     pub(crate) bound: Option<u64>,
     pub(crate) created: Option<u64>,
+    /// It equals `created` for an epoch. If that is 0, it is the identity of a nats-server.
     pub(crate) exact: Option<u64>,
     pub(crate) consumer: Option<u64>,
     pub(crate) lead: Option<u64>,
@@ -74,7 +76,7 @@ impl StoredPosition {
             ("uncopied", &mut self.uncopied),
             ("decided", &mut self.decided),
             ("accepted", &mut self.accepted),
-            ("moved", &mut self.moved),
+            ("moved", &mut self.start_rule),
             ("time", &mut self.time),
             ("bound", &mut self.bound),
             ("created", &mut self.created),

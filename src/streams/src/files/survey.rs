@@ -35,8 +35,8 @@ pub(crate) struct Survey<'a> {
     kind: StreamKind,
     /// The segments that are still to come, in their order.
     remaining: &'a [SegmentName],
-    /// Ranges of sequences with the same [`JournalState`], each given by its first sequence, in rising
-    /// order. The first one starts at 0.
+    /// Ranges of sequences with the same [`JournalState`], each given by its first sequence, in
+    /// rising order. The first one starts at 0.
     places: Vec<(u64, JournalState)>,
     /// The result of the last search in `places`.
     current: (Range<u64>, JournalState),

@@ -199,7 +199,7 @@ impl<'a> LastCopies<'a> {
         let last = &self.found[key];
         let rule = |it: StartRule| {
             StoredPosition {
-                moved: Some(it as u64),
+                start_rule: Some(it as u64),
                 ..StoredPosition::default()
             }
             .entries(key)

@@ -1,8 +1,8 @@
 //! One stream on this member, from its creation to the deletion of its files.
 //!
 //! Each step compares the entry with what the member has, so it can be repeated after a crash. Only
-//! a [fresh](CatalogueReplica::is_fresh) catalogue creates or deletes files, or lets a stream without a group
-//! serve.
+//! a [fresh](CatalogueReplica::is_fresh) catalogue creates or deletes files, or lets a stream
+//! without a group serve.
 
 use std::cell::Cell;
 use std::io;

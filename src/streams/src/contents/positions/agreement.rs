@@ -10,8 +10,8 @@ pub(crate) struct Agreement {
     next: u64,
     /// Whether it has accepted a floor since it was loaded.
     is_current: bool,
-    /// See [`reach`](Self::reach).
-    reach: u64,
+    /// See [`look_back`](Self::look_back).
+    look_back: u64,
 }
 
 impl Agreement {
@@ -19,7 +19,7 @@ impl Agreement {
     ///
     /// An imported position can be too low, so one without a floor counts only if it `is_own`.
     pub(crate) fn first_suspect(self, position: u64, is_own: bool) -> Option<u64> {
-        if self.reach > 0 {
+        if self.look_back > 0 {
             return Some(position + 1);
         }
         let has_read = self.next > 0 || (is_own && position > 0);
@@ -27,19 +27,19 @@ impl Agreement {
     }
 
     /// Returns how far below the floor the copy must look for a message that it has.
-    pub(crate) fn reach(self) -> u64 {
-        self.reach
+    pub(crate) fn look_back(self) -> u64 {
+        self.look_back
     }
 
-    /// Notes that the copy has found no such message with this `reach`.
-    pub(crate) fn reach_beyond(&mut self, reach: u64) {
-        self.reach = reach.max(1).saturating_mul(16);
+    /// Notes that the copy has found no such message with this `look_back`.
+    pub(crate) fn look_back_beyond(&mut self, look_back: u64) {
+        self.look_back = look_back.max(1).saturating_mul(16);
     }
 
     /// Notes that the copy accepts a floor. Returns whether the journal lacks it.
     pub(crate) fn accept(&mut self, floor: u64) -> bool {
         self.is_current = true;
-        self.reach = 0;
+        self.look_back = 0;
         std::mem::replace(&mut self.next, floor + 1) != floor + 1
     }
 

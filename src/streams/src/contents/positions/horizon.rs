@@ -16,7 +16,7 @@ pub(super) struct Horizon {
     /// have reached the position, as after a purge of a mirror.
     newest: Nanos,
     /// The position before the copy went back, until it gets there again.
-    left: u64,
+    before_rewind: u64,
     /// How many sequences up to that one the origin has lost without knowing it.
     lost: u64,
     /// The highest position that a loss has made the copy leave in the present epoch.
@@ -37,13 +37,13 @@ impl Horizon {
 
     /// Notes that the copy leaves a `position` for another history.
     pub(super) fn leave(&mut self, position: u64) {
-        self.left = self.left.max(position);
+        self.before_rewind = self.before_rewind.max(position);
         self.lost = 0;
     }
 
     /// Returns the position from which the copy has gone back, or 0 once it is there again.
     pub(super) fn left(self) -> u64 {
-        self.left
+        self.before_rewind
     }
 
     /// Returns the sequence up to which the copy may already have messages beyond its position.
@@ -58,19 +58,19 @@ impl Horizon {
 
     /// Notes that the copy has left its position because of a loss of the messages after `kept`.
     pub(super) fn note_loss(&mut self, kept: u64) {
-        self.lost = self.left.saturating_sub(kept);
+        self.lost = self.before_rewind.saturating_sub(kept);
     }
 
     /// Notes that a new message has taken a lost sequence, so that a lost one can come later.
     pub(super) fn extend_loss(&mut self) {
-        self.left += 1;
+        self.before_rewind += 1;
         self.lost += 1;
     }
 
     #[inline]
     pub(super) fn reach(&mut self, position: u64) {
-        if position >= self.left {
-            self.left = 0;
+        if position >= self.before_rewind {
+            self.before_rewind = 0;
             self.lost = 0;
         }
     }
@@ -78,14 +78,14 @@ impl Horizon {
     /// Returns the sequences that may get lost messages back.
     #[inline]
     pub(super) fn lost(self) -> Range<u64> {
-        self.left + 1 - self.lost..self.left + 1
+        self.before_rewind + 1 - self.lost..self.before_rewind + 1
     }
 
     /// The stored form is relative to the `time` of the position, so it rarely changes.
     pub(super) fn store(self, time: Nanos, stored: &mut StoredPosition) {
         let excess = |newest: Nanos| newest.saturating_sub(time).max(0).cast_unsigned();
         stored.newest = Some(self.newest().map_or(0, |it| excess(it) + 1));
-        stored.left = Some(self.left);
+        stored.left = Some(self.before_rewind);
         stored.lost = Some(self.lost);
         stored.highest = Some(self.highest);
     }
@@ -98,7 +98,7 @@ impl Horizon {
         let left = stored.left.unwrap_or(0);
         Self {
             newest: excess.map_or(0, |it| time.saturating_add_unsigned(it)),
-            left,
+            before_rewind: left,
             lost: stored.lost.unwrap_or(0).min(left),
             highest: stored.highest.unwrap_or(0),
         }

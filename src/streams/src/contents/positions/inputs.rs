@@ -154,7 +154,8 @@ impl Inputs {
         // An input that was rolled back after the last copy can use its sequences again.
         let has_plain_copy = || copied_until(salt).is_some_and(|it| since <= it);
         match OriginHeaders::epoch_in(headers) {
-            // The origin may have lost its plain epoch. The time in an old origin header no longer holds.
+            // The origin may have lost its plain epoch. The time in an old origin header no longer
+            // holds.
             Some(epoch) => copied_until(epoch).is_some() || (time >= start && has_plain_copy()),
             None => has_plain_copy(),
         }

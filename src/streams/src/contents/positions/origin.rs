@@ -14,7 +14,7 @@ pub(crate) enum Origin {
     /// The start of its present [epoch](crate::api::Epochs), as it has told it.
     CreatedAt(Nanos),
     /// The `Nats-Stream-Identity` of a nats-server, with 7 bits for each of its 8 characters.
-    Named(u64),
+    Identity(u64),
 }
 
 impl Origin {
@@ -39,12 +39,14 @@ impl Origin {
 
     /// Returns the origin with this `Nats-Stream-Identity`, if that has the usual form.
     pub(crate) fn named(identity: &[u8]) -> Option<Self> {
-        identity_number(identity).map(Self::Named)
+        identity_number(identity).map(Self::Identity)
     }
 
     /// Returns the argument of [`named`](Self::named).
     pub(crate) fn identity(self) -> Option<String> {
-        let Self::Named(bits) = self else { return None };
+        let Self::Identity(bits) = self else {
+            return None;
+        };
         Some(
             (0..8)
                 .rev()
@@ -57,7 +59,7 @@ impl Origin {
     pub(super) fn store(self, stored: &mut StoredPosition) {
         let [created, exact] = match self {
             Self::Unknown => [0, 0],
-            Self::Named(bits) => [0, bits],
+            Self::Identity(bits) => [0, bits],
             Self::SeenAt(time) => [time.cast_unsigned(), 0],
             Self::CreatedAt(time) => [time.cast_unsigned(); 2],
         };
@@ -67,7 +69,7 @@ impl Origin {
 
     pub(super) fn load(stored: &StoredPosition) -> Self {
         match [stored.created, stored.exact].map(|it| it.unwrap_or(0).cast_signed()) {
-            [0, bits @ (1..)] => Self::Named(bits.cast_unsigned()),
+            [0, bits @ (1..)] => Self::Identity(bits.cast_unsigned()),
             [..=0, _] => Self::Unknown,
             [time, exact] if time == exact => Self::CreatedAt(time),
             [time, _] => Self::SeenAt(time),

@@ -1,4 +1,5 @@
-//! The *origin headers*: fields that a source adds to a copy, so that [repeats](super::inputs) are known.
+//! The *origin headers*: fields that a source adds to a copy, so that [repeats](super::inputs) are
+//! known.
 //!
 //! No name may contain `Stream-Source`, for which nats-server 2.9 would take it.
 

@@ -32,7 +32,8 @@ impl Roots {
     }
 
     /// Chooses the plain epoch, and returns whether that is news. After a rollback of the `origin`
-    /// or of the `copy` it is too late, because lost copies of other epochs may have had no origin header.
+    /// or of the `copy` it is too late, because lost copies of other epochs may have had no origin
+    /// header.
     pub(super) fn choose_plain(&mut self, origin: &Epochs, copy: &Epochs) -> bool {
         let may_choose =
             self.plain == 0 && [origin, copy].iter().all(|it| it.root() == it.present());

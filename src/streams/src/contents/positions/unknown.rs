@@ -50,7 +50,8 @@ impl UnknownPosition {
         })
     }
 
-    /// Returns the time before which the next messages of a source at this `sequence` are uncertain.
+    /// Returns the time before which the next messages of a source at this `sequence` are
+    /// uncertain.
     pub(super) fn end(self, sequence: u64) -> Option<Nanos> {
         match self {
             Self::Open { position, end } | Self::Waived { position, end } => {

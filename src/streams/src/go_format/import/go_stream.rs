@@ -295,8 +295,8 @@ impl GoStream {
         Ok(STREAM_BYTES + estimate.total()?)
     }
 
-    /// Copies the stream to a single server, and prepares its import record. `others` are the streams
-    /// that its account had before this start.
+    /// Copies the stream to a single server, and prepares its import record. `others` are the
+    /// streams that its account had before this start.
     pub(in crate::go_format) fn import(
         &self,
         disk: &dyn Disk,
@@ -319,7 +319,8 @@ impl GoStream {
         Ok(directory)
     }
 
-    /// Writes the stream into a `directory`, and prepares its import record. `observe` gets each message.
+    /// Writes the stream into a `directory`, and prepares its import record. `observe` gets each
+    /// message.
     pub(in crate::go_format) fn copy(
         &self,
         reader: &Reader,

@@ -1,8 +1,8 @@
 //! An *import record* tells that a stream of nats-server was taken over, and what it contained.
 //!
-//! nats-server rewrites files when it only starts and stops. An import record therefore has a *stamp* of
-//! the files, which each start compares, and digests of their meaning for when the stamp differs.
-//! An empty import record holds whatever the files contain.
+//! nats-server rewrites files when it only starts and stops. An import record therefore has a
+//! *stamp* of the files, which each start compares, and digests of their meaning for when the stamp
+//! differs. An empty import record holds whatever the files contain.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -100,7 +100,8 @@ impl ImportRecord {
         }
     }
 
-    /// Returns whether no client has changed the stream between this import record and a `later` one.
+    /// Returns whether no client has changed the stream between this import record and a `later`
+    /// one.
     pub(in crate::go_format) fn covers(&self, later: &Self) -> bool {
         self.progress == later.progress && (!self.is_stable || self.remainder == later.remainder)
     }
@@ -116,8 +117,9 @@ pub(in crate::go_format) enum Entry {
 
 /// The file for the import record of one stream.
 ///
-/// An import record is durable before clients can delete the stream. It is *prepared* before the stream
-/// appears, so that a start after a crash can tell that stream from one that a client has created.
+/// An import record is durable before clients can delete the stream. It is *prepared* before the
+/// stream appears, so that a start after a crash can tell that stream from one that a client has
+/// created.
 #[derive(Clone)]
 pub(crate) struct RecordFile(String);
 

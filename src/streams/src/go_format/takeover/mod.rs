@@ -1,8 +1,8 @@
 //! The files of one member in the takeover of a cluster of nats-servers.
 //!
-//! The member first syncs its [`Takings`], then imports them, and at last writes an import record for each
-//! stream on its volume. The id of an import follows from its content, so an attempt after a crash
-//! keeps the finished ones.
+//! The member first syncs its [`Takings`], then imports them, and at last writes an import record
+//! for each stream on its volume. The id of an import follows from its content, so an attempt after
+//! a crash keeps the finished ones.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -88,7 +88,7 @@ impl SourceCalls<'_> {
             {
                 self.follow_retention(is_work_queue);
             }
-            (None, None) if is_missing && position.go_consumer().is_some() => {
+            (None, None) if is_missing && position.inherited_consumer().is_some() => {
                 reader.inquire(Inquiry::Consumer, account, committer.gate());
             }
             (Some(Inquiry::Consumer), _) if has_error(ApiError::DIRECT_DURABLE) => {

@@ -2,7 +2,7 @@
 
 use super::prints::Prints;
 use super::reader::SourceReader;
-use super::refetched::Recent;
+use super::recent::Recent;
 use crate::commit::Committer;
 use crate::contents::{Contents, SourcePosition};
 use crate::services::Account;

@@ -1,8 +1,9 @@
 //! Carrying out the [verdict](super::verdict) about a delivery.
 
 use super::calls::SourceCalls;
+use super::delivery::Delivery;
 use super::prints::Print;
-use super::verdict::{Delivery, Evidence, Verdict};
+use super::verdict::{Evidence, Verdict};
 use crate::contents::{OriginHeaders, digest};
 use crate::format::Record;
 use crate::links::protocol::Message;
@@ -84,8 +85,8 @@ impl SourceCalls<'_> {
         let (reader, position, committer) = self.reading_parts();
         let delivery = reader.receive(message, position.sequence, account, committer.gate())?;
         let verdict = self.judge(&delivery);
-        let is_old = matches!(verdict, Verdict::Skip(Evidence::Position));
-        if self.reader.awaits_check_message() && !is_old && self.repeats.trial.is_none() {
+        let is_passed = matches!(verdict, Verdict::Skip(Evidence::Position));
+        if self.reader.awaits_check_message() && !is_passed && self.repeats.trial.is_none() {
             let (reader, position, committer) = self.parts();
             reader.end_check(&delivery, position, committer);
         }
@@ -98,7 +99,7 @@ impl SourceCalls<'_> {
         None
     }
 
-    /// Lets the position from which the reader goes on pass a delivery without a copy.
+    /// Lets the stored position pass a delivery without a copy.
     #[cold]
     fn skip(&mut self, delivery: &Delivery, evidence: Evidence) {
         let (reader, position, committer) = self.parts();
@@ -154,7 +155,7 @@ impl SourceCalls<'_> {
             && check_size(self.contents, record).is_ok()
     }
 
-    /// Moves the position to a delivery that the stream has stored.
+    /// Moves the position to a delivery that the stream has accepted.
     #[inline]
     fn advance_to_copy(&mut self, delivery: &Delivery) {
         let Delivery {

@@ -4,8 +4,8 @@
 //! finds their end with a [search](super::search), and skips them, because a repeat cannot be
 //! undone. Even a work queue can keep copied jobs: for a worker, or on replicas before 2.11.
 //!
-//! Where nats-server would fetch those messages again, the search is *waived*. The source then skips
-//! only what an imported work queue [refuses](super::continuity::check_unknown_position).
+//! Where nats-server would fetch those messages again, the search is *waived*. The source then
+//! skips only what an imported work queue [refuses](super::continuity::check_unknown_position).
 
 use super::calls::SourceCalls;
 use super::search::Search;

@@ -2,8 +2,9 @@
 //!
 //! A [`SourceReader`] copies one other stream, its *origin*. It is a client of that stream: it
 //! creates a push consumer through the API, also in another account. At any gap it creates a new
-//! one that starts behind the last copy, so each message is copied exactly once. A *copy* is such a
-//! stored message, or the mirror or source that has it. SOURCES.md in this crate has the rules.
+//! one that starts behind the last copy, so no message is missed or doubled while the origin keeps
+//! its history. A *copy* is such a stored message, or the mirror or source that has it. SOURCES.md
+//! in this crate has the rules.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -11,7 +12,7 @@
 //! | `calls.rs`, `answers.rs` | what the stream does with the answers of an origin |
 //! | `verdict.rs`, `copying.rs` | whether a delivery is stored, and storing it |
 //! | `rollback.rs`, `search.rs`, `trial.rs` | following an origin that uses sequences again |
-//! | `refetched.rs`, `prints.rs` | recognizing repeats by their content |
+//! | `refetched.rs`, `recent.rs`, `prints.rs` | recognizing repeats by their content |
 //! | `resets.rs`, `dating.rs` | the floor of a durable consumer, and a position after an import |
 //! | `continuity.rs`, `lost_end.rs` | the side of the origin |
 
@@ -20,9 +21,11 @@ mod calls;
 pub(super) mod continuity;
 mod copying;
 mod dating;
+mod delivery;
 mod lost_end;
 mod prints;
 mod reader;
+mod recent;
 mod refetched;
 mod resets;
 mod rollback;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ahash::RandomState;
 
-use super::refetched::MESSAGES_MAX;
+use super::recent::MESSAGES_MAX;
 use crate::api::PublishHeaders;
 use crate::links::protocol::Message;
 

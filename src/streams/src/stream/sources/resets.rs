@@ -21,7 +21,7 @@ impl SourceCalls<'_> {
         let named = identity.and_then(Origin::named);
         let known = position.origin();
         let may_be_successor = match known {
-            Origin::Named(_) => identity.is_some() && named != Some(known),
+            Origin::Identity(_) => identity.is_some() && named != Some(known),
             Origin::CreatedAt(_) => false,
             // A backup of the copy has no identity.
             _ => named.is_some() && position.exact_time() > 0 && floor < position.sequence,
@@ -29,7 +29,7 @@ impl SourceCalls<'_> {
         let copied = position.sequence;
         let suspect = position.agreement().first_suspect(copied, is_restored);
         let has_no_identity = identity.is_none() && matches!(known, Origin::SeenAt(_));
-        let reach = position.agreement().reach();
+        let look_back = position.agreement().look_back();
         let is_floor_suspect = (may_be_successor || (has_no_identity && floor != copied))
             && copied > 0
             && suspect == Some(copied + 1);
@@ -37,7 +37,7 @@ impl SourceCalls<'_> {
         let next = start.max(suspect.unwrap_or(floor + 1));
         // A copied message must show that the floor belongs to the same history.
         let first = match is_floor_suspect {
-            true => start.max(copied.min(floor).saturating_sub(reach)),
+            true => start.max(copied.min(floor).saturating_sub(look_back)),
             false => next,
         };
         let is_refused = reader.is_rewind_refused();
@@ -48,8 +48,8 @@ impl SourceCalls<'_> {
                 origin: origin.unwrap_or(known),
                 is_certain: may_be_successor,
                 kept: floor,
-                reach: (is_floor_suspect && first > start && !is_refused).then_some(reach),
-                is_floor_ahead: floor > copied || reach > 0,
+                look_back: (is_floor_suspect && first > start && !is_refused).then_some(look_back),
+                is_floor_ahead: floor > copied || look_back > 0,
             });
         }
         if first <= floor && reader.rewind(first, committer.gate()) {
@@ -57,7 +57,7 @@ impl SourceCalls<'_> {
         } else if position.agreement().accept(floor) {
             committer.demand_journal();
         }
-        if is_refused && (next <= floor || reach > 0) {
+        if is_refused && (next <= floor || look_back > 0) {
             self.warn_of_floor(first, floor);
         }
         if may_be_successor {
@@ -72,8 +72,8 @@ impl SourceCalls<'_> {
     /// stream lacks. All messages before the first such one are copied.
     #[cold]
     pub(super) fn follow_successor(&mut self, successor: Successor, sequence: u64) {
-        if let Some(reach) = successor.reach {
-            self.position().agreement().reach_beyond(reach);
+        if let Some(look_back) = successor.look_back {
+            self.position().agreement().look_back_beyond(look_back);
             self.reader.stop(self.account);
         } else if !successor.is_certain && sequence <= self.position().sequence {
             self.handle_loss(successor.kept.min(sequence - 1));
@@ -96,7 +96,7 @@ impl SourceCalls<'_> {
         let account = self.account;
         let (reader, position, committer) = self.parts();
         let copied = position.sequence;
-        let is_own = position.go_consumer().is_none() || position.exact_time() > 0;
+        let is_own = position.inherited_consumer().is_none() || position.exact_time() > 0;
         let suspect = position.agreement().first_suspect(copied, is_own);
         let next = suspect.map_or(floor + 1, |it| it.max(config.opt_start_seq));
 

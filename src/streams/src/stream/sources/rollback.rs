@@ -154,7 +154,7 @@ impl SourceCalls<'_> {
 
     /// Resumes copying after `place`, the last sequence that a search has found in both streams.
     pub(super) fn end_search(&mut self, place: u64) {
-        if self.position().lacks_place() {
+        if self.position().needs_import_search() {
             return self.handle_dating(place);
         } else if place < self.reading_parts().1.sequence {
             self.handle_loss(place);

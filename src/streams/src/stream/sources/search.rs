@@ -5,7 +5,8 @@
 //! a sequence on, and judges it by its time. Usually the last copied message is the only one.
 //! Otherwise the search goes back in growing steps until it meets a copied message, and bisects.
 //!
-//! An imported source finds the end of its messages [that nats-server may have copied](super::dating) in the same way.
+//! An imported source finds the end of its messages [that nats-server may have
+//! copied](super::dating) in the same way.
 
 use crate::format::SEQUENCE_MAX;
 use crate::interface::Nanos;

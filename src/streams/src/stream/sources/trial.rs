@@ -5,7 +5,8 @@
 //! end are repeats. Only the result of a trial is stored.
 
 use super::calls::SourceCalls;
-use super::verdict::{Delivery, Evidence};
+use super::delivery::Delivery;
+use super::verdict::Evidence;
 use crate::contents::SourcePosition;
 
 impl SourceCalls<'_> {

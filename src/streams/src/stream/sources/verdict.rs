@@ -1,25 +1,17 @@
-//! What becomes of a delivery that has arrived in order. No other file lets the position pass a
-//! message that the stream does not store.
+//! What becomes of a delivery that has arrived in order. No other file of the sources skips one.
+//!
+//! The stream's own rules then apply, as to a published message: `Intake::accept_copy` leaves out a
+//! duplicate `Nats-Msg-Id`, and a sequence beyond which a purge has moved a mirror.
 //!
 //! **Without proof, a source stores a message again and warns, and a mirror stops and says why.** A
 //! case that ends in one of these ways is finished, and gets no further row here.
 
 use super::calls::SourceCalls;
+use super::delivery::Delivery;
 use super::reader::Successor;
 use crate::contents::SourcePosition;
 use crate::format::Record;
-use crate::interface::Nanos;
-use crate::links::protocol::Message;
 use crate::store::Fault;
-
-/// A message of the origin.
-pub(super) struct Delivery<'a> {
-    pub(super) message: Message<'a>,
-    /// Its sequence in the origin.
-    pub(super) sequence: u64,
-    /// The time at which the origin has stored it.
-    pub(super) time: Nanos,
-}
 
 /// What the stream does with a delivery.
 #[derive(Clone, Copy)]
@@ -34,8 +26,8 @@ pub(super) enum Verdict {
     Restart(Successor),
 }
 
-/// Why a delivery needs no copy. Only [`SameContent`](Self::SameContent) can be wrong, so that is
-/// logged.
+/// Why a delivery needs no copy. The proofs by time rely on the clock of the origin.
+/// [`SameContent`](Self::SameContent) can be a guess, which is logged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
     /// The position is beyond it. A durable consumer repeats what it has no confirmation for.
@@ -51,7 +43,7 @@ pub(super) enum Evidence {
     OperatorsStart,
     /// Its sequence and time lie in a span that was copied from an earlier history.
     Span,
-    /// The origin has lost its end, and one of the last copies has this content.
+    /// The origin has lost its end, and the content or the input sequence suggests a repeat.
     SameContent,
 }
 
@@ -71,7 +63,7 @@ impl Evidence {
             .then_some(Self::Span)
     }
 
-    /// Moves a position past a delivery. Returns whether the origin must learn that it is copied.
+    /// Notes a skipped delivery in a position. Returns whether the origin must get a confirmation.
     pub(super) fn advance(self, delivery: &Delivery, position: &mut SourcePosition) -> bool {
         match self {
             Self::Position | Self::CheckMessage | Self::KeptBySuccessor => return false,

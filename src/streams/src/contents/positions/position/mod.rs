@@ -53,7 +53,7 @@ pub(crate) struct SourcePosition {
     knows_inputs: bool,
     /// Most inputs that are remembered.
     inputs_max: usize,
-    go_consumer: Option<GoConsumer>,
+    inherited_consumer: Option<GoConsumer>,
     agreement: Agreement,
     spans: Spans,
     /// See [`unswept`](Self::unswept). Only a stored 0 replaces a sequence in the journal.
@@ -138,7 +138,7 @@ impl SourcePosition {
     pub(crate) fn has_undecided_start(&self) -> bool {
         self.start_rule == Some(StartRule::Undecided)
             && self.sequence == 0
-            && self.go_consumer().is_none()
+            && self.inherited_consumer().is_none()
     }
 
     pub(crate) fn keep_start(&mut self) {
@@ -276,7 +276,8 @@ impl SourcePosition {
         self.roots.choose_plain(origin, copy)
     }
 
-    /// Returns whether a delivery could get wrong origin headers until the origin has told its history.
+    /// Returns whether a delivery could get wrong origin headers until the origin has told its
+    /// history.
     pub(crate) fn awaits_history(&self) -> bool {
         // A store of an older server has an epoch without a root.
         !self.roots.is_known() || self.origin.epoch().is_none()
@@ -385,7 +386,8 @@ impl SourcePosition {
         self.inputs = Inputs::default();
     }
 
-    /// Returns whether a delivery is a [repeat](super::inputs).
+    /// Returns whether a delivery is a [repeat](super::inputs): its sequence in a source of the
+    /// origin was copied before the last rollback.
     #[inline]
     pub(crate) fn is_repeat(&self, time: Nanos, headers: &[u8]) -> bool {
         let epoch = self
@@ -395,8 +397,9 @@ impl SourcePosition {
         epoch.is_some_and(|it| self.inputs.is_repeat(headers, time, it, self.roots.salt()))
     }
 
-    /// Returns the origin headers for the copy of a delivery, in a stream that was last `rolled_back` at a
-    /// time. Its `headers` matter only if recovery can find the copy without its position.
+    /// Returns the origin headers for the copy of a delivery, in a stream that was last
+    /// `rolled_back` at a time. Its `headers` matter only if recovery can find the copy without its
+    /// position.
     #[inline]
     pub(crate) fn origin_headers(
         &self,
@@ -443,7 +446,8 @@ impl SourcePosition {
             .end(self.sequence)
     }
 
-    /// Works like [`unknown_until`](Self::unknown_until) if the source may fetch those messages again.
+    /// Works like [`unknown_until`](Self::unknown_until) if the source may fetch those messages
+    /// again.
     pub(crate) fn waived_until(&self) -> Option<Nanos> {
         self.unknown.filter(|it| it.is_waived())?.end(self.sequence)
     }
@@ -455,9 +459,9 @@ impl SourcePosition {
 
     /// Returns whether an imported source must take samples to find its position. It need not while
     /// the origin may have the consumer of nats-server, which knows that position.
-    pub(crate) fn lacks_place(&self) -> bool {
+    pub(crate) fn needs_import_search(&self) -> bool {
         self.has_undecided_start()
-            || (self.unknown_until().is_some() && self.go_consumer().is_none())
+            || (self.unknown_until().is_some() && self.inherited_consumer().is_none())
     }
 
     /// Returns whether an operator has set a start for the uncertain messages.
@@ -466,21 +470,22 @@ impl SourcePosition {
     }
 
     /// Returns the consumer that nats-server may have left on the origin.
-    pub(crate) fn go_consumer(&self) -> Option<GoConsumer> {
-        self.go_consumer.filter(|it| *it != GoConsumer::Missing)
+    pub(crate) fn inherited_consumer(&self) -> Option<GoConsumer> {
+        self.inherited_consumer
+            .filter(|it| *it != GoConsumer::Missing)
     }
 
     /// Returns whether only the consumer of nats-server has the position of an imported source.
     /// The last copies are then removed, and a kill can have left an old position in the store.
     pub(crate) fn relies_on_go_consumer(&self) -> bool {
-        self.go_consumer()
+        self.inherited_consumer()
             .is_some_and(|it| it != GoConsumer::Mirror)
             && (self.unknown_until().is_some() || (self.seen_at() == 0 && !self.is_decided()))
     }
 
     /// Notes that the origin has no consumer of nats-server.
     pub(crate) fn forget_go_consumer(&mut self) {
-        self.go_consumer = self.go_consumer.and(Some(GoConsumer::Missing));
+        self.inherited_consumer = self.inherited_consumer.and(Some(GoConsumer::Missing));
     }
 
     /// Lets the uncertain messages be copied, except those up to `copied`.

@@ -36,10 +36,10 @@ impl SourcePosition {
             table: self.table().enumerate().collect(),
             spans: self.spans.stored(),
             accepted: self.agreement.stored(),
-            moved: self.start_rule.map(|it| it as u64),
+            start_rule: self.start_rule.map(|it| it as u64),
             time: time(self.exact_time()),
             bound: time(self.time - self.exact_time()),
-            consumer: self.go_consumer.map(|it| it as u64),
+            consumer: self.inherited_consumer.map(|it| it as u64),
             lead: self.lead.map(|it| (it + LEAD_MAX).cast_unsigned()),
             unswept: self.unswept,
             ..StoredPosition::default()
@@ -127,8 +127,8 @@ impl SourcePosition {
         );
         self.was_unknown = self.unknown.is_some();
         self.agreement = Agreement::load(stored.accepted);
-        self.start_rule = stored.moved.and_then(StartRule::from_number);
-        self.go_consumer = stored.consumer.and_then(GoConsumer::from_number);
+        self.start_rule = stored.start_rule.and_then(StartRule::from_number);
+        self.inherited_consumer = stored.consumer.and_then(GoConsumer::from_number);
         self.lead = stored
             .lead
             .map(|it| it.cast_signed().clamp(0, 2 * LEAD_MAX) - LEAD_MAX);

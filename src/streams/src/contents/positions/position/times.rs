@@ -17,7 +17,7 @@ pub(super) const LEAD_STEP: Nanos = 100 * MILLISECOND;
 /// Largest such difference that is stored, which is about 70 years.
 pub(super) const LEAD_MAX: Nanos = (1 << 61) - 1;
 
-/// Number of sources from which a stream notes no pauses.
+/// A stream with this many sources or more notes no pauses.
 const SOURCES_MAX: usize = 256;
 
 impl SourcePosition {
@@ -70,7 +70,7 @@ impl SourcePosition {
     pub(crate) fn needs_comparison(&self) -> bool {
         match self.origin {
             Origin::SeenAt(_) => true,
-            Origin::Named(_) => self.has_horizon(),
+            Origin::Identity(_) => self.has_horizon(),
             Origin::Unknown | Origin::CreatedAt(_) => false,
         }
     }

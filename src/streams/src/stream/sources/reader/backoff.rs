@@ -23,7 +23,7 @@ const SHORT_WAITS: u8 = 3;
 /// The only timer of a reader.
 #[derive(Default)]
 pub(super) struct Backoff {
-    /// The end of the delay in `Waiting`, and the timeout in each other phase.
+    /// The end of the delay in `Waiting` or of a postponed subscription, and otherwise a timeout.
     due: Nanos,
     retry_delay: Nanos,
     /// Whether a wait has been cut short since the last delivery, heartbeat, error or quick answer.
@@ -75,7 +75,8 @@ impl Backoff {
         self.expect_election();
     }
 
-    /// Lets a request that was last active at a time end after [`SILENCE_MAX`], or a shorter `wait`.
+    /// Lets a request that was last active at a time end after [`SILENCE_MAX`], or a shorter
+    /// `wait`.
     pub(super) fn shorten_wait(&mut self, active_at: Nanos, wait: Option<Nanos>) {
         // Connections to other servers must not end every request on a slow one.
         if !std::mem::replace(&mut self.is_hurried, true) {

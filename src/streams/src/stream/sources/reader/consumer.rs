@@ -3,13 +3,14 @@
 //! The consumer has `sourcing` and keeps its name, so the origin replaces the previous one. An
 //! external work queue or interest stream makes it durable, and repeats all unconfirmed messages
 //! (ADR-60). The reader confirms its committed copies on the subjects for flow control, which need
-//! no further import.
+//! no further import. An [old origin](super::old_origin) gets a plain consumer with a new name.
 
 use serde_json::{Value, json};
 
 use super::backoff::EXTERNAL_ANSWER_TIMEOUT;
 use super::facts::Confirmation;
 use super::phase::{Flow, Mode, Phase, Subscription};
+use super::request::ACK_WAIT;
 use super::{Inquiry, SourceReader};
 use crate::api::{self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::commit::Gate;
@@ -18,9 +19,6 @@ use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{Headers, Message};
 use crate::runtime::Runtime;
 use crate::services::Account;
-
-/// Time for which an origin waits for an acknowledgement, as the sources of nats-server set it.
-pub(super) const ACK_WAIT: Nanos = 22 * 3600 * SECOND;
 
 /// End of the name of a consumer that fetches skipped messages after all. A nats-server never moves
 /// the start of a durable consumer, so the source needs another one.
@@ -85,7 +83,7 @@ impl SourceReader {
         }
         let domain = &account.services().options().domain;
         let inherited = position
-            .go_consumer()
+            .inherited_consumer()
             .and_then(|it| it.name(&owner.name, account.name(), domain, self.spec.key()));
         let name =
             inherited.unwrap_or_else(|| self.next_name(owner, position.is_decided(), runtime));
@@ -104,7 +102,7 @@ impl SourceReader {
         }
         let acks = self.plan_acks(position, &mut config);
         let mut body = json!({ "stream_name": self.spec.source().name, "config": config });
-        if position.go_consumer().is_some() && !is_found {
+        if position.inherited_consumer().is_some() && !is_found {
             // Streams on other servers can have the same names, so this must create no consumer.
             body["action"] = json!("update");
         }
@@ -199,13 +197,13 @@ impl SourceReader {
             Origin::SeenAt(time) | Origin::CreatedAt(time) => {
                 config.set_origin_seen(time, is_mirror)
             }
-            Origin::Unknown | Origin::Named(_) => {}
+            Origin::Unknown | Origin::Identity(_) => {}
         }
         if position.relies_on_go_consumer() {
             config.set_start_stale();
         }
         if let Some(end) = position.waived_until()
-            && position.go_consumer().is_none()
+            && position.inherited_consumer().is_none()
         {
             config.set_doubt_end(end);
         }
@@ -327,6 +325,8 @@ impl SourceReader {
 
     /// Replaces a working consumer. The origin is the same, and an inquiry could outlast that one.
     pub(super) fn renew(&mut self, account: &Account) {
+        // This acts as if `State` were just answered, so that no inquiry precedes the next
+        // consumer.
         self.wait_after(Some(Inquiry::State), account);
         self.comparison.skip_search();
     }

@@ -2,7 +2,7 @@
 //! [unknown position](crate::stream::sources::dating).
 
 use super::facts::Confirmation;
-use super::samples::Sample;
+use super::phase::Sample;
 use super::{Inquiry, SourceReader};
 use crate::commit::Gate;
 use crate::contents::SourcePosition;

@@ -1,23 +1,19 @@
 //! `Reading` and `Stalled`: the numbers of the deliveries, heartbeats and flow control.
 //!
 //! A delivery that this file holds back is not lost. The position stays before it, so the next
-//! consumer delivers it again. Only [the verdict](crate::stream::sources::verdict) skips one.
+//! consumer delivers it again. [The verdict](crate::stream::sources::verdict) lists the skips.
 
 use super::SourceReader;
 use super::backoff::{EXTERNAL_SILENCE_MAX, SILENCE_MAX};
 use super::phase::Phase;
+use super::request::flow_subject;
 use crate::api::{ApiError, subjects};
 use crate::commit::{Committer, Gate};
 use crate::contents::SourcePosition;
 use crate::format::SEQUENCE_MAX;
 use crate::links::protocol::{Message, nats_field, number};
 use crate::services::Account;
-use crate::stream::sources::verdict::Delivery;
-
-/// Returns the subject on which a heartbeat or a request for flow control wants an answer, if any.
-pub(super) fn flow_subject<'a>(message: Message<'a>) -> &'a [u8] {
-    nats_field(message.headers, "Consumer-Stalled").unwrap_or(message.reply)
-}
+use crate::stream::sources::delivery::Delivery;
 
 impl SourceReader {
     /// Handles a message of the consumer, and returns it if it is the next delivery in order.

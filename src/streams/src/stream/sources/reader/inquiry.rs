@@ -1,4 +1,5 @@
-//! `Asking`: the *inquiries*, which are what a reader asks its origin before it requests a consumer.
+//! `Asking`: the *inquiries*, which are what a reader asks its origin before it requests a
+//! consumer.
 
 use serde_json::{Value, json};
 
@@ -49,8 +50,7 @@ pub(in crate::stream::sources) enum Inquiry {
 }
 
 impl SourceReader {
-    /// Returns the question that the next answer belongs to, or `None` for the creation of the
-    /// consumer.
+    /// Returns the open question, or the last one in `Waiting`. It is `None` for the consumer.
     pub(in crate::stream::sources) fn inquiry(&self) -> Option<Inquiry> {
         self.phase.inquiry()
     }
@@ -65,7 +65,7 @@ impl SourceReader {
             self.note_outage();
             last = None;
         }
-        if position.lacks_place() {
+        if position.needs_import_search() {
             return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         let search = self.due_search(position);
@@ -76,7 +76,7 @@ impl SourceReader {
             self.spec.is_external() && self.origin.confirmation() == Confirmation::Unknown;
         match (position.origin(), last) {
             (_, None) if search.is_some() => Some(Inquiry::Contact),
-            (Origin::SeenAt(_) | Origin::Named(_), None) if is_old => Some(Inquiry::State),
+            (Origin::SeenAt(_) | Origin::Identity(_), None) if is_old => Some(Inquiry::State),
             (Origin::SeenAt(_), None) if self.spec.is_external() => Some(Inquiry::Contact),
             (_, None) if is_old && is_work_queue.is_none() => Some(Inquiry::Contact),
             // The state of a work queue tells whether a request with `sourcing` would do harm.
@@ -85,12 +85,12 @@ impl SourceReader {
             {
                 Some(Inquiry::State)
             }
-            (Origin::Unknown, None) if may_be_old && position.go_consumer().is_some() => {
+            (Origin::Unknown, None) if may_be_old && position.inherited_consumer().is_some() => {
                 Some(Inquiry::Contact)
             }
             (Origin::Unknown, _) => None,
             // The state can spare a work queue the delay of a search.
-            (Origin::Named(_), Some(Inquiry::Contact))
+            (Origin::Identity(_), Some(Inquiry::Contact))
                 if !is_old && is_work_queue == Some(false) =>
             {
                 search.map(Inquiry::Sample)

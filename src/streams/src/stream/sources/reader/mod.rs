@@ -1,34 +1,37 @@
 //! The client that fetches the messages of one origin. It is always in one [`Phase`]:
 //!
 //! ```text
-//!             a question is due            answer, timeout
-//!            +-----------------> Asking -------------------+
-//!            |                     | the answer demands a search
-//!            | a search is due     v                       |
-//!  Waiting --+-----------------> Sampling -----------------+--> Waiting
-//!            |                     ^ | next sample         |
-//!            |                     +-+      search is over |
-//!            | all is known                                |
-//!            +-----------------> Reading ------------------+  gap, silence, refusal
-//!                                  | the stream refuses a copy
-//!                                  v                       |
-//!                                Stalled ------------------+  flow control is answered
+//!            +--> Asking ---- the answer demands a search --+
+//!            |                                              v
+//!  Waiting --+----------------------------------------> Sampling
+//!            |
+//!            +--> Reading --- the stream refuses a copy --> Stalled
 //! ```
 //!
-//! [`SourceReader::start`] runs when the timer is due, which outside of `Waiting` is a timeout. It
-//! chooses the next request. An answer can also lead from `Asking` or `Reading` straight to
-//! `Asking`, and [`SourceReader::stop`] leads from each phase to `Waiting`.
+//! | phase | stays for | goes to `Waiting` after | or to |
+//! | --- | --- | --- | --- |
+//! | `Asking` | a further question | its answer | `Sampling` |
+//! | `Sampling` | the next sample | the search, a gap or an error | |
+//! | `Reading` | deliveries, heartbeats | a gap, an error, or a new start | `Asking`, `Stalled` |
+//! | `Stalled` | ignored deliveries | flow control, or a gap | |
+//!
+//! [`SourceReader::start`] runs when the timer is due, in each phase. It ends an open request, and
+//! at once sends the next one: a question, a sample, or that for the consumer. A refused copy
+//! stalls only if earlier ones need a confirmation. [`SourceReader::stop`] leads from each phase to
+//! `Waiting`.
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `phase.rs` | the phases, and the data that only they need |
-//! | `spec.rs`, `facts.rs`, `backoff.rs` | the configuration, what answers have shown, and the timer |
+//! | `phase.rs`, `request.rs` | the phases, and the data that only they need |
+//! | `spec.rs`, `facts.rs`, `backoff.rs` | configuration, facts from answers, and the timer |
 //! | `inquiry.rs` | `Asking`: which question comes next |
 //! | `samples.rs`, `dating.rs` | `Sampling` |
-//! | `consumer.rs`, `named.rs` | the start of `Reading`, with an own consumer or a named one |
+//! | `consumer.rs` | the start of `Reading` with an own consumer |
+//! | `named.rs`, `reset.rs` | the start of `Reading` with a named consumer |
 //! | `deliveries.rs` | `Reading` and `Stalled` |
-//! | `old_origin/` | what only a nats-server before 2.14 needs |
+//! | `old_origin.rs`, `acks.rs`, `sweep.rs` | what only a nats-server before 2.14 needs |
 
+mod acks;
 mod backoff;
 mod consumer;
 mod dating;
@@ -38,8 +41,11 @@ mod inquiry;
 mod named;
 mod old_origin;
 mod phase;
+mod request;
+mod reset;
 mod samples;
 mod spec;
+mod sweep;
 
 use serde_json::Value;
 
@@ -48,9 +54,10 @@ use self::consumer::OwnConsumer;
 pub(super) use self::consumer::Owner;
 use self::facts::{Confirmation, OriginFacts};
 pub(super) use self::inquiry::Inquiry;
-pub(super) use self::named::Successor;
 use self::old_origin::OldOrigin;
-use self::phase::{Phase, Request, Subscription};
+use self::phase::{Phase, Subscription};
+use self::request::Request;
+pub(super) use self::reset::Successor;
 use self::samples::Comparison;
 pub(super) use self::spec::SourceSpec;
 use crate::api::{ApiError, SECOND, SourceInfo};

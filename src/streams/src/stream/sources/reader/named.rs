@@ -7,88 +7,18 @@ use serde_json::{Value, json};
 
 use super::SourceReader;
 use super::backoff::EXTERNAL_ANSWER_TIMEOUT;
-use super::phase::{Flow, Mode, Phase, Request};
+use super::phase::{Flow, Mode, Phase};
+use super::request::Request;
+use super::reset::{Reset, Stage, Successor};
 use crate::api::{ApiError, SECOND, subjects};
 use crate::commit::Gate;
-use crate::contents::{Origin, SourcePosition};
+use crate::contents::SourcePosition;
 use crate::interface::Nanos;
-
 use crate::services::Account;
 use crate::stream::sources::start_of;
-use crate::stream::sources::verdict::Delivery;
 
 /// Longest wait for the answer to a reset. A nats-server gives none if the consumer is missing.
 const RESET_TIMEOUT: Nanos = 10 * SECOND;
-
-/// The steps of a reset, in their order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
-    Asked,
-    /// The floor is beyond the position, so a further reset has named a sequence.
-    Rewinding,
-    /// The origin has refused that sequence.
-    NotRewound,
-    Subscribed,
-    /// Another subscriber has drawn the first deliveries, so the reset was repeated at this time.
-    Repeated(Nanos),
-    /// The origin has answered that.
-    Reading,
-}
-
-/// What `Reading` needs for a named consumer.
-pub(super) struct Reset {
-    subject: String,
-    body: Value,
-    stage: Stage,
-    successor: Option<Successor>,
-}
-
-/// A stream that may have replaced the origin, until a delivery shows which messages it has kept.
-#[derive(Clone, Copy)]
-pub(in crate::stream::sources) struct Successor {
-    pub(in crate::stream::sources) origin: Origin,
-    /// Whether it has told another identity. Otherwise it is usually the same stream.
-    pub(in crate::stream::sources) is_certain: bool,
-    /// The last sequence that it is known to share with the copy.
-    pub(in crate::stream::sources) kept: u64,
-    /// How far below its floor the consumer has started, while the copy may lack messages before
-    /// that, as on an older volume.
-    pub(in crate::stream::sources) reach: Option<u64>,
-    /// Whether the consumer was beyond the last copy before it was moved back.
-    pub(in crate::stream::sources) is_floor_ahead: bool,
-}
-
-impl Successor {
-    /// Returns whether a delivery can tell a copy with the last sequence `copied` anything.
-    pub(in crate::stream::sources) fn must_compare(self, sequence: u64, copied: u64) -> bool {
-        self.is_certain || (self.reach.is_some() && self.is_floor_ahead) || sequence <= copied
-    }
-
-    /// Returns whether a delivery is a message that was copied up to `position`. A nats-server does
-    /// not tell a restored stream from a new one, but the times do, within a `margin`.
-    pub(in crate::stream::sources) fn has_kept(
-        self,
-        delivery: &Delivery,
-        position: &SourcePosition,
-        margin: Nanos,
-    ) -> bool {
-        let Delivery { sequence, time, .. } = *delivery;
-        match self.is_certain {
-            true => position.spans().iter().any(|it| it.has(sequence, time)),
-            false => sequence <= position.sequence && !position.lacks(sequence, time, margin),
-        }
-    }
-}
-
-impl Reset {
-    /// Sends the reset. Without a `sequence`, it goes to the floor.
-    fn send(&mut self, sequence: u64, stage: Stage, request: &Request, gate: &mut Gate) {
-        self.stage = stage;
-        let body = json!({"seq": sequence, "copy": self.body});
-        // A nats-server ignores `copy`, and tells its identity only in exchange for one.
-        request.send(&self.subject, Some("unknown"), &body.to_string(), gate);
-    }
-}
 
 impl Phase {
     #[inline]
@@ -146,7 +76,8 @@ impl SourceReader {
         self.await_answer(account.runtime().now(), timeout);
     }
 
-    /// Handles an answer that tells nothing new of the origin, and returns whether it is one.
+    /// Returns whether an answer needs no further handling: any reader is stalled, or a refused
+    /// rewind is tried again at the floor.
     pub(in crate::stream::sources) fn takes_reset_answer(
         &mut self,
         answer: &Value,
@@ -215,7 +146,7 @@ impl SourceReader {
     pub(in crate::stream::sources) fn note_kept(&mut self, sequence: u64) {
         if let Some(successor) = self.successor() {
             self.note_successor(Successor {
-                reach: None,
+                look_back: None,
                 kept: sequence,
                 ..successor
             });

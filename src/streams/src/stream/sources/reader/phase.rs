@@ -1,14 +1,12 @@
 //! The phases of a reader. Each owns the data that only it needs.
 
 use super::Inquiry;
-use super::named::Reset;
-use super::old_origin::Acks;
-use super::samples::Sample;
-use crate::api::{self, subjects};
+use super::acks::Acks;
+use super::request::{Request, answer_flow_control};
+use super::reset::Reset;
 use crate::commit::Gate;
+use crate::contents::Origin;
 use crate::interface::Nanos;
-use crate::links::protocol::{Headers, Message};
-use crate::links::{Address, Purpose};
 use crate::services::Account;
 use crate::stream::sources::search::Search;
 
@@ -23,7 +21,8 @@ pub(super) enum Phase {
     /// Deliveries can overtake the answer, so this phase begins with the request for the consumer.
     Reading(Request, Flow),
     /// The stream has refused a copy. The reader waits for the next request of flow control, whose
-    /// answer confirms the earlier copies. `deliveries` also counts those that it ignores meanwhile.
+    /// answer confirms the earlier copies. `deliveries` also counts those that it ignores
+    /// meanwhile.
     Stalled {
         request: Request,
         flow: Flow,
@@ -100,84 +99,6 @@ impl Phase {
     }
 }
 
-/// One request to the origin, with the subscriptions for its answer and its deliveries.
-pub(super) struct Request {
-    /// Id of the subscriptions. Messages for an earlier request find no reader.
-    id: u64,
-    reply: String,
-    deliver_subject: String,
-    /// Time of the request, or of the last sign of its consumer.
-    pub(super) active_at: Nanos,
-}
-
-impl Request {
-    /// Subscribes to the answers of a new request.
-    pub(super) fn begin(deliver_subject: String, account: &Account) -> Self {
-        let runtime = account.runtime();
-        let request = Self {
-            id: runtime.next_id(),
-            reply: subjects::server_reply(&runtime.random_name(12)),
-            deliver_subject,
-            active_at: runtime.now(),
-        };
-        request.subscribe(Purpose::SourceAnswer, &request.reply, account);
-        request
-    }
-
-    #[inline]
-    pub(super) fn id(&self) -> u64 {
-        self.id
-    }
-
-    pub(super) fn reply(&self) -> &[u8] {
-        self.reply.as_bytes()
-    }
-
-    fn address(&self, purpose: Purpose, account: &Account) -> Address {
-        let task = account.runtime().task();
-        Address {
-            purpose,
-            task,
-            id: self.id,
-        }
-    }
-
-    pub(super) fn subscribe(&self, purpose: Purpose, subject: &str, account: &Account) {
-        let links = account.services().links();
-        links.subscribe(
-            account.control(),
-            subject,
-            "",
-            self.address(purpose, account),
-        );
-    }
-
-    /// Subscribes to the deliveries of the requested consumer.
-    pub(super) fn listen(&self, account: &Account) {
-        self.subscribe(Purpose::Source, &self.deliver_subject, account);
-    }
-
-    pub(super) fn end(&self, account: &Account) {
-        let links = account.services().links();
-        for purpose in [Purpose::Source, Purpose::SourceAnswer] {
-            links.unsubscribe(account.control(), self.address(purpose, account));
-        }
-    }
-
-    /// Sends the request after the next commit. It can name the `identity` of the origin.
-    pub(super) fn send(&self, subject: &str, identity: Option<&str>, body: &str, gate: &mut Gate) {
-        Message {
-            subject: subject.as_bytes(),
-            reply: self.reply(),
-            headers: Headers::copy(&mut Vec::new(), b"", &[])
-                .text("Stream-Identity", identity.unwrap_or_default())
-                .end(),
-            payload: body.as_bytes(),
-        }
-        .publish(gate.events());
-    }
-}
-
 /// Whether a reader gets the deliveries of its own consumer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Subscription {
@@ -215,22 +136,23 @@ impl Flow {
     /// Answers a request for flow control. The answer waits for the commit, so it confirms all
     /// deliveries so far, and further ones follow the pace of the disk.
     pub(super) fn answer(&self, subject: &[u8], gate: &mut Gate) {
-        if subjects::is_flow_control(subject) && api::is_valid_literal(subject) {
-            // Only a delivery shows that the sequences are still those of the same history.
-            let last = if self.consumer_sequence > 0 {
-                self.stream_sequence
-            } else {
-                0
-            };
-            Message {
-                subject,
-                headers: Headers::copy(&mut Vec::new(), b"", &[])
-                    .number("Last-Consumer", self.consumer_sequence)
-                    .number("Last-Stream", last)
-                    .end(),
-                ..Message::default()
-            }
-            .publish(gate.events());
-        }
+        // Only a delivery shows that the sequences are still those of the same history.
+        let last = match self.consumer_sequence {
+            0 => 0,
+            _ => self.stream_sequence,
+        };
+        answer_flow_control(subject, self.consumer_sequence, last, gate);
     }
+}
+
+/// What an origin has answered to the request for a sample.
+pub(in crate::stream::sources) struct Sample {
+    /// Name of the consumer.
+    pub(super) name: String,
+    /// The sequence after which the sample starts.
+    pub(super) start: u64,
+    /// The identity of the origin, if a nats-server has told it.
+    pub(in crate::stream::sources) named: Option<Origin>,
+    /// The time of the origin, or 0.
+    pub(in crate::stream::sources) time: Nanos,
 }

@@ -5,9 +5,9 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::consumer::ACK_WAIT;
 use super::facts::{drift, refuses_lifetime};
-use super::phase::Phase;
+use super::phase::{Phase, Sample};
+use super::request::ACK_WAIT;
 use super::{Inquiry, SourceReader};
 use crate::api::{
     self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects,
@@ -32,7 +32,7 @@ const SAMPLE_REPEATS_MAX: u8 = 3;
 #[derive(Default)]
 pub(in crate::stream::sources) struct Comparison {
     /// Whether the origin cannot have changed since the last search.
-    is_current: bool,
+    may_skip_search: bool,
     /// The identity that the samples of a search demand.
     identity: Option<String>,
     /// How often the present sample has been repeated.
@@ -46,15 +46,15 @@ pub(in crate::stream::sources) struct Comparison {
 impl Comparison {
     /// Lets a search precede the next consumer, because the origin can change until then.
     pub(in crate::stream::sources) fn demand_search(&mut self) {
-        self.is_current = false;
+        self.may_skip_search = false;
     }
 
     pub(super) fn skip_search(&mut self) {
-        self.is_current = true;
+        self.may_skip_search = true;
     }
 
     pub(super) fn needs_search(&self) -> bool {
-        !self.is_current
+        !self.may_skip_search
     }
 
     pub(super) fn expect_identity(&mut self, origin: Origin) {
@@ -86,18 +86,6 @@ impl Comparison {
     pub(super) fn forget_guess(&mut self) {
         self.has_guessed = false;
     }
-}
-
-/// What an origin has answered to the request for a sample.
-pub(in crate::stream::sources) struct Sample {
-    /// Name of the consumer.
-    name: String,
-    /// The sequence after which the sample starts.
-    pub(super) start: u64,
-    /// The identity of the origin, if a nats-server has told it.
-    pub(in crate::stream::sources) named: Option<Origin>,
-    /// The time of the origin, or 0.
-    pub(in crate::stream::sources) time: Nanos,
 }
 
 pub(super) fn configure_sample(search: Search, config: &mut ConsumerConfig) {
@@ -163,7 +151,7 @@ impl SourceReader {
         if refuses_lifetime(info) && self.origin.is_work_queue() == Some(false) {
             self.retry(None, account);
             return None;
-        } else if !info["delivered"].is_object() && position.lacks_place() {
+        } else if !info["delivered"].is_object() && position.needs_import_search() {
             self.origin.note_refused_sample(info);
             self.note_refused(ApiError::deserialize(&info["error"]).ok(), account);
             return None;
@@ -225,7 +213,7 @@ impl SourceReader {
         self.comparison.sample_repeats = 0;
         let mut search = self.search()?;
         let sample = self.sample()?;
-        let place = if !position.lacks_place() {
+        let place = if !position.needs_import_search() {
             self.compare_sample(&mut search, sample, first, position)
         } else if self.contradicts_state(search, sample) {
             // The next inquiry about the state may get no answer.

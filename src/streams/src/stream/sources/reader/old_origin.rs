@@ -3,19 +3,19 @@
 //! Mirrors and sources in nats-server send no acknowledgements, so a setup may block them. The
 //! reader finds that out with a *probe*, an acknowledgement that asks for an answer. It then asks
 //! for a new consumer, because the end of the old one releases the messages of an interest stream.
-//! A work queue also needs a [sweep].
+//! A work queue also needs a [sweep](super::sweep).
 //!
 //! Such an origin does not tell that it is restored or created anew, and a sweep must not remove
 //! other jobs with the old sequences. Each other new consumer therefore starts with a *check
 //! message*: the last copied one, whose time is known. Its acknowledgement is also the next probe.
 
-mod sweep;
-
 use serde_json::Value;
 
-use self::sweep::Sweep;
+use super::acks::{Acks, Probe};
 use super::backoff::EXTERNAL_SILENCE_MAX;
-use super::phase::{Flow, Mode, Phase, Request};
+use super::phase::{Flow, Mode, Phase};
+use super::request::Request;
+use super::sweep::Sweep;
 use super::{Inquiry, SourceReader};
 use crate::api::{self, ApiError, ConsumerConfig};
 use crate::commit::{Committer, Gate};
@@ -23,7 +23,7 @@ use crate::contents::SourcePosition;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::services::Account;
-use crate::stream::sources::verdict::Delivery;
+use crate::stream::sources::delivery::Delivery;
 
 /// Least time between two probes, and the longest wait for an answer.
 const PROBE_INTERVAL: Nanos = EXTERNAL_SILENCE_MAX;
@@ -48,53 +48,6 @@ impl OldOrigin {
 
     pub(super) fn cancel_sweep(&mut self) {
         self.is_sweep_due = false;
-    }
-}
-
-/// The last probe of a consumer.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Probe {
-    #[default]
-    Unsent,
-    /// The probe was sent at this time, and has no answer yet.
-    Open(Nanos),
-    /// An [`Inquiry::Retention`] follows it. If that is answered first, the connection is not slow.
-    Overdue,
-    /// The next one may be sent at this time.
-    Closed(Nanos),
-}
-
-/// What `Reading` needs for a consumer with acknowledgements.
-#[derive(Default)]
-pub(super) struct Acks {
-    probe: Probe,
-    awaits_check_message: bool,
-    /// Subjects of the acknowledgements that wait until the consumers of a search have ended.
-    held: Vec<Vec<u8>>,
-    sweep: Option<Sweep>,
-}
-
-impl Acks {
-    pub(super) fn end(&self, account: &Account) {
-        self.sweep.iter().for_each(|it| it.end(account));
-    }
-
-    /// Sends an acknowledgement. A probe waits until the origin has no `lag` of further deliveries.
-    fn send(&mut self, subject: &[u8], request: &Request, lag: u64, gate: &mut Gate) {
-        let is_due = match self.probe {
-            Probe::Unsent => true,
-            Probe::Closed(time) => time <= request.active_at,
-            Probe::Open(_) | Probe::Overdue => false,
-        };
-        let mut message = Message {
-            subject,
-            ..Message::default()
-        };
-        if is_due && lag == 0 {
-            self.probe = Probe::Open(request.active_at);
-            message.reply = request.reply();
-        }
-        message.publish(gate.events());
     }
 }
 

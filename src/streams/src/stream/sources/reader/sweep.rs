@@ -10,6 +10,9 @@
 
 use serde_json::{Value, json};
 
+use super::backoff::EXTERNAL_ANSWER_TIMEOUT;
+use super::request::{ACK_WAIT, Request, answer_flow_control, flow_subject};
+use super::spec::SourceSpec;
 use crate::api::{AckPolicy, ApiError, SECOND, subjects};
 use crate::commit::Gate;
 use crate::contents::SourcePosition;
@@ -17,11 +20,6 @@ use crate::interface::Nanos;
 use crate::links::Purpose;
 use crate::links::protocol::Message;
 use crate::services::Account;
-use crate::stream::sources::reader::SourceSpec;
-use crate::stream::sources::reader::backoff::EXTERNAL_ANSWER_TIMEOUT;
-use crate::stream::sources::reader::consumer::ACK_WAIT;
-use crate::stream::sources::reader::deliveries::flow_subject;
-use crate::stream::sources::reader::phase::{Flow, Request};
 
 /// Time within which a nats-server deletes a consumer that nobody reads. The previous consumer of
 /// the reader needs the copied jobs until then, because permissions may deny its deletion.
@@ -126,7 +124,7 @@ impl Sweep {
                 sequence >= self.last || pending == 0
             }
             (Stage::Running, _) if message.headers.starts_with(b"NATS/1.0 100") => {
-                Flow::default().answer(flow_subject(message), gate);
+                answer_flow_control(flow_subject(message), 0, 0, gate);
                 flow_subject(message).is_empty()
             }
             _ => false,
