@@ -60,7 +60,7 @@
 //! # Conventions
 //! This crate never blocks a shard and never writes a log. Texts for the operator are returned by
 //! [`Runtime::warnings`] or in a [`ShardFailure`]. `unsafe` code exists only in `ring.rs` (slots
-//! that move between threads), `memory.rs` (two calls to the allocator), `send_queue.rs` (one
+//! that move between threads), `memory.rs` and `reusing_allocator.rs` (calls to the allocator), `send_queue.rs` (one
 //! system call), `time_slice.rs` (two system calls), `scheduling_trial.rs` (a child process) and
 //! `driver/kernel_ring.rs` (requests to io_uring).
 
@@ -73,6 +73,7 @@ mod error;
 mod lanes;
 mod memory;
 mod placement;
+mod reusing_allocator;
 mod ring;
 mod send_queue;
 mod service;
@@ -111,6 +112,7 @@ pub use lanes::Lanes;
 pub use memory::{
     avoid_allocator_pauses, release_free_memory, set_mmap_threshold, set_trim_threshold,
 };
+pub use reusing_allocator::ReusingAllocator;
 #[cfg(not(loom))]
 pub use runtime::{Runtime, start, start_with_spare};
 #[cfg(not(loom))]

@@ -23,6 +23,7 @@ mod handle;
 mod open_files;
 mod place;
 mod pool;
+mod spare_blocks;
 mod store;
 mod worker;
 

@@ -24,6 +24,7 @@ use super::disk::RealDisk;
 use super::gauges::FreeSpace;
 use super::handle::{ReportQuery, StreamsHandle};
 use super::pool::DiskPool;
+use super::spare_blocks::SpareBlocks;
 
 /// Longest time for which the streams do not learn of a commit whose output a deputy has sent.
 const DEPUTY_TIME: Nanos = 10_000_000;
@@ -138,15 +139,18 @@ impl RouteShard {
         let _ = self.shard.send(Control::StartMember(port));
     }
 
-    /// Records that the frames in the input of a step no longer wait.
-    fn release(&self, inputs: &[Input]) {
+    /// Records that the frames in the input of a step no longer wait, and returns their bytes.
+    fn release(&self, inputs: &[Input]) -> usize {
+        let mut bytes = 0;
         for input in inputs {
             if let Input::Route(event) = input
                 && let RouteEvent::Frame(frame) = &**event
             {
                 self.received.release(frame);
+                bytes += frame.bytes.len();
             }
         }
+        bytes
     }
 
     fn send(&self, commands: Vec<RouteCommand>) {
@@ -186,15 +190,15 @@ impl Worker {
         let (mut clock, mut phase) = (WallClock::new(), Phase::Loading);
         let mut query: Option<ReportQuery> = None;
         let mut may_import = true;
+        let mut spare_blocks = SpareBlocks::default();
         loop {
             let bytes = input.iter().map(handed_over_bytes).sum();
             let now = clock.now();
             if let Some(lead) = clock.take_step() {
                 input.insert(0, Input::ClockStep(lead));
             }
-            if let Some(routes) = &self.routes {
-                routes.release(&input);
-            }
+            let frame_bytes = self.routes.as_ref().map_or(0, |it| it.release(&input));
+            spare_blocks.note_input(bytes + frame_bytes, now);
             streams.step(now, &mut input, &mut output);
             if self.waiting.release(bytes) | !output.links.is_empty() {
                 send(&self.shard, mem::take(&mut output.links));
@@ -220,7 +224,8 @@ impl Worker {
             if let Some((request, to)) = query {
                 let _ = to.try_send(streams.report(&request));
             }
-            query = self.wait(&mut clock, output.wake_at.take(), &mut input);
+            let wake_at = output.wake_at.take().into_iter().chain(spare_blocks.due());
+            query = self.wait(&mut clock, wake_at.min(), &mut input);
         }
     }
 

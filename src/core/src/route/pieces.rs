@@ -155,7 +155,7 @@ impl Unfinished {
             self.flows.insert(flow, frame);
         } else {
             self.bytes -= frame.len();
-            deliver(flow, frame.into_boxed_slice().into());
+            deliver(flow, frame.into());
         }
         Ok(len)
     }

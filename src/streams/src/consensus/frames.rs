@@ -109,6 +109,14 @@ pub fn pledge_in(frame: &Bytes) -> Option<Pledge> {
     }
 }
 
+/// Returns about the bytes that [`put_entries`] appends.
+pub(super) fn encoded_bytes(entries: &[Entry]) -> usize {
+    entries
+        .iter()
+        .map(|it| 16 + it.data.len() + it.context.len())
+        .sum()
+}
+
 /// Appends entries without their indexes. A change of the membership has its content as context.
 pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
     for entry in entries {
@@ -188,7 +196,12 @@ fn read_message(reader: &mut Reader, from: u64, to: u64) -> Option<Message> {
 
 impl Envelope {
     pub(super) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(96);
+        let content_bytes = match &self.body {
+            Body::Raft(message) => encoded_bytes(&message.entries),
+            Body::Mail(bytes) => bytes.len(),
+            _ => 0,
+        };
+        let mut out = Vec::with_capacity(96 + content_bytes);
         let Sender {
             replica,
             is_fit,

@@ -7,7 +7,7 @@ use std::io;
 
 use raft::eraftpb::{Entry, HardState};
 
-use super::frames::{put_entries, read_entries};
+use super::frames::{encoded_bytes, put_entries, read_entries};
 use crate::files::log::Step;
 use crate::format::{
     Checkpoint, FILE_HEAD_BYTES, FileKind, LogPosition, PAGE_BYTES, Reader, Record, Salt, Version,
@@ -98,43 +98,48 @@ impl LogFile {
         (self.copy_bytes_max + SEAL_HEAD_BYTES).next_multiple_of(PAGE_BYTES)
     }
 
-    fn record(&self, subject: &[u8], payload: &[u8], mut out: Vec<u8>) -> Vec<u8> {
+    fn record<'a>(&self, subject: &'a [u8], payload: &'a [u8]) -> Record<'a> {
         Record {
             sequence: self.number,
             subject,
             payload,
             ..Record::default()
         }
-        .encode(self.salt, &mut out);
-        out
     }
 
     /// Returns the operations that add a part to the file, and moves behind it.
     pub(crate) fn write(&mut self, part: &Log) -> Vec<Step> {
         self.number += 1;
-        let mut payload = Vec::with_capacity(part.bytes());
-        part.encode(&mut payload);
         let mut lease = Vec::new();
         if let Some(it) = part.lease {
             put_all(&mut lease, &[it.file, it.id]);
         }
-        let mut write = self.record(&lease, &payload, Vec::new());
-        let is_small = write.len() <= self.copy_bytes_max;
+        // The first write is the whole file, so both seals come before it.
+        let start = if self.number == 1 {
+            2 * self.seal_bytes()
+        } else {
+            0
+        };
+        let mut write = Vec::with_capacity(start + SEAL_HEAD_BYTES + part.bytes());
+        write.resize(start, 0);
+        self.record(&lease, &[])
+            .encode_with(self.salt, &mut write, |out| part.encode(out));
+        let is_small = write.len() - start <= self.copy_bytes_max;
         let mut fields = Vec::new();
         put_all(
             &mut fields,
             &[part.replica, part.start.index, part.start.term],
         );
-        let mut seal = self.record(
-            &fields,
-            if is_small { &write } else { &[] },
-            FileKind::Log.head(Version::One),
-        );
+        let mut seal = FileKind::Log.head(Version::One);
+        self.record(&fields, if is_small { &write[start..] } else { &[] })
+            .encode(self.salt, &mut seal);
         if self.number == 1 {
-            seal.resize(self.seal_bytes(), 0);
-            self.end = 2 * seal.len() + write.len();
+            for place in write[..start].chunks_mut(self.seal_bytes()) {
+                place[..seal.len()].copy_from_slice(&seal);
+            }
+            self.end = write.len();
             self.length = self.end;
-            return vec![Step::Replace([&seal[..], &seal, &write].concat())];
+            return vec![Step::Replace(write)];
         }
         let offset = self.end;
         self.end += write.len();
@@ -243,9 +248,7 @@ impl Log {
 
     /// Returns about the bytes of the encoded part.
     pub(super) fn bytes(&self) -> usize {
-        self.entries
-            .iter()
-            .fold(64, |sum, it| sum + 16 + it.data.len() + it.context.len())
+        64 + encoded_bytes(&self.entries)
     }
 
     /// Appends the state and the entries of a part.

@@ -15,6 +15,9 @@ use crate::store::Fault;
 /// Number of messages from which a follower removes all of them without visiting each.
 const MANY_MESSAGES: usize = 1 << 16;
 
+/// Number of records whose subjects a follower looks up together.
+const PRELOADED_SUBJECTS: usize = 64;
+
 /// Result of [`Contents::apply`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Applied {
@@ -115,9 +118,12 @@ impl Contents {
         removed: &Runs,
         ledger: &Ledger,
     ) -> Result<Applied, Fault> {
-        for record in records {
-            self.append(*record);
-            self.runtime.pace(20 + record.length() / 32).await;
+        for step in records.chunks(PRELOADED_SUBJECTS) {
+            self.store.preload_subjects(step);
+            for record in step {
+                self.append(*record);
+                self.runtime.pace(20 + record.length() / 32).await;
+            }
         }
         self.skip_to(ledger.journal().mark, ledger.journal().last_time);
         let mut unerased = effects.erased.count();

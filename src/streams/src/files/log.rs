@@ -1,4 +1,4 @@
-//! The file with the log of a replica. The module `group` knows its layout.
+//! The file with the log of a replica. The module `consensus` knows its layout.
 
 use std::io::{self, ErrorKind};
 

@@ -285,6 +285,21 @@ impl<'a> Record<'a> {
         out[start..start + 4].copy_from_slice(&checksum.to_le_bytes());
     }
 
+    /// Appends the encoded record, whose payload `write` continues in place.
+    pub(crate) fn encode_with(
+        &self,
+        salt: Salt,
+        out: &mut Vec<u8>,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let start = out.len();
+        self.encode(salt, out);
+        write(out);
+        let length = (out.len() - start) as u32;
+        out[start + 4..start + 8].copy_from_slice(&length.to_le_bytes());
+        seal(&mut out[start..], salt);
+    }
+
     /// Appends the encoded record with another form than the plain one.
     pub(super) fn encode_as(&self, form: Form, salt: Salt, out: &mut Vec<u8>) {
         let start = out.len();

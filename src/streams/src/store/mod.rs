@@ -61,6 +61,9 @@ use crate::interface::{CLOCK_STEP_MIN, Mutant, Nanos};
 use crate::runtime::{Runtime, Share};
 use crate::services::Services;
 
+/// Number of subjects whose table fits the cache of a CPU.
+const CACHED_SUBJECTS_MAX: usize = 4096;
+
 /// Length at which a segment in memory is full. It is small because a removal frees no memory
 /// until much of the segment is removed.
 const MEMORY_SEGMENT_BYTES: usize = 512 << 10;
@@ -301,6 +304,13 @@ impl Store {
         }
         if time != 0 {
             self.note_time(time);
+        }
+    }
+
+    /// Brings the subjects of the next records into the CPU's cache, if they may not be there.
+    pub(crate) fn preload_subjects(&self, records: &[Record]) {
+        if records.len() > 4 && self.subjects.count() > CACHED_SUBJECTS_MAX {
+            self.subjects.find_all(records.iter().map(|it| it.subject));
         }
     }
 

@@ -11,6 +11,14 @@ use crate::stream::Stream;
 /// Future of one turn. It owns its worker, and returns it at the end.
 pub(crate) type Turn = Pin<Box<dyn Future<Output = Option<Worker>>>>;
 
+/// Puts a turn on the heap. With the allocation first, its kilobytes are not copied there.
+#[inline(always)]
+fn boxed<F: Future<Output = Option<Worker>> + 'static>(turn: impl FnOnce() -> F) -> Turn {
+    let place = Box::new_uninit();
+    let filled: Box<F> = Box::write(place, turn());
+    Box::into_pin(filled)
+}
+
 /// The part that decides when a stream has its turn.
 pub(crate) enum Driver {
     Restore(Box<Restore>),
@@ -56,14 +64,10 @@ impl Worker {
     pub(crate) fn turn(self) -> Turn {
         let mut stream = self.stream;
         match self.driver {
-            // With the allocation first, the kilobytes of the future are not copied into it.
-            None => {
-                let turn = Box::write(Box::new_uninit(), async move {
-                    stream.turn().await;
-                    Some(Self::new(stream, None))
-                });
-                Box::into_pin(turn)
-            }
+            None => boxed(|| async move {
+                stream.turn().await;
+                Some(Self::new(stream, None))
+            }),
             Some(driver) => driver.turn(stream),
         }
     }
@@ -73,19 +77,19 @@ impl Driver {
     #[inline(never)]
     fn turn(self, mut stream: Box<Stream>) -> Turn {
         match self {
-            Self::Replica(mut replica) => Box::pin(async move {
+            Self::Replica(mut replica) => boxed(|| async move {
                 replica.turn(&mut stream).await;
                 Some(Worker::new(stream, Some(Self::Replica(replica))))
             }),
-            Self::Catalogue(mut keeper) => Box::pin(async move {
+            Self::Catalogue(mut keeper) => boxed(|| async move {
                 keeper.turn(&mut stream).await;
                 Some(Worker::new(stream, Some(Self::Catalogue(keeper))))
             }),
-            Self::Conversion(conversion) => Box::pin(async move {
+            Self::Conversion(conversion) => boxed(|| async move {
                 conversion.run(&mut stream).await;
                 Some(Worker::new(stream, None))
             }),
-            Self::Restore(restore) => Box::pin(async move {
+            Self::Restore(restore) => boxed(|| async move {
                 let rest = restore.turn(&mut stream).await;
                 Some(Worker::new(stream, rest.map(|it| Self::Restore(it.into()))))
             }),
