@@ -60,9 +60,9 @@
 //! # Conventions
 //! This crate never blocks a shard and never writes a log. Texts for the operator are returned by
 //! [`Runtime::warnings`] or in a [`ShardFailure`]. `unsafe` code exists only in `ring.rs` (slots
-//! that move between threads), `memory.rs` and `reusing_allocator.rs` (calls to the allocator), `send_queue.rs` (one
-//! system call), `time_slice.rs` (two system calls), `scheduling_trial.rs` (a child process) and
-//! `driver/kernel_ring.rs` (requests to io_uring).
+//! that move between threads), `memory.rs` and `reusing_allocator.rs` (calls to the allocator),
+//! `send_queue.rs` (one system call), `time_slice.rs` (two system calls), `scheduling_trial.rs` (a
+//! child process) and `driver/kernel_ring.rs` (requests to io_uring).
 
 #![deny(unsafe_op_in_unsafe_fn, clippy::undocumented_unsafe_blocks)]
 // `--cfg loom` builds only what the models in `models.rs` need.

@@ -181,7 +181,8 @@ impl ReusingAllocator {
 }
 
 // SAFETY: The system sees each block with the `rounded` layout of its user, which is at least as
-// large and as aligned. A freed block has one owner, the store, until one caller takes it from there.
+// large and as aligned. A freed block has one owner, the store, until one caller takes it from
+// there.
 unsafe impl GlobalAlloc for ReusingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

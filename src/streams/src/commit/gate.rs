@@ -19,6 +19,8 @@ use crate::links::protocol;
 struct Held {
     /// Answers to publishers. If the commit fails, they become errors.
     acknowledgements: Vec<u8>,
+    /// Number of those that name a sequence.
+    publishers: usize,
     /// Other messages for the control link. If the commit fails, they are dropped.
     events: Vec<u8>,
     answers: Vec<(Caller, Answer)>,
@@ -40,6 +42,7 @@ impl Held {
 
     fn append(&mut self, later: Self) {
         self.acknowledgements.extend(later.acknowledgements);
+        self.publishers += later.publishers;
         self.events.extend(later.events);
         self.answers.extend(later.answers);
         self.answer_bytes += later.answer_bytes;
@@ -201,6 +204,12 @@ impl Gate {
         self.ready.is_empty() && self.next.is_empty() && self.in_flight.is_none()
     }
 
+    /// Returns the number of stored messages whose answers wait for the next commit.
+    #[inline]
+    pub(super) fn waiting_publishers(&self) -> usize {
+        self.next.publishers
+    }
+
     /// Returns whether output waits for a running commit.
     pub(super) fn is_in_flight(&self) -> bool {
         self.in_flight.is_some()
@@ -220,6 +229,7 @@ impl Gate {
         if reply.is_empty() {
             return;
         }
+        self.next.publishers += 1;
         let out = &mut self.next.acknowledgements;
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(sequence).as_bytes();

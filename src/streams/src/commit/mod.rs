@@ -4,12 +4,14 @@
 //! stream has at most one commit in flight, and all that arrives meanwhile forms the next one.
 //!
 //! New messages, and changes that a client waits for, are *promises*. They start a commit at once,
-//! and the [`Gate`] holds the output behind them. Everything else reaches the journal a little
-//! later. The *mark* is the last sequence that the journal knows.
+//! or after a short [wait for further publishers](gathering). The [`Gate`] holds the output behind
+//! them. Everything else reaches the journal a little later. The *mark* is the last sequence that
+//! the journal knows.
 //!
 //! This module starts no job and never waits. It knows neither the store nor the consumers.
 
 mod gate;
+mod gathering;
 mod health;
 mod rounds;
 mod tail;
@@ -23,6 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(crate) use self::gate::Gate;
+use self::gathering::Gathering;
 use self::health::FailedJob;
 pub(crate) use self::health::Health;
 pub(crate) use self::tail::Tail;
@@ -153,6 +156,7 @@ pub(crate) struct Committer {
     journal: JournalEnd,
     unsynced: Option<Unsynced>,
     flight: Option<Flight>,
+    gathering: Gathering,
 }
 
 impl Committer {
@@ -176,6 +180,7 @@ impl Committer {
             journal: JournalEnd::default(),
             unsynced: None,
             flight: None,
+            gathering: Gathering::default(),
         }
     }
 
@@ -354,6 +359,26 @@ impl Committer {
         record_bytes > 0 || self.journal.is_demanded || self.gate.needs_round()
     }
 
+    /// Returns when the commit for the promises so far starts.
+    #[inline]
+    fn promises_due(&self) -> Nanos {
+        self.gathering.due(self.gate.waiting_publishers())
+    }
+
+    /// Lets the next commit wait for no further publishers, because the stream waits for it.
+    pub(crate) fn stop_gathering(&mut self) {
+        self.gathering.give_up();
+    }
+
+    /// Lets all output so far wait for the commit or round that ends with the sequence `last`.
+    #[inline]
+    fn hold_output(&mut self, last: u64, unwritten: &Unwritten) {
+        let publishers = self.gate.waiting_publishers();
+        self.gathering
+            .begin(publishers, unwritten.record_bytes, self.runtime.now());
+        self.gate.begin_commit(last);
+    }
+
     /// Sends the output that waits for no commit, given the bytes of new records.
     pub(crate) fn flush(&mut self, record_bytes: usize) {
         self.gate.flush(self.has_promises(record_bytes));
@@ -410,7 +435,7 @@ impl Committer {
         if self.flight.is_some() || !self.is_writing() {
             return NEVER;
         } else if self.has_promises(unwritten.record_bytes) {
-            return 0;
+            return self.promises_due();
         }
         let sync_due = self.unsynced.as_ref().map_or(NEVER, |it| it.due);
         let space_due = if unwritten.wants_space { 0 } else { NEVER };
@@ -504,7 +529,7 @@ impl Committer {
         commit.journal = batch.map(|batch| self.append_batch(batch, plan, commit));
         self.plan_sync(commit, plan);
         if has_promises {
-            self.gate.begin_commit(state.last_seq);
+            self.hold_output(state.last_seq, unwritten);
             if self.runtime.mutant() == Some(Mutant::EarlyAcknowledgement) {
                 self.gate.end_commit();
             }
@@ -598,6 +623,8 @@ impl Committer {
             self.summary.borrow_mut().state = state;
             self.summary.borrow_mut().revision = flight.revision;
             self.gate.end_commit();
+            self.gathering
+                .end(self.gate.waiting_publishers(), self.runtime.now());
         }
     }
 

@@ -62,7 +62,7 @@ impl Committer {
     /// Returns when the next round is due, if none runs.
     pub(crate) fn next_round(&self, unwritten: &Unwritten) -> Nanos {
         if self.has_promises(unwritten.record_bytes) {
-            0
+            self.promises_due()
         } else {
             self.journal.due.unwrap_or(NEVER)
         }
@@ -72,7 +72,7 @@ impl Committer {
     pub(crate) fn begin_round(&mut self, unwritten: &Unwritten, state: StreamState) {
         assert!(self.flight.is_none(), "one round is in flight at a time");
         self.journal = JournalEnd::default();
-        self.gate.begin_commit(state.last_seq);
+        self.hold_output(state.last_seq, unwritten);
         self.flight = Some(Flight {
             promised: Some(state),
             revision: self.revision,
