@@ -50,7 +50,7 @@ pub(crate) enum Message {
 }
 
 impl Message {
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut bytes = vec![0];
         serde_json::to_writer(&mut bytes, self).expect("all keys are strings");
         bytes.into()
@@ -139,7 +139,7 @@ pub(crate) enum Progress {
 }
 
 /// A stream on one member.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Holding {
     pub(crate) id: u64,
     pub(crate) progress: Progress,

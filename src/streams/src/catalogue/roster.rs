@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use super::entry::Entry;
 use super::messages::{Holding, Progress, Pulse};
 use crate::interface::{Member, RouteView};
@@ -15,6 +17,8 @@ const PULSE_TICKS: u32 = 25;
 struct Word {
     pulse: Pulse,
     holdings: BTreeMap<u64, Holding>,
+    /// The message that has exactly these holdings.
+    report: Option<Bytes>,
     ticks: u32,
 }
 
@@ -66,28 +70,44 @@ impl Roster {
     }
 
     pub(super) fn note_pulse(&mut self, member: Member, pulse: Pulse) {
-        let holdings = self
+        let (holdings, report) = self
             .words
             .remove(&member)
             .filter(|it| it.pulse.profile.run == pulse.profile.run)
-            .map(|it| it.holdings);
+            .map(|it| (it.holdings, it.report))
+            .unwrap_or_default();
         if pulse.profile.name == member {
             self.words.insert(
                 member,
                 Word {
                     pulse,
-                    holdings: holdings.unwrap_or_default(),
+                    holdings,
+                    report,
                     ticks: 0,
                 },
             );
         }
     }
 
-    pub(crate) fn note_holdings(&mut self, member: &str, holdings: Vec<Holding>, are_all: bool) {
+    /// Returns whether a message only repeats all holdings of a member, as idle ones do.
+    pub(crate) fn has_report(&self, member: &str, message: &Bytes) -> bool {
+        self.words
+            .get(member)
+            .is_some_and(|it| it.report.as_ref() == Some(message))
+    }
+
+    /// Notes changed holdings, or all of them with the message that is their `report`.
+    pub(crate) fn note_holdings(
+        &mut self,
+        member: &str,
+        holdings: Vec<Holding>,
+        report: Option<Bytes>,
+    ) {
         if let Some(word) = self.words.get_mut(member) {
-            if are_all {
+            if report.is_some() {
                 word.holdings.clear();
             }
+            word.report = report;
             word.holdings
                 .extend(holdings.into_iter().map(|it| (it.id, it)));
         }

@@ -3,6 +3,8 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::messages::{Message, Pulse};
 use super::proposals::Proposals;
 use super::roster::Roster;
@@ -121,7 +123,11 @@ impl Cluster {
     /// Sends a message to members, which may include this one. All messages to a member keep their
     /// order.
     pub(crate) fn send(&self, members: impl IntoIterator<Item = Member>, message: &Message) {
-        let bytes = message.encode();
+        self.send_encoded(members, &message.encode());
+    }
+
+    /// Works like [`send`](Self::send) for the result of [`Message::encode`].
+    pub(crate) fn send_encoded(&self, members: impl IntoIterator<Item = Member>, bytes: &Bytes) {
         self.frames
             .borrow_mut()
             .extend(members.into_iter().map(|member| Frame {

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
+use super::beats::Beats;
 use super::log::Log;
 use super::shared_log::SharedLog;
 use crate::format::{LogPosition, Membership};
@@ -20,6 +21,7 @@ use crate::runtime::Share;
 #[derive(Clone, Default)]
 pub(crate) struct Memory {
     pub(crate) shared_log: Rc<RefCell<SharedLog>>,
+    pub(crate) beats: Rc<RefCell<Beats>>,
     /// Bytes of their entries.
     pub(super) cached: Rc<Cell<u64>>,
     /// The part that is committed, and waits for a checkpoint.

@@ -107,6 +107,11 @@ impl Leader {
         self.since
     }
 
+    /// Returns the time of the election, or of the last round.
+    pub(super) fn active_at(&self) -> Nanos {
+        self.since.max(self.round_started_at)
+    }
+
     pub(super) fn is_stepping_down(&self) -> bool {
         matches!(self.phase, Phase::Leaving { .. } | Phase::Transferring(_))
     }

@@ -12,8 +12,10 @@
 //! | `writes.rs`, `log.rs` | the order of writes and messages, and the layout of the log |
 //! | `shared_log.rs`, `delayed.rs` | syncs that several groups or several rounds share |
 //! | `leader.rs`, `seating.rs` | rounds and stepdowns, and changes of the membership |
+//! | `sleep.rs`, `beats.rs` | idle groups, and what replaces their heartbeats |
 //! | `frames.rs`, `peers.rs` | the encoding of messages, and what they tell of their senders |
 
+mod beats;
 mod delayed;
 mod entries;
 mod frames;
@@ -26,6 +28,7 @@ mod owner;
 mod peers;
 mod seating;
 mod shared_log;
+mod sleep;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -38,6 +41,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use raft::eraftpb::MessageType;
 
+pub(crate) use self::beats::{News, Order};
 use self::delayed::DelayedFrames;
 pub(crate) use self::entries::Memory;
 pub(crate) use self::frames::group_of;
@@ -50,6 +54,7 @@ pub(crate) use self::outlook::{Position, group_name};
 pub(crate) use self::owner::{CatchUpState, Committed, OwnerState, OwnerView};
 use self::peers::Peers;
 pub(crate) use self::shared_log::SharedLog;
+use self::sleep::Rest;
 use crate::api::MILLISECOND;
 use crate::format::Membership;
 use crate::interface::{Frame, Member, Mutant, Nanos, Pledge, ReplicaStatus, Rule};
@@ -112,6 +117,7 @@ pub(crate) struct Group {
     node: Option<Node>,
     leader: Option<Leader>,
     peers: Peers,
+    rest: Rest,
     /// Whether the server is about to stop.
     is_draining: bool,
     dismissal: Option<Dismissal>,
@@ -157,6 +163,7 @@ impl Group {
             node: None,
             leader: None,
             peers: Peers::default(),
+            rest: Rest::Awake(0),
             is_draining: false,
             dismissal: None,
             is_owner_serving: false,
@@ -342,6 +349,9 @@ impl Group {
     }
 
     pub(crate) fn tick(&mut self) {
+        if self.is_asleep() {
+            return;
+        }
         let now = self.runtime.now();
         self.peers.forget_silent(now);
         self.leaderless_ticks = self
@@ -351,7 +361,10 @@ impl Group {
             self.is_retired = true;
             self.close();
         }
-
+        self.try_to_sleep();
+        if self.is_asleep() {
+            return;
+        }
         self.change_node(|node, leader| {
             if let Some(leader) = leader {
                 leader.seating().tick(node);
@@ -377,6 +390,9 @@ impl Group {
 
     /// Notes that all connections to a member have ended, as they do when its process dies.
     pub(crate) fn note_lost_member(&mut self, member: &Member) {
+        if self.sleeps_with(member) {
+            self.wake();
+        }
         self.change_node(|node, leader| match leader {
             Some(leader) => leader.note_lost_member(),
             None => node.note_lost_member(member),
@@ -428,6 +444,7 @@ impl Group {
     /// Handles a frame. One that is malformed is ignored.
     pub(crate) fn receive(&mut self, frame: &Frame) {
         if let Some(envelope) = Envelope::decode(&frame.bytes) {
+            self.wake();
             self.change(|group| {
                 group.handle(&frame.member, envelope);
                 Ok(())
@@ -503,6 +520,7 @@ impl Group {
     /// Ends a reign before it can use a clock that has been set. The next one compares the clocks
     /// anew.
     pub(crate) fn note_clock_step(&mut self) {
+        self.wake();
         self.peers = Peers::default();
         self.leader = None;
         self.change_node(|node, _| node.abort_transfer());
@@ -528,6 +546,7 @@ impl Group {
     /// caller must run it, and call [`end_write`](Self::end_write).
     pub(crate) fn take_output(&mut self, send: impl FnMut(Frame)) -> Option<(LogFile, Log)> {
         self.change(|_| Ok(()));
+        self.check_sleep();
         if self.delayed.due() <= self.runtime.now() || !self.may_hold_back() {
             self.delayed.release(self.runtime.now(), &mut self.frames);
         }

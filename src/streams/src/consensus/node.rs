@@ -229,7 +229,18 @@ impl Node {
     /// help.
     pub(super) fn is_crowded(&self) -> bool {
         self.entries().all_bytes() > self.runtime.scaled(CACHED_BYTES_MAX) as u64
-            && self.unsaved_bytes() > self.runtime.scaled(SMALL_GROUP_BYTES) as u64
+            && !self.is_small()
+    }
+
+    /// Returns whether the entries after the checkpoint may stay, however many the others have.
+    pub(super) fn is_small(&self) -> bool {
+        self.unsaved_bytes() <= self.runtime.scaled(SMALL_GROUP_BYTES) as u64
+    }
+
+    /// Drops all entries that the checkpoint has.
+    pub(super) fn drop_saved_entries(&mut self) {
+        let checkpoint = self.writes.checkpoint();
+        self.raw.mut_store().trim(checkpoint, 0);
     }
 
     /// Notes that the files of the stream have all entries up to a place.
@@ -314,6 +325,18 @@ impl Node {
             _ => 1,
         };
         ticks.max(1) as u64
+    }
+
+    /// Returns whether the next tick of a leader sends heartbeats.
+    pub(super) fn is_heartbeat_due(&self) -> bool {
+        self.raft().heartbeat_elapsed() + 1 >= HEARTBEAT_TICKS
+    }
+
+    /// Lets a follower that has slept count the `ticks` since the last sign of its leader.
+    pub(super) fn note_silence(&mut self, ticks: usize) {
+        if !self.is_leader() {
+            self.raw.raft.election_elapsed = ticks.min(ELECTION_TICKS - 1);
+        }
     }
 
     /// Lets the voters campaign early and in turn if their leader is on a lost member. Its next

@@ -184,7 +184,7 @@ impl Group {
         if let (Some(node), Some(leader)) = (&self.node, &self.leader) {
             let seat = node.members().seat_of(member);
             info.active =
-                (self.runtime.now() - self.peers.heard_at(member).unwrap_or(leader.since())).max(1);
+                (self.runtime.now() - self.heard_at(member).unwrap_or(leader.since())).max(1);
             info.offline = self.peers.of_member(member).is_none();
             info.current = seat.is_some_and(|it| {
                 it.is_voter && self.peers.is_heard(it) && leader.is_current(it, node)

@@ -39,6 +39,13 @@ impl Peers {
         );
     }
 
+    /// Notes that the word of a member has still held at the `time` of a beat.
+    pub(super) fn note_beat(&mut self, member: &str, time: Nanos) {
+        if let Some(peer) = self.heard.get_mut(member) {
+            peer.heard_at = peer.heard_at.max(time);
+        }
+    }
+
     pub(super) fn forget_silent(&mut self, now: Nanos) {
         let silent = self
             .heard

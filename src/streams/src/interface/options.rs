@@ -105,6 +105,8 @@ pub enum Mutant {
     DamageTakenAsTorn,
     /// A replica keeps its id although the shared log has lost its writes.
     SharedLossIgnored,
+    /// Groups sleep on although the beats of a member have ended.
+    SilenceIgnored,
     /// A leader reports a loss without asking the other replicas.
     LocalLossReplicated,
     /// A catch-up installs a snapshot without its last records.

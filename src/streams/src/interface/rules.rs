@@ -33,6 +33,12 @@ rules! {
     Unfit,
     /// The clock of a leader differs from most others.
     WrongClock,
+    /// An idle leader falls asleep.
+    Sleep,
+    /// A member wakes its groups with another one, because a beat is missing between two.
+    MissedBeat,
+    /// A member wakes its groups with another one, because the beats of that one have ended.
+    SilentMember,
     /// A member becomes ill.
     FallIll,
     /// A leader gives up its round, because a majority needs a voter that is behind.

@@ -4,11 +4,13 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use super::advisories;
 use super::catalogue_replica::CatalogueReplica;
 use super::held::Held;
 use crate::api::SECOND;
-use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress};
+use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Message, Progress};
 use crate::files::Directory;
 use crate::interface::Nanos;
 use crate::runtime::TaskId;
@@ -22,6 +24,9 @@ const BUSY_TIME: Nanos = SECOND;
 
 /// Ticks between two looks at a stream that is steady.
 const LOOK_TICKS: u64 = 10;
+
+/// The same for a stream whose group sleeps. Its waking counts as a change.
+const SLEEPER_LOOK_TICKS: u64 = 100;
 
 /// All streams of this member, by their ids.
 pub(super) struct Holdings {
@@ -37,6 +42,8 @@ pub(super) struct Holdings {
     loading: Rc<Cell<usize>>,
     depositor: Depositor,
     ticks: u64,
+    /// The encoded result of the last [`report`](Self::report), unless a holding has changed since.
+    report: Option<Bytes>,
 }
 
 impl Holdings {
@@ -50,6 +57,7 @@ impl Holdings {
             loading: Rc::default(),
             depositor: Depositor::default(),
             ticks: 0,
+            report: None,
         }
     }
 
@@ -77,6 +85,7 @@ impl Holdings {
                 },
             )
         });
+        self.report = None;
         self.touch(entry.id);
     }
 
@@ -121,8 +130,13 @@ impl Holdings {
         })
     }
 
-    pub(super) fn all(&self) -> Vec<Holding> {
-        self.held.values().map(|it| it.1.clone()).collect()
+    /// Returns the message with all holdings.
+    pub(super) fn report(&mut self) -> Bytes {
+        let all = || self.held.values().map(|it| it.1.clone()).collect();
+        (self
+            .report
+            .get_or_insert_with(|| Message::Holdings(all()).encode()))
+        .clone()
     }
 
     /// Returns the accounts of these streams that the server does not have.
@@ -149,11 +163,11 @@ impl Holdings {
         let mut ids = BTreeSet::from_iter(self.busy.keys().copied());
         if is_tick {
             self.ticks += 1;
-            ids.extend(
-                self.held
-                    .keys()
-                    .filter(|id| *id % LOOK_TICKS == self.ticks % LOOK_TICKS),
-            );
+            let is_due = |id: u64, period| id % period == self.ticks % period;
+            ids.extend(self.held.keys().filter(|id| {
+                is_due(**id, LOOK_TICKS)
+                    && (is_due(**id, SLEEPER_LOOK_TICKS) || !local.groups.is_asleep(**id))
+            }));
             ids.append(&mut self.unsteady);
             ids.append(&mut local.groups.take_changed());
         }
@@ -179,12 +193,14 @@ impl Holdings {
             &mut self.depositor,
             local,
         ) {
+            self.report = None;
             self.strays
                 .extend(self.held.remove(&id)?.0.into_files().map(|it| (id, it)));
             return None;
         }
         let new = held.observe(local.groups);
         let old = std::mem::replace(told, new.clone());
+        self.report.take_if(|_| old != new);
         self.unsteady
             .extend((!held.is_steady(told, local.groups)).then_some(id));
         let entry = held.entry();

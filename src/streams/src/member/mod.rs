@@ -196,12 +196,17 @@ impl Agent {
     pub(crate) fn receive(&mut self, Frame { member, bytes, .. }: Frame, local: &mut Local) {
         let cluster = &self.cluster;
         self.has_news = true;
+        if cluster.roster().has_report(&member, &bytes) {
+            return;
+        }
         match Message::decode(&bytes) {
             Some(Message::Pulse(pulse)) => cluster.note_pulse(member, *pulse),
-            Some(Message::Holdings(all)) => cluster.roster_mut().note_holdings(&member, all, true),
-            Some(Message::Changes(some)) => {
-                cluster.roster_mut().note_holdings(&member, some, false)
+            Some(Message::Holdings(all)) => {
+                cluster
+                    .roster_mut()
+                    .note_holdings(&member, all, Some(bytes))
             }
+            Some(Message::Changes(some)) => cluster.roster_mut().note_holdings(&member, some, None),
             Some(Message::Survey(number, survey)) => {
                 // The asking member must learn first if a stream is no longer served here.
                 survey
@@ -292,7 +297,8 @@ impl Agent {
         }
         if self.report_in == 0 {
             self.report_in = REPORT_TICKS;
-            cluster.broadcast(&Message::Holdings(self.holdings.all()));
+            let members = cluster.roster().connected();
+            cluster.send_encoded(members, &self.holdings.report());
             output
                 .wanted_accounts
                 .extend(self.holdings.missing_accounts());

@@ -46,6 +46,7 @@ impl Streams {
                         .as_ref()
                         .is_some_and(|it| !it.admits(&frame.member, id)) => {}
                 Some(id @ 1..) => self.groups.change(id, |it| it.receive(&frame)),
+                _ if self.groups.receive_beat(&frame, self.services.runtime()) => {}
                 _ => drop(self.with_agent(|agent, local| agent.receive(frame, local))),
             },
             RouteEvent::Fenced {

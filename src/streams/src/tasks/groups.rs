@@ -9,9 +9,9 @@ use std::rc::Rc;
 use super::logs::{LogWriter, Logs};
 use super::table::Tasks;
 use crate::api::SECOND;
-use crate::consensus::{Group, Memory, SharedGroup, TICK};
+use crate::consensus::{Group, Memory, News, Order, SharedGroup, TICK};
 use crate::files::Directory;
-use crate::interface::{Nanos, RouteCommand, Rule};
+use crate::interface::{Frame, Member, Nanos, RouteCommand, Rule};
 use crate::runtime::{Job, NEVER, Runtime, TaskId};
 use crate::services::Services;
 
@@ -29,6 +29,7 @@ struct Headline {
     reign: u64,
     committed: u64,
     hears_leader: bool,
+    is_asleep: bool,
 }
 
 /// A group with its log.
@@ -47,8 +48,10 @@ impl Slot {
     /// Returns the group after it has got all ticks up to a number.
     fn at(&mut self, tick: u64) -> RefMut<'_, Group> {
         let mut group = self.group.borrow_mut();
-        for _ in std::mem::replace(&mut self.last_tick, tick)..tick {
-            group.tick();
+        let last_tick = std::mem::replace(&mut self.last_tick, tick);
+        // A group misses nothing in its sleep, even if its stream has just ended that.
+        if !self.headline.is_asleep {
+            (last_tick..tick).for_each(|_| group.tick());
         }
         group
     }
@@ -134,8 +137,8 @@ impl Groups {
 
     /// Forgets the group with this id, whose replica has ended.
     pub(crate) fn remove(&mut self, id: u64) {
-        if let Some(task) = self.tasks.remove(&id) {
-            self.slots.remove(&task);
+        if let Some(slot) = self.tasks.remove(&id).and_then(|it| self.slots.remove(&it)) {
+            slot.group.borrow_mut().wake();
         }
     }
 
@@ -168,6 +171,51 @@ impl Groups {
             .values_mut()
             .for_each(|it| change(&mut it.at(self.tick)));
         self.touched.extend(self.slots.keys());
+    }
+
+    pub(crate) fn is_asleep(&self, id: u64) -> bool {
+        (self.tasks.get(&id)).is_some_and(|task| self.slots[task].headline.is_asleep)
+    }
+
+    /// Handles a frame if it is a beat, and returns whether it is one.
+    pub(crate) fn receive_beat(&mut self, frame: &Frame, runtime: &Runtime) -> bool {
+        let member = &frame.member;
+        let order = self.memory.beats.borrow_mut().receive(frame, runtime);
+        match order {
+            None => return false,
+            Some(Order::WakeAll) => self.wake_all_with(member),
+            Some(Order::Follow(all)) => all.into_iter().for_each(|it| self.follow(member, it)),
+        }
+        self.memory
+            .beats
+            .borrow_mut()
+            .note_followed(member, runtime.now());
+        true
+    }
+
+    /// Lets a replica follow the news of another one.
+    fn follow(&mut self, member: &Member, news: News) {
+        let Some(last) = news.asleep_at else {
+            return self.change(news.group, Group::wake);
+        };
+        self.change(news.group, |it| it.follow_into_sleep(member, last));
+        if !self.get(news.group).is_some_and(|it| it.is_asleep()) {
+            // The leader must go on with its heartbeats, or this replica would campaign.
+            let refusal = News {
+                asleep_at: None,
+                ..news
+            };
+            self.memory.beats.borrow_mut().tell(member, refusal);
+        }
+    }
+
+    fn wake_all_with(&mut self, member: &Member) {
+        for (task, slot) in &mut self.slots {
+            if slot.group.borrow().sleeps_with(member) {
+                slot.at(self.tick).wake();
+                self.touched.insert(*task);
+            }
+        }
     }
 
     /// Returns the ids of the groups with another leader or a commit since the last call.
@@ -229,7 +277,8 @@ impl Groups {
         frames: &mut Vec<RouteCommand>,
     ) -> Nanos {
         let runtime = services.runtime();
-        if self.tick_at <= runtime.now() {
+        let is_tick = self.tick_at <= runtime.now();
+        if is_tick {
             self.tick(services);
         }
         if self.logs.read_shared(runtime) {
@@ -251,6 +300,16 @@ impl Groups {
             self.run_slot(task, runtime, tasks, frames);
         }
         runtime.enter(0);
+        if is_tick {
+            // A leader that has just fallen asleep has left out its heartbeat for this beat.
+            frames.extend(
+                self.memory
+                    .beats
+                    .borrow_mut()
+                    .take_due()
+                    .map(RouteCommand::Send),
+            );
+        }
         self.logs.write_shared(runtime);
         self.tick_at
             .min(self.timers.first().map_or(NEVER, |it| it.0))
@@ -264,6 +323,8 @@ impl Groups {
         self.tick_at = services.runtime().now() + TICK;
         self.tick += 1;
         self.check_space(services);
+        let silent = self.memory.beats.borrow_mut().tick(services.runtime());
+        silent.iter().for_each(|it| self.wake_all_with(it));
         let is_new = self.check_health(services);
         let due = self
             .slots
@@ -307,12 +368,16 @@ impl Groups {
         }
         self.timers
             .extend(Some((group.next_output(), task)).filter(|it| it.0 != NEVER));
-        slot.due_tick = self.tick + group.calm_ticks();
+        slot.due_tick = match group.is_asleep() {
+            true => u64::MAX,
+            false => self.tick + group.calm_ticks(),
+        };
         let headline = Headline {
             term: group.term(),
             reign: group.reign(),
             committed: group.committed(),
             hears_leader: group.heard_leader().is_some(),
+            is_asleep: group.is_asleep(),
         };
         if std::mem::replace(&mut slot.headline, headline) != headline {
             self.changed.insert(slot.id);

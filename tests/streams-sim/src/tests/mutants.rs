@@ -300,3 +300,8 @@ fn second_target_is_found() {
 fn rescue_keeps_id_is_found() {
     assert_found(Mutant::RescueKeepsId, 1);
 }
+
+#[test]
+fn silence_ignored_is_found() {
+    assert_found(Mutant::SilenceIgnored, 1);
+}

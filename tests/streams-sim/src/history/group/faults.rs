@@ -5,7 +5,7 @@ use gnatsd_streams::simulated::Fault;
 
 use serde_json::json;
 
-use super::world::World;
+use super::world::{IDLE_TIME, World};
 use crate::cluster::Ambush;
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
@@ -197,7 +197,8 @@ impl World {
     fn time_outage(&mut self) {
         self.mend();
         self.cluster.await_health();
-        self.pass(2 * SECOND);
+        let pause = self.pick(&[2 * SECOND, IDLE_TIME]);
+        self.pass(pause);
         let leader = self.cluster.await_health();
         if self.cluster.assigned().len() < 3 || !self.cluster.watch.harmed.is_empty() {
             return;

@@ -12,14 +12,14 @@ use serde_json::json;
 
 use self::clients::{Clients, Kind};
 use self::faults::{Episode, FAULTS};
-use self::world::{ACK_WAIT, World};
+use self::world::{ACK_WAIT, IDLE_TIME, World};
 use super::world::Tally;
 use crate::client::consumer_request;
 use crate::cluster::Cluster;
 use crate::server::{MILLISECOND, SECOND, Settings};
 
 /// All faults that can be planted in a group.
-pub const GROUP_MUTANTS: [Mutant; 23] = [
+pub const GROUP_MUTANTS: [Mutant; 24] = [
     Mutant::ReleaseAfterLocalSync,
     Mutant::ReadWithoutRound,
     Mutant::ReadJoinsRound,
@@ -39,6 +39,7 @@ pub const GROUP_MUTANTS: [Mutant; 23] = [
     Mutant::OlderCheckpointBelieved,
     Mutant::DamageTakenAsTorn,
     Mutant::SharedLossIgnored,
+    Mutant::SilenceIgnored,
     Mutant::LocalLossReplicated,
     Mutant::SnapshotBeforeRecords,
     Mutant::CatchUpMissesErasure,
@@ -150,7 +151,11 @@ fn run_faults(settings: Settings, random: &mut Random, tally: &mut Tally) -> Clu
             random.chance(30)
         };
         let (name, fault) = if is_own { own } else { random.pick(&FAULTS) };
-        world.burst();
+        // Some faults meet a group that sleeps.
+        match random.chance(25) {
+            true => world.pass(IDLE_TIME),
+            false => world.burst(),
+        }
         world.cluster.server(0).note(format_args!("FAULT: {name}"));
         *tally.entry(name).or_default() += 1;
         fault(&mut world);

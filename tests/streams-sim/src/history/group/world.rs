@@ -13,6 +13,9 @@ use crate::server::{MILLISECOND, SECOND};
 /// `ack_wait` of the consumer `C`.
 pub(super) const ACK_WAIT: Nanos = 2 * SECOND;
 
+/// Time after which a healthy group without requests sleeps.
+pub(super) const IDLE_TIME: Nanos = 4 * SECOND;
+
 /// The state of one history.
 pub(super) struct World {
     pub(super) cluster: Cluster,
