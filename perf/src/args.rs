@@ -74,9 +74,10 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
                subjects, on all alike, on some more often than on others
   js-JOB-always, js-JOB-2m
                JetStream with this sync_interval, in perf compare. JOB is publish or memory
-               (500 in flight), sync1 or sync64 (publishers that wait), pull, replay, queue,
-               put or get (key-value), start or recover (a million subjects, after a stop
-               or a kill), atomic (batches of 100), compressed (log lines), or many (100
+               (500 in flight), chunks (100 large ones in flight), flooded (single requests
+               beside publish), sync1, sync16 or sync64 (publishers that wait), pull, replay,
+               queue, put or get (key-value), start or recover (a million subjects, after a
+               stop or a kill), atomic (batches of 100), compressed (log lines), or many (100
                streams). With js3 in place of js, three servers replicate the streams
 
 ";

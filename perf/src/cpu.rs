@@ -102,6 +102,49 @@ pub(crate) fn split_cpu_time(pid: u32) -> Result<CpuTime> {
     })
 }
 
+/// How often a server has left its CPU or waited for the kernel.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Events {
+    /// Voluntary context switches of all threads.
+    pub(crate) sleeps: u64,
+    /// Page faults that have needed no disk.
+    pub(crate) faults: u64,
+}
+
+/// Returns the events of a process so far. The sleeps of threads that have exited are missing.
+///
+/// # Errors
+/// Returns an error if the process does not exist.
+pub(crate) fn events(pid: u32) -> Result<Events> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+    let mut events = Events {
+        faults: first_number(fields.split_whitespace().nth(7).unwrap_or_default())?,
+        sleeps: 0,
+    };
+    for task in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let status = fs::read_to_string(task?.path().join("status")).unwrap_or_default();
+        let mut lines = status.lines();
+        if let Some(count) = lines.find_map(|it| it.strip_prefix("voluntary_ctxt_switches:")) {
+            events.sleeps += first_number(count)?;
+        }
+    }
+    Ok(events)
+}
+
+/// Returns how often the disk with the temporary folder has flushed its cache, if it tells that.
+/// A sync needs at least one flush, and syncs at the same time can share it.
+pub(crate) fn disk_flushes() -> Option<u64> {
+    let device = rustix::fs::stat(std::env::temp_dir()).ok()?.st_dev;
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let folder = format!("/sys/dev/block/{major}:{minor}");
+    // A partition counts no flushes.
+    let is_partition = fs::exists(format!("{folder}/partition")).ok()?;
+    let parent = if is_partition { "/.." } else { "" };
+    let stat = fs::read_to_string(format!("{folder}{parent}/stat")).ok()?;
+    stat.split_whitespace().nth(15)?.parse().ok()
+}
+
 /// Converts kernel clock ticks to a duration.
 pub(crate) fn ticks_to_time(ticks: u64) -> Duration {
     let per_second = rustix::param::clock_ticks_per_second().max(1);
@@ -190,6 +233,16 @@ mod tests {
         let after = split_cpu_time(pid).unwrap();
         let ticks = (after.user + after.system) - (before.user + before.system);
         assert!(ticks >= Duration::from_millis(50), "{ticks:?}");
+    }
+
+    #[test]
+    fn sleeps_and_page_faults_are_counted() {
+        let pid = std::process::id();
+        let before = events(pid).unwrap();
+        std::hint::black_box(vec![1_u8; 64 << 20]);
+        assert!(events(pid).unwrap().faults > before.faults);
+        std::thread::scope(|scope| scope.spawn(|| cpu_time(pid).is_ok()).join().unwrap());
+        assert!(events(pid).unwrap().sleeps > 0);
     }
 
     #[test]

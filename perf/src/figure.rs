@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::report::{Latency, Outcome};
-use crate::scenario::{Scenario, Shape};
+use crate::scenario::{Job, Scenario, Shape};
 
 /// Metric used to compare servers, such as CPU time or latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,9 +28,15 @@ pub(crate) enum Figure {
     Peak,
     /// Server CPU usage, as a percentage of one CPU.
     Idle,
+    /// Voluntary context switches of the server for 1000 operations.
+    Sleeps,
+    /// Flushes of the disk for 1000 operations.
+    Flushes,
+    /// Page faults of the server for 1000 operations.
+    Faults,
 }
 
-const NAMES: [(&str, Figure); 9] = [
+const NAMES: [(&str, Figure); 12] = [
     ("cpu", Figure::Cpu),
     ("rate", Figure::Rate),
     ("p50", Figure::P50),
@@ -40,6 +46,9 @@ const NAMES: [(&str, Figure); 9] = [
     ("memory", Figure::Memory),
     ("peak", Figure::Peak),
     ("idle", Figure::Idle),
+    ("sleeps", Figure::Sleeps),
+    ("flushes", Figure::Flushes),
+    ("faults", Figure::Faults),
 ];
 
 impl Figure {
@@ -58,7 +67,16 @@ impl Figure {
             Shape::RequestReply => &[Figure::Cpu, Figure::P50],
             Shape::RequestPairs(_) | Shape::Paced(_) => &[Figure::Cpu, Figure::P50, Figure::P99],
             Shape::Stored(stored) if stored.is_start() => &[Figure::Cpu, Figure::Peak],
-            Shape::Stored(_) => &[Figure::Cpu, Figure::Rate],
+            Shape::Stored(stored) if stored.job == Job::Flooded => {
+                &[Figure::P50, Figure::P99, Figure::Rate]
+            }
+            Shape::Stored(_) => &[
+                Figure::Cpu,
+                Figure::Rate,
+                Figure::Sleeps,
+                Figure::Flushes,
+                Figure::Faults,
+            ],
             Shape::Flooded => &[Figure::P50],
             Shape::Handshakes(_) => &[Figure::P99, Figure::Cpu],
             Shape::Open(_) | Shape::SubscriptionChurn(_) | Shape::Logins(_) => &[Figure::P99],
@@ -85,6 +103,9 @@ impl Figure {
                 .rss_peak
                 .map(|bytes| bytes as f64 / f64::from(1 << 20)),
             Figure::Idle => outcome.server_share().map(|share| share * 100.0),
+            Figure::Sleeps => outcome.per_thousand(outcome.sleeps),
+            Figure::Flushes => outcome.per_thousand(outcome.flushes),
+            Figure::Faults => outcome.per_thousand(outcome.faults),
         }
     }
 
@@ -100,6 +121,9 @@ impl Figure {
             Figure::Memory => "B/conn",
             Figure::Peak => "MiB",
             Figure::Idle => "% CPU",
+            Figure::Sleeps => "sleeps/k",
+            Figure::Flushes => "flushes/k",
+            Figure::Faults => "faults/k",
         }
     }
 

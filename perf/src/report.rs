@@ -27,6 +27,12 @@ pub(crate) struct Outcome {
     pub(crate) server_system: Option<Duration>,
     /// Peak resident memory of the server process, in bytes.
     pub(crate) rss_peak: Option<u64>,
+    /// Voluntary context switches of the server.
+    pub(crate) sleeps: Option<u64>,
+    /// Page faults of the server.
+    pub(crate) faults: Option<u64>,
+    /// Flushes of the disk with the streams.
+    pub(crate) flushes: Option<u64>,
     /// CPU time used by the load generator during the measurement.
     pub(crate) generator_time: Duration,
     /// Round-trip latency, if measured.
@@ -135,6 +141,9 @@ impl Outcome {
             server_user: None,
             server_system: None,
             rss_peak: None,
+            sleeps: None,
+            faults: None,
+            flushes: None,
             generator_time: Duration::ZERO,
             latency: None,
             memory: None,
@@ -151,6 +160,11 @@ impl Outcome {
     pub(crate) fn server_ns_each(&self) -> Option<f64> {
         let time = self.server_time.filter(|_| self.counted > 0)?;
         Some(time.as_nanos() as f64 / self.counted as f64)
+    }
+
+    /// Returns a `count` for each 1000 operations.
+    pub(crate) fn per_thousand(&self, count: Option<u64>) -> Option<f64> {
+        Some(1000.0 * count.filter(|_| self.counted > 0)? as f64 / self.counted as f64)
     }
 
     /// Returns the server's user and kernel CPU time per operation, in nanoseconds.
@@ -208,6 +222,9 @@ impl Outcome {
             "server_system_ns_each": self.server_split().map(|split| split.1),
             "server_share": self.server_share(),
             "rss_peak": self.rss_peak,
+            "sleeps": self.sleeps,
+            "faults": self.faults,
+            "flushes": self.flushes,
         });
         if let Some(latency) = self.latency {
             value["latency_ns"] = latency.to_json();

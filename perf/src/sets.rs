@@ -164,6 +164,9 @@ const SETS: [Set; 6] = [
             "js-sync1-2m:120",
             "js-sync64-always:120",
             "js-sync64-2m:120",
+            "js-many-always:120",
+            "js-many-2m:120",
+            "js-flooded-always:120",
             "js-pull-always:120",
             "js-pull-2m:120",
             "js-replay-2m:120",
@@ -187,6 +190,7 @@ const SETS: [Set; 6] = [
         name: "replicas",
         scenarios: &[
             "js3-publish-2m:120",
+            "js3-chunks-2m:131072",
             "js3-sync1-2m:120",
             "js3-sync64-2m:120",
             "js3-put-2m:128",

@@ -202,8 +202,8 @@ struct CompareArgs {
     /// shard]
     #[arg(long, value_name = "NAME")]
     reference: Option<String>,
-    /// Result value to compare: cpu, rate, p50, p99, p99.9, max, memory, peak or idle [default:
-    /// depends on the shape]
+    /// Result value to compare: cpu, rate, p50, p99, p99.9, max, memory, peak, idle, sleeps,
+    /// flushes or faults [default: depends on the shape]
     #[arg(long, value_name = "NAME", value_parser = figure)]
     figure: Option<Figure>,
     /// Repeat a measurement if other processes used more than this percentage of a CPU.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Load;
 use crate::Result;
-use crate::cpu::{self, CpuTime};
+use crate::cpu::{self, CpuTime, Events};
 use crate::report::Outcome;
 use crate::scenario::Scenario;
 
@@ -14,6 +14,7 @@ use crate::scenario::Scenario;
 pub(super) struct Meter {
     servers: Vec<ServerClocks>,
     own: Duration,
+    flushes: Option<u64>,
     begin: Instant,
 }
 
@@ -22,6 +23,7 @@ struct ServerClocks {
     pid: u32,
     time: Duration,
     split: CpuTime,
+    events: Events,
 }
 
 impl ServerClocks {
@@ -30,6 +32,7 @@ impl ServerClocks {
             pid,
             time: cpu::cpu_time(pid)?,
             split: cpu::split_cpu_time(pid)?,
+            events: cpu::events(pid)?,
         })
     }
 }
@@ -44,6 +47,7 @@ impl Meter {
         Ok(Self {
             servers: servers.collect::<Result<_>>()?,
             own: cpu::cpu_time(std::process::id())?,
+            flushes: cpu::disk_flushes(),
             begin: Instant::now(),
         })
     }
@@ -57,6 +61,9 @@ impl Meter {
         outcome.published = published;
         let own = cpu::cpu_time(std::process::id())?;
         outcome.generator_time = own.saturating_sub(self.own);
+        outcome.flushes = cpu::disk_flushes()
+            .zip(self.flushes)
+            .map(|(after, before)| after.saturating_sub(before));
         for before in self.servers {
             let after = ServerClocks::read(before.pid)?;
             let (split, split_before) = (after.split, before.split);
@@ -65,6 +72,10 @@ impl Meter {
                 split.user.saturating_sub(split_before.user);
             *outcome.server_system.get_or_insert_default() +=
                 split.system.saturating_sub(split_before.system);
+            *outcome.sleeps.get_or_insert_default() +=
+                after.events.sleeps.saturating_sub(before.events.sleeps);
+            *outcome.faults.get_or_insert_default() +=
+                after.events.faults.saturating_sub(before.events.faults);
             *outcome.rss_peak.get_or_insert_default() += cpu::rss_peak_of(before.pid)?;
         }
         Ok(outcome)

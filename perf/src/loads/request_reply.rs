@@ -53,20 +53,7 @@ fn run_phase(
         if is_enough {
             return Ok(times);
         }
-        conversation.request(1)?;
-        // Wait before reading, because the message has not arrived yet.
-        loop {
-            conversation.wait_for_request()?;
-            if conversation.respond()? == conversation.requests() {
-                break;
-            }
-        }
-        loop {
-            conversation.wait_for_reply()?;
-            if conversation.receive_replies()? == conversation.requests() {
-                break;
-            }
-        }
+        round_trip(conversation)?;
         let now = Instant::now();
         times.add(now - last)?;
         last = now;
@@ -74,4 +61,23 @@ fn run_phase(
             progress.tick(times.count());
         }
     }
+}
+
+/// Sends one request, answers it, and waits for the reply.
+pub(super) fn round_trip(conversation: &mut Conversation) -> Result<()> {
+    conversation.request(1)?;
+    // Wait before reading, because the message has not arrived yet.
+    loop {
+        conversation.wait_for_request()?;
+        if conversation.respond()? == conversation.requests() {
+            break;
+        }
+    }
+    loop {
+        conversation.wait_for_reply()?;
+        if conversation.receive_replies()? == conversation.requests() {
+            break;
+        }
+    }
+    Ok(())
 }

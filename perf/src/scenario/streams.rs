@@ -22,6 +22,11 @@ pub(crate) enum Job {
     Memory,
     /// Two publishers with 500 log lines in flight each, to a stream with compression.
     Compressed,
+    /// One publisher with 100 large messages in flight, as in the upload of an object.
+    Chunks,
+    /// Like [`Publish`](Self::Publish), while another client sends single requests outside of the
+    /// stream.
+    Flooded,
     /// This number of publishers, which wait for each acknowledgement.
     Waiting(usize),
     /// Each of 100 streams has a publisher with four messages in flight.
@@ -44,11 +49,14 @@ pub(crate) enum Job {
     Recover,
 }
 
-const JOBS: [(&str, Job); 14] = [
+const JOBS: [(&str, Job); 17] = [
     ("publish", Job::Publish),
     ("memory", Job::Memory),
     ("compressed", Job::Compressed),
+    ("chunks", Job::Chunks),
+    ("flooded", Job::Flooded),
     ("sync1", Job::Waiting(1)),
+    ("sync16", Job::Waiting(16)),
     ("sync64", Job::Waiting(64)),
     ("many", Job::Many),
     ("atomic", Job::Atomic),

@@ -6,6 +6,7 @@
 
 mod client;
 
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,10 @@ use serde_json::{Value, json};
 use self::client::{
     BATCH, Client, DIGITS, acknowledge, check_value, exchange, expect, sequence_of,
 };
+use super::conversation::Conversation;
+use super::latency::LatencyHistogram;
 use super::meter::Meter;
+use super::request_reply;
 use super::sampler::Random;
 use super::{Load, Stop};
 use crate::report::Outcome;
@@ -25,6 +29,10 @@ use crate::{Result, cpu};
 const READER: usize = 1000;
 /// Largest mean size of a payload. Several loads store a fixed number of messages.
 const PAYLOAD_BYTES_MAX: usize = 4096;
+/// The same for [`Job::Chunks`].
+const CHUNK_BYTES_MAX: usize = 512 << 10;
+/// Payload of the requests of [`Job::Flooded`].
+const REQUEST_BYTES: usize = 16;
 /// Number of the further streams of [`Job::Many`].
 const MANY_STREAMS: usize = 100;
 /// Number of messages in an atomic batch.
@@ -38,6 +46,8 @@ fn backlog(job: Job) -> u64 {
         Job::Publish
         | Job::Memory
         | Job::Compressed
+        | Job::Chunks
+        | Job::Flooded
         | Job::Waiting(_)
         | Job::Many
         | Job::Atomic => 0,
@@ -85,8 +95,13 @@ fn create(job: Job, load: &Load) -> Result<()> {
 /// # Errors
 /// Returns an error if the size of the payloads is not possible, or the server refuses anything.
 pub(crate) fn fill(scenario: &Scenario, job: Job, load: &Load) -> Result<()> {
-    if !(DIGITS..=PAYLOAD_BYTES_MAX).contains(&scenario.payload_bytes) || load.is_verified {
-        let sizes = format!("{DIGITS} to {PAYLOAD_BYTES_MAX} bytes");
+    let bytes_max = if job == Job::Chunks {
+        CHUNK_BYTES_MAX
+    } else {
+        PAYLOAD_BYTES_MAX
+    };
+    if !(DIGITS..=bytes_max).contains(&scenario.payload_bytes) || load.is_verified {
+        let sizes = format!("{DIGITS} to {bytes_max} bytes");
         return Err(format!("it needs payloads of {sizes}, and no --verify").into());
     }
     create(job, load)?;
@@ -119,7 +134,8 @@ pub(crate) fn run(
 ) -> Result<Outcome> {
     let job = stored.job;
     let clients = match job {
-        Job::Publish | Job::Memory | Job::Compressed => (2, 500),
+        Job::Publish | Job::Memory | Job::Compressed | Job::Flooded => (2, 500),
+        Job::Chunks => (1, 100),
         Job::Waiting(count) => (count, 1),
         Job::Atomic => (4, 1),
         Job::Many => (MANY_STREAMS, 4),
@@ -132,20 +148,26 @@ pub(crate) fn run(
     let mut requesters = Requesters::connect(scenario, job, load, clients)?;
     let mut sequences = [0; MANY_STREAMS];
     match job {
-        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => {
-            requesters.publish(load.warm_up())?
-        }
+        Job::Publish
+        | Job::Memory
+        | Job::Compressed
+        | Job::Chunks
+        | Job::Flooded
+        | Job::Waiting(_)
+        | Job::Put => requesters.publish(load.warm_up())?,
         Job::Atomic => requesters.publish_atomic(load.warm_up())?,
         Job::Many => requesters.publish_apart(load.warm_up(), &mut sequences)?,
         Job::Get => requesters.get(load.warm_up())?,
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
     };
     await_compression(job, load)?;
+    let mut times = LatencyHistogram::new()?;
     let meter = Meter::begin(load)?;
     let counted = match job {
-        Job::Publish | Job::Memory | Job::Compressed | Job::Waiting(_) | Job::Put => {
+        Job::Publish | Job::Memory | Job::Compressed | Job::Chunks | Job::Waiting(_) | Job::Put => {
             requesters.publish(load.stop)?
         }
+        Job::Flooded => requesters.publish_beside_requests(load, &mut times)?,
         Job::Atomic => requesters.publish_atomic(load.stop)?,
         Job::Many => requesters.publish_apart(load.stop, &mut sequences)?,
         Job::Get => requesters.get(load.stop)?,
@@ -155,6 +177,7 @@ pub(crate) fn run(
     };
     await_compression(job, load)?;
     let mut outcome = meter.end(scenario, counted, counted)?;
+    outcome.latency = times.latency();
     if let Some(pid) = load.server_pid.filter(|_| stored.is_start()) {
         let split = cpu::split_cpu_time(pid)?;
         (outcome.server_user, outcome.server_system) = (Some(split.user), Some(split.system));
@@ -241,6 +264,9 @@ impl Requesters {
             if self.job == Job::Compressed {
                 return client.push_log_line(number, mean, &mut self.random);
             }
+            if self.job == Job::Chunks {
+                return client.push(format_args!("s.chunk"), number, mean);
+            }
             let spread = (2 * mean / 3).min(mean - DIGITS);
             let size = mean - spread + self.random.below(2 * spread + 1);
             let (site, device) = (self.random.below(10), self.random.below(1000));
@@ -260,6 +286,36 @@ impl Requesters {
             expect("acknowledged sequence", found, wanted)?;
         }
         Ok(count)
+    }
+
+    /// Works like [`publish`](Self::publish), while a second thread notes the `times` of single
+    /// requests. The publishers mostly wait, so that thread gets the CPU at once.
+    fn publish_beside_requests(
+        &mut self,
+        load: &Load,
+        times: &mut LatencyHistogram,
+    ) -> Result<u64> {
+        let server = load.server.clone();
+        let (is_flooding, ended) = mpsc::channel::<()>();
+        let mut converse = move || -> Result<()> {
+            let mut conversation =
+                Conversation::connect(&server, "requests", REQUEST_BYTES, false)?;
+            while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
+                let start = Instant::now();
+                request_reply::round_trip(&mut conversation)?;
+                times.add(start.elapsed())?;
+            }
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let requests = scope.spawn(move || converse().map_err(|it| it.to_string()));
+            let count = self.publish(load.stop);
+            drop(is_flooding);
+            requests
+                .join()
+                .map_err(|_| "the requests have panicked")??;
+            count
+        })
     }
 
     /// Lets each client publish to a stream of its own, whose last sequence is in `sequences`.
