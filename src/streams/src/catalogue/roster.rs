@@ -19,6 +19,8 @@ struct Word {
     holdings: BTreeMap<u64, Holding>,
     /// The message that has exactly these holdings.
     report: Option<Bytes>,
+    /// The holdings whose replicas are stranded, or ahead of their catalogue.
+    astray: BTreeSet<u64>,
     ticks: u32,
 }
 
@@ -70,23 +72,25 @@ impl Roster {
     }
 
     pub(super) fn note_pulse(&mut self, member: Member, pulse: Pulse) {
-        let (holdings, report) = self
-            .words
-            .remove(&member)
-            .filter(|it| it.pulse.profile.run == pulse.profile.run)
-            .map(|it| (it.holdings, it.report))
-            .unwrap_or_default();
-        if pulse.profile.name == member {
-            self.words.insert(
-                member,
-                Word {
-                    pulse,
-                    holdings,
-                    report,
-                    ticks: 0,
-                },
-            );
+        let old = self.words.remove(&member);
+        if pulse.profile.name != member {
+            return;
         }
+        let word = match old.filter(|it| it.pulse.profile.run == pulse.profile.run) {
+            Some(old) => Word {
+                pulse,
+                ticks: 0,
+                ..old
+            },
+            None => Word {
+                pulse,
+                holdings: BTreeMap::new(),
+                report: None,
+                astray: BTreeSet::new(),
+                ticks: 0,
+            },
+        };
+        self.words.insert(member, word);
     }
 
     /// Returns whether a message only repeats all holdings of a member, as idle ones do.
@@ -106,10 +110,16 @@ impl Roster {
         if let Some(word) = self.words.get_mut(member) {
             if report.is_some() {
                 word.holdings.clear();
+                word.astray.clear();
             }
             word.report = report;
-            word.holdings
-                .extend(holdings.into_iter().map(|it| (it.id, it)));
+            for it in holdings {
+                match it.config.is_some() || matches!(it.progress, Progress::Stranded(_)) {
+                    true => word.astray.insert(it.id),
+                    false => word.astray.remove(&it.id),
+                };
+                word.holdings.insert(it.id, it);
+            }
         }
     }
 
@@ -209,9 +219,8 @@ impl Roster {
     pub(super) fn astray(&self) -> BTreeSet<u64> {
         self.words
             .values()
-            .flat_map(|it| it.holdings.values())
-            .filter(|it| it.config.is_some() || matches!(it.progress, Progress::Stranded(_)))
-            .map(|it| it.id)
+            .flat_map(|it| &it.astray)
+            .copied()
             .collect()
     }
 

@@ -10,7 +10,7 @@ use super::entries::{Entries, Memory};
 use super::frames::Body;
 use super::log::{Log, LogFile};
 use super::writes::{Write, Writes};
-use crate::format::{LogPosition, Membership, Reader, SEGMENT_BYTES};
+use crate::format::{LogPosition, Membership, PAGE_BYTES, Reader, SEGMENT_BYTES};
 use crate::interface::{Mutant, Rule};
 use crate::runtime::{Runtime, Share};
 
@@ -229,12 +229,12 @@ impl Node {
     /// help.
     pub(super) fn is_crowded(&self) -> bool {
         self.entries().all_bytes() > self.runtime.scaled(CACHED_BYTES_MAX) as u64
-            && !self.is_small()
+            && self.unsaved_bytes() > self.runtime.scaled(SMALL_GROUP_BYTES) as u64
     }
 
     /// Returns whether the entries after the checkpoint may stay, however many the others have.
     pub(super) fn is_small(&self) -> bool {
-        self.unsaved_bytes() <= self.runtime.scaled(SMALL_GROUP_BYTES) as u64
+        self.unsaved_bytes() <= self.runtime.scaled(SMALL_GROUP_BYTES).max(PAGE_BYTES) as u64
     }
 
     /// Drops all entries that the checkpoint has.

@@ -182,13 +182,20 @@ impl Agent {
             name: it.name.to_string(),
             is_removed: false,
         }));
-        for entry in &live {
+        // A group sleeps only while all is well with it, and one of three can then spare a member.
+        let is_calm = report.absent_members.is_empty() && report.ill_members.is_empty();
+        let awake = Vec::from_iter(live.iter().filter(|it| {
+            let has_all = it.holders.len() == it.config.replicas() && it.holders.len() > 2;
+            !(is_calm && has_all && groups.is_asleep(it.id))
+        }));
+        for entry in &awake {
             add_impact(&self.cluster, entry, is_own(entry), &mut report);
             self.add_faults(entry, groups, &mut report);
         }
         report.absent_members.sort_by(|a, b| a.name.cmp(&b.name));
         report.needed_for = unmoved.or_else(|| self.need(None, groups)).or_else(|| {
-            live.iter()
+            awake
+                .iter()
                 .filter(|it| is_own(it))
                 .find_map(|it| self.need(Some(it), groups))
         });
@@ -281,8 +288,8 @@ impl Agent {
             is_leader: cluster.is_leader(),
             has_company: self.catalogue_replica.id() != 0 || !view.members.is_empty(),
             is_guest: self.catalogue_replica.is_guest(),
-            groups: groups.iter().count() as u64,
-            handovers: groups.iter().filter(|it| it.is_stepping_down()).count() as u64,
+            groups: groups.count() as u64,
+            handovers: groups.awake().filter(|it| it.is_stepping_down()).count() as u64,
             takeover: self.catalogue_replica.takeover().status(),
             founding,
             conflicts: conflicts

@@ -49,6 +49,11 @@ impl Watch {
             it.stage <= Stage::Live && (it.doubt.is_none() || it.config.origins().next().is_some())
         }) {
             let seen = self.streams.entry(entry.id).or_default();
+            if local.groups.is_asleep(entry.id) {
+                // It has a leader, and a replica here.
+                seen.ticks = 0;
+                continue;
+            }
             seen.ticks = if roster.is_led(entry) {
                 0
             } else {

@@ -67,6 +67,8 @@ pub(crate) struct Groups {
     timers: BTreeSet<(Nanos, TaskId)>,
     /// The ids for [`take_changed`](Self::take_changed).
     changed: BTreeSet<u64>,
+    /// The ids of the groups that sleep.
+    sleeping: BTreeSet<u64>,
     memory: Memory,
     logs: Logs,
     /// Number of the last tick.
@@ -89,6 +91,7 @@ impl Groups {
             touched: BTreeSet::new(),
             timers: BTreeSet::new(),
             changed: BTreeSet::new(),
+            sleeping: BTreeSet::new(),
             logs: Logs::new(memory.shared_log.clone()),
             memory,
             tick: 0,
@@ -139,6 +142,7 @@ impl Groups {
     pub(crate) fn remove(&mut self, id: u64) {
         if let Some(slot) = self.tasks.remove(&id).and_then(|it| self.slots.remove(&it)) {
             slot.group.borrow_mut().wake();
+            self.sleeping.remove(&id);
         }
     }
 
@@ -146,8 +150,14 @@ impl Groups {
         Some(self.find(id)?.1.borrow())
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Ref<'_, Group>> {
-        self.slots.values().map(|it| it.group.borrow())
+    /// Returns the groups that do not sleep.
+    pub(crate) fn awake(&self) -> impl Iterator<Item = Ref<'_, Group>> {
+        let awake = self.slots.values().filter(|it| !it.headline.is_asleep);
+        awake.map(|it| it.group.borrow())
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.slots.len()
     }
 
     pub(crate) fn find(&self, id: u64) -> Option<(TaskId, &SharedGroup)> {
@@ -173,8 +183,10 @@ impl Groups {
         self.touched.extend(self.slots.keys());
     }
 
+    /// Returns whether a group sleeps. Then it has a leader, and all its wanted members are current
+    /// voters.
     pub(crate) fn is_asleep(&self, id: u64) -> bool {
-        (self.tasks.get(&id)).is_some_and(|task| self.slots[task].headline.is_asleep)
+        self.sleeping.contains(&id)
     }
 
     /// Handles a frame if it is a beat, and returns whether it is one.
@@ -381,6 +393,10 @@ impl Groups {
         };
         if std::mem::replace(&mut slot.headline, headline) != headline {
             self.changed.insert(slot.id);
+            match headline.is_asleep {
+                true => self.sleeping.insert(slot.id),
+                false => self.sleeping.remove(&slot.id),
+            };
         }
         runtime.set_deposed(task, group.is_owner_deposed());
         if group.take_news() {

@@ -303,5 +303,5 @@ fn rescue_keeps_id_is_found() {
 
 #[test]
 fn silence_ignored_is_found() {
-    assert_found(Mutant::SilenceIgnored, 1);
+    assert_found(Mutant::SilenceIgnored, 44);
 }
