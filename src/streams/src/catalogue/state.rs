@@ -79,6 +79,14 @@ impl Catalogue {
         self.streams.values()
     }
 
+    /// Returns the entries whose ids are wanted, without reading the others.
+    pub(crate) fn entries_with(
+        &self,
+        is_wanted: impl Fn(u64) -> bool,
+    ) -> impl Iterator<Item = &Rc<Entry>> {
+        (self.streams.iter()).filter_map(move |(id, entry)| is_wanted(*id).then_some(entry))
+    }
+
     pub(crate) fn get(&self, id: u64) -> Option<Rc<Entry>> {
         self.streams.get(&id).cloned()
     }

@@ -42,6 +42,8 @@ pub(super) struct Holdings {
     loading: Rc<Cell<usize>>,
     depositor: Depositor,
     ticks: u64,
+    /// The steady streams that are due at each of the next ticks.
+    looks: [Vec<u64>; LOOK_TICKS as usize],
     /// The encoded result of the last [`report`](Self::report), unless a holding has changed since.
     report: Option<Bytes>,
 }
@@ -57,6 +59,7 @@ impl Holdings {
             loading: Rc::default(),
             depositor: Depositor::default(),
             ticks: 0,
+            looks: Default::default(),
             report: None,
         }
     }
@@ -163,11 +166,10 @@ impl Holdings {
         let mut ids = BTreeSet::from_iter(self.busy.keys().copied());
         if is_tick {
             self.ticks += 1;
-            let is_due = |id: u64, period| id % period == self.ticks % period;
-            ids.extend(self.held.keys().filter(|id| {
-                is_due(**id, LOOK_TICKS)
-                    && (is_due(**id, SLEEPER_LOOK_TICKS) || !local.groups.is_asleep(**id))
-            }));
+            if self.ticks.is_multiple_of(LOOK_TICKS) {
+                self.plan_looks(local.groups);
+            }
+            ids.extend(self.looks[(self.ticks % LOOK_TICKS) as usize].drain(..));
             ids.append(&mut self.unsteady);
             ids.append(&mut local.groups.take_changed());
         }
@@ -176,6 +178,16 @@ impl Holdings {
         ids.into_iter()
             .filter_map(|id| self.advance(id, catalogue_replica, is_tick || is_hurried, local))
             .collect()
+    }
+
+    /// Spreads the streams over the next ticks.
+    fn plan_looks(&mut self, groups: &Groups) {
+        let turn = self.ticks % SLEEPER_LOOK_TICKS / LOOK_TICKS;
+        for &id in self.held.keys() {
+            if id % SLEEPER_LOOK_TICKS / LOOK_TICKS == turn || !groups.is_asleep(id) {
+                self.looks[(id % LOOK_TICKS) as usize].push(id);
+            }
+        }
     }
 
     fn advance(

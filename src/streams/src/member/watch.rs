@@ -42,18 +42,16 @@ impl Watch {
             return;
         }
         let catalogue = cluster.catalogue();
-        self.streams.retain(|id, _| catalogue.get(*id).is_some());
+        // A group that sleeps has a leader, and a replica here.
+        let is_watched = |id: u64| !local.groups.is_asleep(id);
+        self.streams
+            .retain(|id, _| is_watched(*id) && catalogue.get(*id).is_some());
         let mut remote = BTreeMap::<&str, RemoteBytes>::new();
         // A copy in doubt counts as an outage, so that its origin keeps the messages for it.
-        for entry in catalogue.entries().filter(|it| {
+        for entry in catalogue.entries_with(is_watched).filter(|it| {
             it.stage <= Stage::Live && (it.doubt.is_none() || it.config.origins().next().is_some())
         }) {
             let seen = self.streams.entry(entry.id).or_default();
-            if local.groups.is_asleep(entry.id) {
-                // It has a leader, and a replica here.
-                seen.ticks = 0;
-                continue;
-            }
             seen.ticks = if roster.is_led(entry) {
                 0
             } else {

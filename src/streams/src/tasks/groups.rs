@@ -39,8 +39,7 @@ struct Slot {
     log: LogWriter,
     /// Number of the last tick that the group has got.
     last_tick: u64,
-    /// Number of the tick at which the group needs all that it has missed.
-    due_tick: u64,
+
     headline: Headline,
 }
 
@@ -67,6 +66,8 @@ pub(crate) struct Groups {
     timers: BTreeSet<(Nanos, TaskId)>,
     /// The ids for [`take_changed`](Self::take_changed).
     changed: BTreeSet<u64>,
+    /// For each group that is awake, the tick at which it needs all that it has missed.
+    due_ticks: BTreeMap<TaskId, u64>,
     /// The ids of the groups that sleep.
     sleeping: BTreeSet<u64>,
     memory: Memory,
@@ -91,6 +92,7 @@ impl Groups {
             touched: BTreeSet::new(),
             timers: BTreeSet::new(),
             changed: BTreeSet::new(),
+            due_ticks: BTreeMap::new(),
             sleeping: BTreeSet::new(),
             logs: Logs::new(memory.shared_log.clone()),
             memory,
@@ -124,6 +126,7 @@ impl Groups {
             group.borrow_mut().drain();
         }
         self.tasks.insert(id, task);
+        self.due_ticks.insert(task, 0);
         self.slots.insert(
             task,
             Slot {
@@ -131,7 +134,7 @@ impl Groups {
                 id,
                 log: LogWriter::new(directory),
                 last_tick: self.tick,
-                due_tick: 0,
+
                 headline: Headline::default(),
             },
         );
@@ -140,8 +143,11 @@ impl Groups {
 
     /// Forgets the group with this id, whose replica has ended.
     pub(crate) fn remove(&mut self, id: u64) {
-        if let Some(slot) = self.tasks.remove(&id).and_then(|it| self.slots.remove(&it)) {
+        if let Some(task) = self.tasks.remove(&id)
+            && let Some(slot) = self.slots.remove(&task)
+        {
             slot.group.borrow_mut().wake();
+            self.due_ticks.remove(&task);
             self.sleeping.remove(&id);
         }
     }
@@ -152,8 +158,9 @@ impl Groups {
 
     /// Returns the groups that do not sleep.
     pub(crate) fn awake(&self) -> impl Iterator<Item = Ref<'_, Group>> {
-        let awake = self.slots.values().filter(|it| !it.headline.is_asleep);
-        awake.map(|it| it.group.borrow())
+        self.due_ticks
+            .keys()
+            .map(|task| self.slots[task].group.borrow())
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -337,11 +344,10 @@ impl Groups {
         self.check_space(services);
         let silent = self.memory.beats.borrow_mut().tick(services.runtime());
         silent.iter().for_each(|it| self.wake_all_with(it));
-        let is_new = self.check_health(services);
-        let due = self
-            .slots
-            .iter()
-            .filter(|it| is_new || it.1.due_tick <= self.tick);
+        if self.check_health(services) {
+            self.touched.extend(self.slots.keys());
+        }
+        let due = self.due_ticks.iter().filter(|it| *it.1 <= self.tick);
         self.touched.extend(due.map(|it| it.0));
         for id in self
             .logs
@@ -380,9 +386,9 @@ impl Groups {
         }
         self.timers
             .extend(Some((group.next_output(), task)).filter(|it| it.0 != NEVER));
-        slot.due_tick = match group.is_asleep() {
-            true => u64::MAX,
-            false => self.tick + group.calm_ticks(),
+        match group.is_asleep() {
+            true => self.due_ticks.remove(&task),
+            false => self.due_ticks.insert(task, self.tick + group.calm_ticks()),
         };
         let headline = Headline {
             term: group.term(),
