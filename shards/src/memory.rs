@@ -5,7 +5,8 @@
 //! - Blocks of 256 KiB or more return when they are freed. The backlog of a slow subscriber is
 //!   stored in blocks of this size, because with blocks of 64 KiB a few that are still in use keep
 //!   80 MiB allocated after an overload. The price is page faults for each large message that finds
-//!   no spare buffer, about 2 ms for 1 MiB on a 2 GHz Xeon.
+//!   no spare buffer, about 2 ms for 1 MiB on a 2 GHz Xeon. Busy streams avoid them with a
+//!   [`ReusingAllocator`](crate::ReusingAllocator).
 //! - Smaller blocks return after a shard has removed 65 536 subscriptions or freed 8 MiB of small
 //!   blocks. After the removal of a million subscriptions, the process keeps 12 MiB instead of
 //!   140 MiB. A separate thread does this in at most 15 calls of up to 6 ms. The shards postpone
