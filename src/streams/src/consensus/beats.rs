@@ -116,7 +116,9 @@ impl Beats {
     /// Returns whether a group with this member may sleep, and begins the beats with it. An older
     /// member sends none, so its groups stay awake.
     pub(super) fn allow_sleep(&mut self, member: &Member, runtime: &Runtime) -> bool {
-        self.partner(member, runtime).is_in_step
+        let partner = self.partner(member, runtime);
+        // The member ignores the news in a beat that reports a missed one.
+        partner.is_in_step && !partner.has_missed
     }
 
     /// Lets the beat of the next tick tell a member about a group.
@@ -233,6 +235,14 @@ mod tests {
         assert_eq!(beat(&mut pair, 0, runtime), Some(Order::WakeAll));
         assert_eq!(beat(&mut pair, 1, runtime), Some(Order::WakeAll));
         assert!(pair.iter_mut().all(|it| !it.allow_sleep(&other, runtime)));
+        get_in_step(&mut pair);
+
+        // After a stall, two beats can arrive before the own one has reported the gap.
+        pair[0].tell(&other, news);
+        assert_eq!(pair[0].take_due().count(), 1);
+        beat(&mut pair, 0, runtime);
+        beat(&mut pair, 0, runtime);
+        assert!(!pair[1].allow_sleep(&other, runtime));
         get_in_step(&mut pair);
 
         pair[1] = Beats::default();
