@@ -1,8 +1,9 @@
 //! The [stop record](crate::catalogue::Profile::stop) that a member leaves in the catalogue.
 //!
 //! 1. The member closes the replicas that a smaller cluster could depend on.
-//! 2. If there are any, it syncs a *mark*. With that, its next process starts no replica before its
-//!    catalogue is fresh. Streams without a group always wait for that.
+//! 2. If there are any, or the cluster has five members, it syncs a *mark*. With that, its next
+//!    process starts no replica before its catalogue is fresh. Streams without a group always wait
+//!    for that.
 //! 3. Its pulse has the record, which the registrar commits like any other profile.
 
 use std::io;
@@ -87,7 +88,9 @@ impl Stop {
         }
         match &self.phase {
             Phase::Running if self.has_mark && is_fresh => self.set_mark(false),
-            Phase::Marking(ends, _) if !ends.is_empty() && !self.has_mark => self.set_mark(true),
+            Phase::Marking(ends, _) if !self.has_mark && (!ends.is_empty() || self.is_large()) => {
+                self.set_mark(true)
+            }
             Phase::Marking(ends, until) => {
                 self.phase = Phase::Announced(ends.clone(), *until);
                 return true;
@@ -95,6 +98,12 @@ impl Stop {
             _ => {}
         }
         false
+    }
+
+    /// Returns whether the others could remove this member and a second one. Both must not return
+    /// with a stream of two replicas that has been deleted meanwhile.
+    fn is_large(&self) -> bool {
+        self.cluster.catalogue().remaining().count() >= MEMBERS_MIN
     }
 
     fn set_mark(&mut self, exists: bool) {

@@ -242,6 +242,21 @@ fn only_replica_on_a_full_disk_moves_once_there_is_space() {
 }
 
 #[test]
+fn two_stopped_members_do_not_serve_their_stream_apart_from_the_others() {
+    with_stream_on_last(2, 5, |it| {
+        it.end(&[3, 4], true);
+        for member in [3, 4] {
+            (0..3).for_each(|other| it.0.cut(member, other, 30 * SECOND));
+            it.0.start(member);
+        }
+        it.0.advance(15 * SECOND);
+        assert_eq!(it.publish(3), Value::Null);
+        it.0.advance(30 * SECOND);
+        assert_eq!(it.publish(3)["seq"], 2);
+    });
+}
+
+#[test]
 fn removals_right_after_two_stops_need_no_rescue() {
     with_stream_on_last(3, 5, |it| {
         // Only one of both leaves a record, and the leader has not noticed their end.
