@@ -29,7 +29,7 @@
 //! ```text
 //!   runtime > shard > run_loop > config, driver, handle, lanes, scheduling_trial, spin >
 //!   ring, time_slice, wake >
-//!   error, memory, placement, probe, send_queue, service, sync, yielding
+//!   error, memory, placement, probe, reusing_allocator, send_queue, service, sync, yielding
 //! ```
 //!
 //! - `runtime.rs`, `shard.rs` and `handle.rs`: starting and stopping the threads, and sending
@@ -47,7 +47,7 @@
 //! - `placement.rs`: selects a CPU for each shard.
 //! - `time_slice.rs`: lets a pinned shard interrupt other programs when it wakes up.
 //! - `scheduling_trial.rs`: checks whether a seccomp filter allows pinning and priorities.
-//! - `memory.rs`: allocator settings for large blocks and freed memory.
+//! - `memory.rs` and `reusing_allocator.rs`: what becomes of large blocks and freed memory.
 //! - `send_queue.rs`: the amount of data that a socket still has to deliver.
 //! - `sync.rs` and `models.rs`: atomics that can be replaced by those of loom, and the loom models.
 //!

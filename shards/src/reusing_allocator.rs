@@ -265,10 +265,11 @@ mod tests {
         }
 
         fn check(&self, bytes: usize) {
-            // SAFETY: The places are in the block, and have been written.
-            assert!(
-                Self::places(bytes).all(|at| unsafe { self.start.add(at).read() } == self.value)
-            );
+            for at in Self::places(bytes) {
+                // SAFETY: The place is in the block, and has been written.
+                let value = unsafe { self.start.add(at).read() };
+                assert_eq!(value, self.value);
+            }
         }
 
         fn resize(&mut self, bytes: usize) {

@@ -107,7 +107,7 @@ mod tests {
     /// answer. Returns the messages of each commit, with the time for which they have waited.
     fn run(publishers: usize, pause: Nanos) -> Vec<(usize, Nanos)> {
         let mut gathering = Gathering::default();
-        let mut arrivals = Vec::from_iter((0..publishers as Nanos).map(|it| it * 10_000));
+        let mut arrivals = Vec::from_iter((0..).step_by(10_000).take(publishers));
         let mut now = 0;
         Vec::from_iter((0..400).map(|_| {
             let count = |arrivals: &[Nanos], now| arrivals.partition_point(|it| *it <= now);

@@ -72,13 +72,15 @@ impl Group {
 
     /// Lets an idle leader fall asleep if its next tick would send heartbeats.
     pub(super) fn try_to_sleep(&mut self) {
-        let (Some(node), Some(leader), Rest::Awake(since)) = (&self.node, &self.leader, &self.rest)
-        else {
+        let Rest::Awake(since) = self.rest else {
+            return;
+        };
+        let Some((node, leader)) = self.node.as_ref().zip(self.leader.as_ref()) else {
             return;
         };
         // The answers to the last heartbeats have arrived by then, and would otherwise wake it.
         if !node.is_heartbeat_due()
-            || self.runtime.now() < leader.active_at().max(*since) + IDLE_TIME
+            || self.runtime.now() < leader.active_at().max(since) + IDLE_TIME
         {
             return;
         }

@@ -114,6 +114,16 @@ fn is_impaired(report: &ClusterReport, member: &str) -> bool {
     absent.any(|it| it.name == member) || ill.any(|it| it.name == member)
 }
 
+/// Returns whether a stream has no fault, and can spare a member. Its group would not sleep
+/// otherwise.
+fn is_resting(entry: &Entry, groups: &Groups, report: &ClusterReport) -> bool {
+    report.absent_members.is_empty()
+        && report.ill_members.is_empty()
+        && entry.holders.len() == entry.config.replicas()
+        && entry.holders.len() > 2
+        && groups.is_asleep(entry.id)
+}
+
 /// Adds what absent and ill holders mean for a stream. `is_own` says whether this member has it.
 fn add_impact(cluster: &Cluster, entry: &Entry, is_own: bool, report: &mut ClusterReport) {
     let roster = &*cluster.roster();
@@ -182,12 +192,7 @@ impl Agent {
             name: it.name.to_string(),
             is_removed: false,
         }));
-        // A group sleeps only while all is well with it, and one of three can then spare a member.
-        let is_calm = report.absent_members.is_empty() && report.ill_members.is_empty();
-        let awake = Vec::from_iter(live.iter().filter(|it| {
-            let has_all = it.holders.len() == it.config.replicas() && it.holders.len() > 2;
-            !(is_calm && has_all && groups.is_asleep(it.id))
-        }));
+        let awake = Vec::from_iter(live.iter().filter(|it| !is_resting(it, groups, &report)));
         for entry in &awake {
             add_impact(&self.cluster, entry, is_own(entry), &mut report);
             self.add_faults(entry, groups, &mut report);

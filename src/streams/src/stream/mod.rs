@@ -740,7 +740,6 @@ impl Stream {
         self.writer
             .await_commit(&mut self.contents, &mut self.committer)
             .await?;
-        self.committer.stop_gathering();
         self.settle().await?;
         self.writer
             .await_commit(&mut self.contents, &mut self.committer)

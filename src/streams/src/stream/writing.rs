@@ -152,7 +152,7 @@ impl Writer {
         Ok(self.job.is_none())
     }
 
-    /// Waits until no commit is in flight.
+    /// Waits until no commit is in flight, and the next one can start at once.
     pub(super) async fn await_commit(
         &mut self,
         contents: &mut Contents,
@@ -162,7 +162,9 @@ impl Writer {
             Ok(_) if self.is_in_flight() => None,
             result => Some(result.map(drop)),
         })
-        .await
+        .await?;
+        committer.stop_gathering();
+        Ok(())
     }
 
     /// Waits until neither a commit nor background work runs.
