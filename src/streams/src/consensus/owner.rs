@@ -295,13 +295,17 @@ impl Group {
         })
     }
 
-    /// Returns whether the log has the entry of a reign after a term. It need not be committed.
+    /// Returns whether a reign has begun after a term. Its entry need not be committed.
     pub(crate) fn has_reign_after(&self, term: u64) -> bool {
         self.node.as_ref().is_some_and(|node| {
-            (1..=node.last())
-                .rev()
-                .map_while(|index| node.entries().get(index).filter(|it| it.term > term))
-                .any(|it| !it.data.is_empty() && node::members_in(it).is_none())
+            // On a slow disk, this replica gets only the entry of the election for a long time.
+            let is_announced =
+                node.last_term() > term && self.announced.is_some_and(|it| it[1] > node.last());
+            is_announced
+                || (1..=node.last())
+                    .rev()
+                    .map_while(|index| node.entries().get(index).filter(|it| it.term > term))
+                    .any(|it| !it.data.is_empty() && node::members_in(it).is_none())
         })
     }
 
