@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 /// Level of the API that the server has completely.
 pub const API_LEVEL: i64 = 2;
-/// The version of nats-server that introduced [`API_LEVEL`].
-pub const VERSION: &str = "2.12.0";
+/// The version in the metadata, which is that of INFO, as in nats-server.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) const METADATA_BYTES_MAX: usize = 128 << 10;
 
