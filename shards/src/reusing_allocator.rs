@@ -11,9 +11,6 @@ use std::sync::Mutex;
 const BYTES_MIN: usize = 256 << 10;
 const BYTES_MAX: usize = 32 << 20;
 
-/// Alignment of these blocks. The system's allocator gives it to each block.
-const ALIGNMENT: usize = 16;
-
 /// Most blocks that are kept.
 const BLOCKS_MAX: usize = 64;
 
@@ -77,15 +74,15 @@ impl Spares {
     }
 }
 
-/// The system's allocator, with a store of freed blocks from 256 KiB to 32 MiB.
+/// The system's allocator, with a store of freed byte buffers from 256 KiB to 32 MiB.
 ///
 /// No allocation waits for that store. While another thread uses it, the system serves the call.
 pub struct ReusingAllocator(Mutex<Spares>);
 
-/// Returns whether a block with this layout can be kept.
+/// Returns whether a block with this layout can be kept. Only buffers of bytes can.
 #[inline(always)]
 fn is_large(layout: Layout) -> bool {
-    layout.size() >= BYTES_MIN && layout.size() <= BYTES_MAX && layout.align() <= ALIGNMENT
+    layout.size() >= BYTES_MIN && layout.size() <= BYTES_MAX && layout.align() == 1
 }
 
 /// Returns the layout that the system sees. There are eight large sizes between two powers of 2.
@@ -94,7 +91,7 @@ fn rounded(layout: Layout) -> Layout {
         return layout;
     }
     let step = layout.size().next_power_of_two() / 16;
-    Layout::from_size_align(layout.size().next_multiple_of(step), ALIGNMENT).unwrap_or(layout)
+    Layout::from_size_align(layout.size().next_multiple_of(step), 1).unwrap_or(layout)
 }
 
 impl ReusingAllocator {
@@ -159,24 +156,17 @@ impl ReusingAllocator {
             return start;
         }
         let grows = is_large(new) && new.size() > old.size();
-        let target = match grows.then(|| self.reuse(to)).flatten() {
-            Some(spare) => spare.as_ptr(),
+        let Some(spare) = grows.then(|| self.reuse(to)).flatten() else {
             // SAFETY: The system has returned the block with the layout `from`.
-            None if from.align() == to.align() => unsafe {
-                return System.realloc(start, from, to.size());
-            },
-            // SAFETY: The size of a new layout is not 0.
-            None => unsafe { System.alloc(to) },
+            return unsafe { System.realloc(start, from, to.size()) };
         };
-        if !target.is_null() {
-            // SAFETY: Both blocks are allocated, so they do not overlap, and each has at least the
-            // bytes of its layout. The caller gives up the old one.
-            unsafe {
-                ptr::copy_nonoverlapping(start, target, old.size().min(new.size()));
-                self.dealloc(start, old);
-            }
+        // SAFETY: Both blocks are allocated, so they do not overlap, and the spare one is larger.
+        // The caller gives up the old one.
+        unsafe {
+            ptr::copy_nonoverlapping(start, spare.as_ptr(), old.size());
+            self.dealloc(start, old);
         }
-        target
+        spare.as_ptr()
     }
 }
 
@@ -303,7 +293,7 @@ mod tests {
         let last = blocks[2].start;
         drop(blocks);
         assert_eq!(kept_bytes(&allocator), 2 << 20);
-        let similar = Marked::new(&allocator, (1 << 20) - 1000, 8, 4);
+        let similar = Marked::new(&allocator, (1 << 20) - 1000, 1, 4);
         assert_eq!(similar.start, last);
         allocator.keep_at_most(0);
         assert_eq!(kept_bytes(&allocator), 0);
@@ -327,7 +317,7 @@ mod tests {
                 match &mut blocks[random(4)] {
                     Some(block) if random(2) == 0 => block.resize(bytes),
                     place => {
-                        let align = [1, 16, 4096][random(3)];
+                        let align = [1, 1, 4096][random(3)];
                         *place = Some(Marked::new(&allocator, bytes, align, step as u8));
                     }
                 }
