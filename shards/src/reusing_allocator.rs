@@ -48,7 +48,7 @@ impl Spares {
         Some(block)
     }
 
-    /// Takes the newest of the blocks that are closest to `bytes`, within a factor of 2.
+    /// Removes and returns the block whose size is closest to `bytes`, if within a factor of 2.
     fn take(&mut self, bytes: usize) -> Option<Block> {
         let sizes = self.blocks[..self.count].iter().flatten();
         let (index, _) = (sizes.map(|it| it.layout.size()).enumerate())

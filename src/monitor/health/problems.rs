@@ -10,7 +10,7 @@ use super::root::Root;
 /// The [`Root`] with its symptoms, or the other causes of one kind.
 #[derive(Debug, Serialize)]
 pub(in crate::monitor) struct Problem {
-    /// What is wrong. There is at least one text, and each can have names that clients have chosen.
+    /// One or more descriptions of the problem. They can contain names from clients.
     pub(super) texts: Vec<String>,
     /// What the operator can do. Its commands name the item of the first text.
     pub(super) remedy: String,

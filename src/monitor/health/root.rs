@@ -26,9 +26,9 @@ pub(super) struct Root {
 /// How a member is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Absence {
-    /// It has no route.
+    /// The member has no route to this one.
     Down,
-    /// Its route is open, but the server or its JetStream is silent.
+    /// The route to the member is open, but that server or its JetStream is silent.
     Silent,
     /// Only other members have a route to it.
     Unreachable,

@@ -29,7 +29,7 @@ use crate::{Result, cpu};
 const READER: usize = 1000;
 /// Largest mean size of a payload. Several loads store a fixed number of messages.
 const PAYLOAD_BYTES_MAX: usize = 4096;
-/// The same for [`Job::Chunks`].
+/// Largest payload of [`Job::Chunks`].
 const CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Payload of the requests of [`Job::Flooded`].
 const REQUEST_BYTES: usize = 16;

@@ -36,7 +36,7 @@ pub(crate) struct StoredPosition {
     pub(crate) time: Option<u64>,
     pub(crate) bound: Option<u64>,
     pub(crate) created: Option<u64>,
-    /// It equals `created` for an epoch. If that is 0, it is the identity of a nats-server.
+    /// The start of the origin's epoch, or the identity from a nats-server if `created` is 0.
     pub(crate) exact: Option<u64>,
     pub(crate) consumer: Option<u64>,
     pub(crate) lead: Option<u64>,

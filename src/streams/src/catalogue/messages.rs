@@ -101,7 +101,7 @@ pub(crate) struct Pulse {
     /// Whether it is about to stop.
     #[serde(default)]
     pub(crate) is_leaving: bool,
-    /// Its JetStream domain, which may be empty. Older members send none.
+    /// The JetStream domain of the member, which may be empty. Older members send none.
     pub(crate) domain: Option<String>,
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct News {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Follow(Vec<News>),
-    /// One of both may have missed news, so all common groups wake up.
+    /// A beat between two members may be lost, so all their common groups wake up.
     WakeAll,
 }
 

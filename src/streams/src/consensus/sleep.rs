@@ -17,7 +17,7 @@ const IDLE_TIME: Nanos = 2 * SECOND;
 
 /// Whether a replica gets ticks.
 pub(super) enum Rest {
-    /// It does, and has done so since a time.
+    /// The replica gets ticks. The time is that of its last waking.
     Awake(Nanos),
     Asleep {
         /// The leader of a follower, or the followers of a leader.

@@ -1,6 +1,6 @@
 //! A *dry run* tells what an import would do with each stream, while nats-server may still run.
 //!
-//! It calls the steps of the import on a disk that discards all changes. It cannot compare the
+//! The dry run calls the import on a disk that discards all changes. It cannot compare the
 //! volumes of a cluster, so it imports each copy of a member by itself.
 
 use std::fmt::Display;

@@ -25,7 +25,7 @@ const BUSY_TIME: Nanos = SECOND;
 /// Ticks between two looks at a stream that is steady.
 const LOOK_TICKS: u64 = 10;
 
-/// The same for a stream whose group sleeps. Its waking counts as a change.
+/// Ticks between two looks at a stream whose group sleeps. Waking causes a look, too.
 const SLEEPER_LOOK_TICKS: u64 = 100;
 
 /// All streams of this member, by their ids.

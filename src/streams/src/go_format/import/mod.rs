@@ -76,9 +76,9 @@ pub(in crate::go_format) fn unreadable(error: io::Error) -> io::Error {
 /// What a start does with a stream of nats-server.
 pub(in crate::go_format) enum Selection {
     Import,
-    /// It was taken over earlier.
+    /// The stream was imported earlier.
     Skip,
-    /// It would replace one of ours, so the start is refused. The text names the remedy.
+    /// The stream would replace one of ours, so the start is refused. The text names the remedy.
     Conflict(String),
 }
 
