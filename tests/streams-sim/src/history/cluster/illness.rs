@@ -122,13 +122,10 @@ pub(super) fn ill_member(world: &mut World, _: usize) {
             "a silent first holder stays: {record}"
         );
     }
-    // A slow disk without a busy stream has little work, so it can be found later. The catalogue
-    // then moves for the first time.
-    let is_late = leads_catalogue && world.reached_on(victim, Rule::FallIll) == 0;
-    let reigns_max = world.reigns() + u64::from(is_late);
+    let reigns = world.reigns();
     world.demand_service();
     world.publish_for(5 * SECOND);
-    assert!(world.reigns() <= reigns_max, "a leader moves again");
+    assert_eq!(world.reigns(), reigns, "a leader moves again");
     world.demand_within(3 * SECOND, Intent::Create("X", "a"));
     world.demand_within(ANSWER_TIME, Intent::Publish("a"));
     world.demand_service();
