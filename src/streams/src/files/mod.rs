@@ -37,7 +37,7 @@ pub(crate) use read::{
     Found, FoundSegment, Trust, covering, find_streams, list_segment, open, open_until,
 };
 pub use rename::rename_account;
-pub(crate) use reserve::{RESERVE_BYTES, restore_reserve};
+pub(crate) use reserve::{RESERVE_BYTES, exercise_disk, restore_reserve};
 pub(crate) use rewrite::{Goal, Rewrite, Rewritten, write_index};
 pub(crate) use rollbacks::Rollbacks;
 pub(crate) use summaries::{Described, describe_segment};

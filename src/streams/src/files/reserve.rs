@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind};
 
 use super::directory::ROOT;
+use crate::format::PAGE_BYTES;
 use crate::interface::Disk;
 
 /// Size of the reserve in bytes.
@@ -95,4 +96,10 @@ pub(crate) fn restore_reserve(disk: &dyn Disk, bytes: usize) -> bool {
         let _ = disk.remove(&path(piece));
     }
     !result.is_err_and(|error| is_full(&error))
+}
+
+/// Overwrites a page of the reserve and syncs it, so that an idle disk shows its speed.
+pub(crate) fn exercise_disk(disk: &dyn Disk) {
+    let path = path(0);
+    let _ = (disk.write(&path, 0, &[0; PAGE_BYTES])).and_then(|()| disk.sync(&path));
 }

@@ -186,6 +186,12 @@ impl MemberHealth {
         self.missing_bytes
     }
 
+    /// Returns whether the disk has recently been slower than the others. It then needs work until it
+    /// is either ill or fast again, or a member with little to do would be found out only by clients.
+    pub(crate) fn needs_exercise(&self) -> bool {
+        self.slow_ticks > 0
+    }
+
     /// Returns whether a leader on this member would gain by handing over to a fit `member`.
     ///
     /// If all disks are slow, or become slow in turn under the load of the leader, it would not.
