@@ -25,6 +25,10 @@ const OPEN_FILES_MAX: u64 = 4096;
 const READ_ERROR_PAUSE: Duration = Duration::from_millis(750);
 /// Size and alignment of a read that bypasses the page cache. A write may have to wait for one.
 const DIRECT_READ_BYTES: usize = 256 << 10;
+/// Alignment of a write that bypasses the page cache. No common device has larger blocks.
+const DIRECT_ALIGNMENT: usize = 4096;
+/// Most bytes that are copied at once to an aligned buffer for such a write.
+const DIRECT_WRITE_BYTES: usize = 1 << 20;
 /// Type that `statfs` reports for a file system in memory.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -131,6 +135,22 @@ fn read_aligned(file: &File, length: usize) -> io::Result<Vec<u8>> {
         }
     }
     Ok(bytes)
+}
+
+/// Writes whole blocks with `O_DIRECT`, through an aligned buffer unless `data` is one.
+fn write_aligned(file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
+    if data.as_ptr().addr().is_multiple_of(DIRECT_ALIGNMENT) {
+        return file.write_all_at(data, offset);
+    }
+    let mut space = Vec::<u8>::with_capacity(DIRECT_ALIGNMENT + data.len().min(DIRECT_WRITE_BYTES));
+    let start = space.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT;
+    let offsets = (offset..).step_by(DIRECT_WRITE_BYTES);
+    for (piece, offset) in data.chunks(DIRECT_WRITE_BYTES).zip(offsets) {
+        space.resize(start, 0);
+        space.extend_from_slice(piece);
+        file.write_all_at(&space[start..], offset)?;
+    }
+    Ok(())
 }
 
 impl RealDisk {
@@ -304,6 +324,30 @@ impl Disk for RealDisk {
             .map_err(with_quota)
     }
 
+    fn write_uncached(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        let head_bytes = (offset as usize).wrapping_neg() % DIRECT_ALIGNMENT;
+        let (head, rest) = data.split_at(head_bytes.min(data.len()));
+        let (blocks, tail) = rest.split_at(rest.len() - rest.len() % DIRECT_ALIGNMENT);
+        if self.is_in_memory || blocks.is_empty() {
+            return self.write(path, offset, data);
+        }
+        // The sync that follows uses this descriptor, so it is opened before the write.
+        let cached = self.file(path, Access::Write)?;
+        let start = offset + head.len() as u64;
+        let direct = self.open(path, Access::Write, OFlags::DIRECT);
+        // No page gets both kinds of writes at once, and a direct one drops its pages from the
+        // cache.
+        let result = cached.write_all_at(head, offset).and_then(|()| {
+            match direct.map(|file| write_aligned(&file, start, blocks)) {
+                Ok(Err(error)) if error.kind() != ErrorKind::InvalidInput => Err(error),
+                Ok(Ok(())) => cached.write_all_at(tail, start + blocks.len() as u64),
+                // The file system has no direct writes, or none with this alignment.
+                _ => cached.write_all_at(rest, start),
+            }
+        });
+        result.map_err(with_quota)
+    }
+
     fn truncate(&self, path: &str, length: u64) -> io::Result<()> {
         self.file(path, Access::Write)?
             .set_len(length)
@@ -388,6 +432,30 @@ mod tests {
         for length in [5, DIRECT_READ_BYTES, content.len(), 2 * content.len()] {
             let read = disk.read_uncached("a", length).unwrap();
             assert_eq!(read, &content[..length.min(content.len())]);
+        }
+    }
+
+    #[test]
+    fn uncached_write_takes_any_place_and_replaces_cached_pages() {
+        let (disk, _folder) = disk();
+        let path = format!("{OWN_DIRECTORY}/a");
+        let data = Vec::from_iter((0..DIRECT_WRITE_BYTES + 9999).map(|it| (it % 251) as u8));
+        disk.create(&path).unwrap();
+        let mut expected = Vec::new();
+        for (offset, length) in [
+            (0, 77),
+            (77, data.len()),
+            (4096, 8192),
+            (4000, 200),
+            (1, 9000),
+        ] {
+            disk.write_uncached(&path, offset as u64, &data[..length])
+                .unwrap();
+            expected.resize(expected.len().max(offset + length), 0);
+            expected[offset..][..length].copy_from_slice(&data[..length]);
+            let mut found = vec![0; expected.len() + 1];
+            let count = disk.read(&path, 0, &mut found).unwrap();
+            assert!(found[..count] == expected, "{offset}+{length}");
         }
     }
 

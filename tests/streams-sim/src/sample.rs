@@ -1,6 +1,7 @@
 //! A small store with every kind of file and record. Later versions must be able to open it.
 
 pub mod cluster;
+pub mod shared_log;
 
 use std::path::Path;
 use std::{fs, io};

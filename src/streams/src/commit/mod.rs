@@ -30,7 +30,7 @@ use self::health::FailedJob;
 pub(crate) use self::health::Health;
 pub(crate) use self::tail::Tail;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, Storage, StreamState};
-use crate::files::{Commit, CommitError, JournalWrite};
+use crate::files::{Commit, CommitError, JournalWrite, Outcome};
 use crate::format::{Batch, Journal, PAGE_BYTES, Version};
 use crate::interface::{Durability, LinkCommand, Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime};
@@ -105,8 +105,10 @@ struct JournalEnd {
     snapshot_length: u64,
     /// Most bytes that the state of the stream has had since it last shrank.
     state_peak: u64,
-    /// Whether a copy of a batch is damaged. A second flaw could cost that batch.
-    has_flaws: bool,
+    /// Whether a copy of a batch is damaged, or the journal has the lease of an earlier recovery.
+    wants_snapshot: bool,
+    /// The lease on the shared log that the journal has after the next commit.
+    lease: Option<u64>,
     /// Number of batches since the last sync.
     unsynced_batches: u32,
     /// Whether a failed write has dropped changes, which only a snapshot has again.
@@ -155,6 +157,8 @@ pub(crate) struct Committer {
     written: u64,
     journal: JournalEnd,
     unsynced: Option<Unsynced>,
+    /// The segment whose last records are synced only in the shared log.
+    logged: Option<Arc<str>>,
     flight: Option<Flight>,
     gathering: Gathering,
 }
@@ -179,6 +183,7 @@ impl Committer {
             written: 0,
             journal: JournalEnd::default(),
             unsynced: None,
+            logged: None,
             flight: None,
             gathering: Gathering::default(),
         }
@@ -191,16 +196,20 @@ impl Committer {
             log::info!("{} is online again", self.name);
             self.set_health(self.health_before_outage.clone());
         }
+        // A second flaw could cost a batch. Old writes in the shared log must not follow the
+        // decisions of this recovery.
+        let wants_snapshot = journal.has_flaws || journal.notes.lease.is_some();
         self.journal = JournalEnd {
             version: journal.version,
             tail: Tail::new(journal.number, journal.length),
-            has_flaws: journal.has_flaws,
+            wants_snapshot,
             needs_snapshot: journal.is_closed,
-            due: journal.has_flaws.then_some(0),
+            due: wants_snapshot.then_some(0),
             ..JournalEnd::default()
         };
 
         self.unsynced = None;
+        self.logged = None;
         self.has_files = true;
         self.written = last;
         self.gate.set_visible(last);
@@ -325,6 +334,17 @@ impl Committer {
         }
     }
 
+    /// Returns the lease on the shared log that the journal has after the next commit.
+    pub(crate) fn lease(&self) -> Option<u64> {
+        self.journal.lease
+    }
+
+    /// Lets the next commit give the journal a lease on the shared log.
+    pub(crate) fn take_lease(&mut self) {
+        self.journal.lease = Some(self.runtime.random());
+        self.request_snapshot();
+    }
+
     /// Returns whether the journal is busy enough for the layout of version 3.
     pub(crate) fn has_many_batches(&self) -> bool {
         self.journal.batch_count >= self.runtime.scaled(PADDED_BATCHES_MAX).max(4)
@@ -344,7 +364,12 @@ impl Committer {
     /// Makes all changes and all postponed syncs a promise, because the server stops. Returns
     /// `false` if there are none.
     pub(crate) fn demand_everything(&mut self, unwritten: &Unwritten) -> bool {
+        // Older servers can open the stream again when its journal has no lease.
+        let has_lease = self.journal.lease.take().is_some();
+        self.journal.wants_snapshot |= has_lease;
         let is_needed = self.journal_delay(unwritten).is_some()
+            || self.journal.wants_snapshot
+            || self.logged.is_some()
             || self.unsynced.is_some()
             || self.has_promises(unwritten.record_bytes);
         if is_needed {
@@ -483,7 +508,7 @@ impl Committer {
         // The limit grows with the state, so snapshots take a fixed share of all writes.
         let length_max = || 2 * journal.snapshot_length + self.journal_bytes_min();
         let is_long = needs_journal
-            && (journal.tail.length() > length_max() || journal.has_flaws)
+            && (journal.tail.length() > length_max() || journal.wants_snapshot)
             && !is_disk_full;
         let part = needs_journal.then_some(match journal.needs_snapshot || is_long {
             true => JournalPart::Snapshot,
@@ -528,6 +553,7 @@ impl Committer {
         let has_promises = self.has_promises(unwritten.record_bytes);
         commit.journal = batch.map(|batch| self.append_batch(batch, plan, commit));
         self.plan_sync(commit, plan);
+        commit.logged.clone_from(&self.logged);
         if has_promises {
             self.hold_output(state.last_seq, unwritten);
             if self.runtime.mutant() == Some(Mutant::EarlyAcknowledgement) {
@@ -547,6 +573,9 @@ impl Committer {
         let is_snapshot = plan.journal == Some(JournalPart::Snapshot);
         if is_snapshot {
             journal.tail = Tail::default();
+            if let Some(lease) = journal.lease {
+                batch.lease(lease);
+            }
         } else if plan.sync_delay.is_some() {
             // A power failure may keep this batch without an earlier one. Recovery must then tell
             // that gap from damage.
@@ -558,7 +587,7 @@ impl Committer {
             .append(&batch, journal.version, commit.directory.salt());
         if is_snapshot {
             journal.snapshot_length = journal.tail.length();
-            journal.has_flaws = false;
+            journal.wants_snapshot = false;
         }
         journal.needs_snapshot = false;
         journal.is_demanded = false;
@@ -592,16 +621,21 @@ impl Committer {
     ///
     /// An error means that the contents of the stream no longer agree with its files. The caller
     /// must pass that error to [`give_up`](Self::give_up), and recover the contents.
-    pub(crate) fn end(
-        &mut self,
-        commit: &Commit,
-        result: &Result<(), CommitError>,
-    ) -> Result<(), ApiError> {
+    pub(crate) fn end(&mut self, outcome: &Outcome) -> Result<(), ApiError> {
+        let commit = &outcome.commit;
         let flight = self.flight.take().expect("a commit is in flight");
         if let Some(length) = commit.compacted_length {
             self.journal.tail = Tail::new(1, length);
         }
-        let Err(failure) = result else {
+        let Err(failure) = &outcome.result else {
+            if outcome.is_logged {
+                self.logged = Some(commit.writes[0].path.clone());
+            } else if self.logged.take().is_some() || self.journal.lease.is_some() {
+                self.account
+                    .services()
+                    .shared_log()
+                    .release(commit.directory.id());
+            }
             self.keep_promises(flight);
             return Ok(());
         };
@@ -610,8 +644,10 @@ impl Committer {
         // The changes in the batch have been taken from the contents, so no later batch has them.
         self.journal.needs_snapshot = true;
         // Without a promise or a postponed sync, the stream keeps its state and writes it later.
-        let keeps_state =
-            flight.promised.is_none() && commit.unsynced.is_none() && self.is_writing();
+        let keeps_state = flight.promised.is_none()
+            && commit.unsynced.is_none()
+            && commit.logged.is_none()
+            && self.is_writing();
         if keeps_state { Ok(()) } else { Err(error) }
     }
 

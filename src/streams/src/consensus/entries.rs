@@ -13,14 +13,13 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::beats::Beats;
 use super::log::Log;
-use super::shared_log::SharedLog;
+
 use crate::format::{LogPosition, Membership};
 use crate::runtime::Share;
 
 /// What all groups of a member have in memory together.
 #[derive(Clone, Default)]
 pub(crate) struct Memory {
-    pub(crate) shared_log: Rc<RefCell<SharedLog>>,
     pub(crate) beats: Rc<RefCell<Beats>>,
     /// Bytes of their entries.
     pub(super) cached: Rc<Cell<u64>>,

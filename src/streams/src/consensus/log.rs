@@ -10,20 +10,11 @@ use raft::eraftpb::{Entry, HardState};
 use super::frames::{encoded_bytes, put_entries, read_entries};
 use crate::files::log::Step;
 use crate::format::{
-    Checkpoint, FILE_HEAD_BYTES, FileKind, LogPosition, PAGE_BYTES, Reader, Record, Salt, Version,
-    put_all, unknown,
+    COPY_BYTES_MAX, Checkpoint, FILE_HEAD_BYTES, FileKind, LOG_ZEROS_MAX, LogPosition, PAGE_BYTES,
+    Part, Reader, Record, SEAL_HEAD_BYTES, Salt, Version, put_all, seal_bytes, unknown,
 };
 use crate::interface::{Mutant, Rule};
 use crate::runtime::Runtime;
-
-/// Largest write that its seal has a copy of, in bytes. A larger one needs two syncs.
-const COPY_BYTES_MAX: usize = 32 << 10;
-
-/// Most bytes of a seal without its copy.
-const SEAL_HEAD_BYTES: usize = 128;
-
-/// Most zeros by which the file grows ahead of small writes, whose syncs then change no length.
-const ZEROS_MAX: usize = 256 << 10;
 
 /// The content of a log, or a part that is written to it.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -89,13 +80,14 @@ impl LogFile {
         self.number == 0
     }
 
-    /// Returns the bytes of all writes in the file.
-    pub(super) fn written_bytes(&self) -> usize {
-        self.end.saturating_sub(2 * self.seal_bytes())
+    /// Returns whether a write of so many bytes needs two syncs.
+    pub(super) fn is_large(&self, bytes: usize) -> bool {
+        bytes > self.copy_bytes_max
     }
 
-    fn seal_bytes(&self) -> usize {
-        (self.copy_bytes_max + SEAL_HEAD_BYTES).next_multiple_of(PAGE_BYTES)
+    /// Returns the room of one seal.
+    pub(crate) fn seal_bytes(&self) -> usize {
+        seal_bytes(self.copy_bytes_max)
     }
 
     fn record<'a>(&self, subject: &'a [u8], payload: &'a [u8]) -> Record<'a> {
@@ -144,7 +136,7 @@ impl LogFile {
         let offset = self.end;
         self.end += write.len();
         if is_small && self.end > self.length {
-            let zeros = ZEROS_MAX.min(self.end - 2 * self.seal_bytes());
+            let zeros = LOG_ZEROS_MAX.min(self.end - 2 * self.seal_bytes());
             write.resize(write.len() + zeros, 0);
             self.length = self.end + zeros;
         }
@@ -225,6 +217,22 @@ impl LogFile {
     }
 }
 
+impl Part for Log {
+    fn bytes(&self) -> usize {
+        64 + encoded_bytes(&self.entries)
+    }
+
+    /// Appends the state and the entries.
+    fn encode(&self, out: &mut Vec<u8>) {
+        let before = self.entries.first().map_or(0, |first| first.index - 1);
+        put_all(
+            out,
+            &[self.state.term, self.state.vote, self.state.commit, before],
+        );
+        put_entries(out, &self.entries);
+    }
+}
+
 impl Log {
     /// Returns an empty log with a new id.
     pub(crate) fn new(runtime: &Runtime) -> Self {
@@ -244,21 +252,6 @@ impl Log {
 
     pub(crate) fn lease(&self) -> Option<Lease> {
         self.lease
-    }
-
-    /// Returns about the bytes of the encoded part.
-    pub(super) fn bytes(&self) -> usize {
-        64 + encoded_bytes(&self.entries)
-    }
-
-    /// Appends the state and the entries of a part.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let before = self.entries.first().map_or(0, |first| first.index - 1);
-        put_all(
-            out,
-            &[self.state.term, self.state.vote, self.state.commit, before],
-        );
-        put_entries(out, &self.entries);
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Option<Self> {

@@ -27,7 +27,7 @@ mod outlook;
 mod owner;
 mod peers;
 mod seating;
-mod shared_log;
+pub(crate) mod shared_log;
 mod sleep;
 #[cfg(test)]
 mod tests;
@@ -53,7 +53,7 @@ use self::node::{Contradiction, Node};
 pub(crate) use self::outlook::{Position, group_name};
 pub(crate) use self::owner::{CatchUpState, Committed, OwnerState, OwnerView};
 use self::peers::Peers;
-pub(crate) use self::shared_log::SharedLog;
+
 use self::sleep::Rest;
 use crate::api::MILLISECOND;
 use crate::format::Membership;
@@ -556,7 +556,7 @@ impl Group {
             .as_ref()
             .map_or(0, |it| it.writes().synced_start());
         if self.erasure.is_some_and(|it| it <= synced_start)
-            && self.memory.shared_log.borrow_mut().clean(self.id)
+            && self.services.shared_log().clean(self.id, &self.runtime)
         {
             self.erasure = None;
         }

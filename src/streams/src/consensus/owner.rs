@@ -114,7 +114,7 @@ impl Group {
             has_room: !is_full
                 && node.is_some_and(|it| self.peers.has_majority_with_room(it.members())),
             is_full,
-            may_open: node.is_some() || self.memory.shared_log.borrow().is_tried(),
+            may_open: node.is_some() || self.services.shared_log().is_tried(),
             is_closed: node.is_none(),
             is_closing: node.is_none() && self.is_writing,
             has_appended: node.is_some_and(Node::has_appended),
@@ -143,15 +143,12 @@ impl Group {
         let runtime = self.runtime.clone();
         let own = file.recover(content, &runtime)?;
         if own.as_ref().is_some_and(|it| it.lease().is_some())
-            && !self.memory.shared_log.borrow().is_read()
+            && self.services.shared_log().id().is_none()
         {
             return Err(io::Error::other("it needs the unreadable file shared/log"));
         }
         let mut found = own.and_then(|it| {
-            self.memory
-                .shared_log
-                .borrow()
-                .complete(self.id, it, &runtime)
+            super::shared_log::complete(&self.services.shared_log(), self.id, it, &runtime)
         });
         if std::mem::take(&mut self.needed_index) == DIVERGED
             && let Some(log) = &mut found

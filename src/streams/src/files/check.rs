@@ -5,11 +5,13 @@ use std::io;
 use gnatsd_core::quote::Printable;
 
 use super::aside::take_duplicates;
-use super::directory::Directory;
-use super::read::{Trust, about, find_streams, open, scan_segment};
+use super::blocks::read_file;
+use super::directory::{Directory, SegmentName};
+use super::read::{Trust, about, find_streams, open, scan_content, scan_segment};
 use super::replica;
+use super::shared_log::Append;
 use super::survey::{Survey, Verdicts};
-use crate::format::Runs;
+use crate::format::{Logged, Ring, Runs, SegmentIndex};
 use crate::interface::Disk;
 
 /// Result of [`check`].
@@ -41,9 +43,10 @@ pub fn check(disk: &dyn Disk) -> Check {
         );
         check.findings.push(line(&winner, &text));
     }
+    let logged = check.add_shared_log(disk);
     for directory in directories {
         check.streams += 1;
-        if let Err(error) = check.add_stream(disk, &directory) {
+        if let Err(error) = check.add_stream(disk, &directory, &logged) {
             let text = format!("cannot be opened: {error}. A start leaves it offline");
             check.findings.push(line(&directory, &text));
         }
@@ -73,10 +76,60 @@ fn describe(runs: &Runs) -> impl Iterator<Item = String> {
     })
 }
 
+/// Works like [`scan_segment`] on what a start makes of a segment and the `parts` of its stream.
+fn scan_repeated(
+    disk: &dyn Disk,
+    directory: &Directory,
+    name: SegmentName,
+    parts: &[Vec<u8>],
+) -> io::Result<(SegmentIndex, bool)> {
+    let (mut file, unreadable) = read_file(disk, directory, &directory.segment(name))?;
+    for part in parts {
+        let append = Append::decode(part)?;
+        if append.segment == name {
+            let place = append.offset as usize..append.offset as usize + append.data.len();
+            file.resize(file.len().max(place.end), 0);
+            file[place].copy_from_slice(append.data);
+        }
+    }
+    scan_content(&file, &unreadable, directory.salt())
+}
+
 impl Check {
-    fn add_stream(&mut self, disk: &dyn Disk, directory: &Directory) -> io::Result<()> {
+    /// Verifies the shared log, and returns its intact parts.
+    fn add_shared_log(&mut self, disk: &dyn Disk) -> Vec<Logged> {
+        let directory = Directory::of_shared_log();
+        let path = directory.log();
+        match read_file(disk, &directory, &path).and_then(|it| Ring::recover(&it.0, false)) {
+            Ok(Some(content)) => {
+                if content.id.is_none() {
+                    self.findings.push(format!(
+                        "{path} is damaged. A start uses its intact writes for streams without \
+                         replicas, and replicas that need it fetch their streams from their leaders"
+                    ));
+                }
+                return content.parts;
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => self.findings.push(format!(
+                "{path} cannot be read: {error}. The streams that need it stay offline"
+            )),
+            _ => {}
+        }
+        Vec::new()
+    }
+
+    fn add_stream(
+        &mut self,
+        disk: &dyn Disk,
+        directory: &Directory,
+        logged: &[Logged],
+    ) -> io::Result<()> {
         let found = open(disk, directory, Trust::AsTheyAre)?;
         let journal = &found.journal;
+        let own = logged
+            .iter()
+            .filter(|it| Some(it.lease) == journal.notes.lease && it.owner == directory.id());
+        let parts = Vec::from_iter(own.map(|it| it.part.to_bytes()));
         if journal.has_flaws {
             let text = format!(
                 "{} is damaged or torn, and lacks {} of its entries. A start writes it anew",
@@ -90,7 +143,7 @@ impl Check {
         for name in &found.segments {
             let path = directory.segment(*name);
             let (mut listing, is_sound) =
-                scan_segment(disk, directory, *name).map_err(about(&path))?;
+                scan_repeated(disk, directory, *name, &parts).map_err(about(&path))?;
             messages += survey.sift(&mut listing).len() as u64;
             if !is_sound {
                 let text = format!("{path} is damaged. A start uses its intact messages");

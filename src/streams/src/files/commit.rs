@@ -6,11 +6,19 @@ use std::sync::Arc;
 use super::blocks::read_file;
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::reserve::{self, Claim, is_full, with_reserve};
+use super::shared_log::Append;
 use crate::format::{Batch, HEAD_BYTES, Journal, Salt, stored_length};
 use crate::interface::{Disk, Mutant};
 
+/// Most bytes of records that go through the shared log. More are written only once.
+const LOGGED_BYTES_MAX: usize = 16 << 10;
+
+/// Fewest bytes for which a write gains by leaving the page cache out.
+const UNCACHED_BYTES_MIN: usize = 128 << 10;
+
 /// New records of a segment.
 pub(crate) struct SegmentWrite {
+    pub(crate) name: SegmentName,
     pub(crate) path: Arc<str>,
     /// Place of the data. With 0, the file is created.
     pub(crate) offset: u64,
@@ -51,6 +59,10 @@ pub(crate) struct Commit {
     pub(crate) is_synced: bool,
     /// Segments of earlier commits that are synced first, with the journal and the directory.
     pub(crate) unsynced: Option<Vec<Arc<str>>>,
+    /// The segment whose last records are synced only in the shared log. It is synced first.
+    pub(crate) logged: Option<Arc<str>>,
+    /// Whether readers are likely to want the new records soon.
+    pub(crate) has_readers: bool,
     /// Records to overwrite after the journal has their removal, by segment and offset. After
     /// a run, they are still here only if they must be tried again.
     pub(crate) erasures: Vec<(SegmentName, u32)>,
@@ -64,6 +76,36 @@ pub(crate) struct Commit {
     /// which has only the batch with the number 1.
     pub(crate) compacted_length: Option<u64>,
     pub(crate) mutant: Option<Mutant>,
+}
+
+/// A commit that has run.
+pub(crate) struct Outcome {
+    pub(crate) commit: Commit,
+    pub(crate) result: Result<(), CommitError>,
+    /// Whether the disk is full, if the commit has found that out.
+    pub(crate) is_disk_full: Option<bool>,
+    /// Whether the shared log has taken the place of the sync.
+    pub(crate) is_logged: bool,
+    pub(crate) is_output_sent: bool,
+}
+
+impl Outcome {
+    fn new(commit: Commit, result: Result<(), CommitError>) -> Self {
+        Self {
+            commit,
+            result,
+            is_disk_full: None,
+            is_logged: false,
+            is_output_sent: false,
+        }
+    }
+
+    /// Syncs the records of a commit after all, because the shared log has failed. That may still
+    /// have them, so they can no longer be undone.
+    pub(crate) fn sync_instead(&mut self, disk: &dyn Disk) {
+        self.is_logged = false;
+        self.result = self.commit.sync(disk, &self.commit.writes[0].path);
+    }
 }
 
 /// Reason for which a commit has failed.
@@ -133,6 +175,8 @@ impl Commit {
             journal: None,
             is_synced: true,
             unsynced: None,
+            logged: None,
+            has_readers: true,
             erasures: Vec::new(),
             garbage: Vec::new(),
             is_way_out: false,
@@ -142,8 +186,34 @@ impl Commit {
         }
     }
 
-    /// Writes the commit. Also returns whether the disk was full.
-    pub(crate) fn run(&mut self, disk: &dyn Disk) -> (Result<(), CommitError>, bool) {
+    /// Returns whether the commit only appends a few records to a segment so far.
+    #[inline]
+    pub(crate) fn is_small_append(&self) -> bool {
+        matches!(&self.writes[..], [it] if it.offset > 0 && it.data.len() <= LOGGED_BYTES_MAX)
+            && self.is_synced
+            && self.journal.is_none()
+            && self.unsynced.is_none()
+    }
+
+    /// Returns what the shared log keeps of a [small append](Self::is_small_append).
+    pub(crate) fn part(&self) -> Vec<u8> {
+        Append::encode(&self.writes[0])
+    }
+
+    /// Writes a small append, and leaves its sync to the shared log. If that write fails, the commit
+    /// runs like any other.
+    pub(crate) fn run_for_log(self, disk: &dyn Disk) -> Outcome {
+        match self.write_records(disk, &self.writes[0]) {
+            Ok(()) => Outcome {
+                is_logged: true,
+                ..Outcome::new(self, Ok(()))
+            },
+            Err(_) => self.run(disk),
+        }
+    }
+
+    /// Writes the commit.
+    pub(crate) fn run(mut self, disk: &dyn Disk) -> Outcome {
         // The journal must never be ahead of the segments, or recovery would report their messages
         // as lost. New messages never get space from the reserve.
         let mut was_full = false;
@@ -166,7 +236,10 @@ impl Commit {
         if was_full {
             reserve::refill(disk, self.reserve_bytes);
         }
-        (result, was_full)
+        Outcome {
+            is_disk_full: was_full.then_some(true),
+            ..Outcome::new(self, result)
+        }
     }
 
     fn sync(&self, disk: &dyn Disk, path: &str) -> Result<(), CommitError> {
@@ -193,27 +266,39 @@ impl Commit {
             self.sync_directory(disk)?;
             self.sync(disk, &self.directory.journal())?;
         }
-        for SegmentWrite {
-            path,
-            offset,
-            data,
-            zeros,
-        } in &self.writes
+        let synced_first = self.writes.first().filter(|_| self.is_synced);
+        if let Some(path) = &self.logged
+            && synced_first.is_none_or(|it| it.path != *path)
+            && self.mutant != Some(Mutant::LeaseEndsUnsynced)
         {
-            if *offset == 0 {
-                disk.create(path).map_err(CommitError::Write)?;
-            }
-            disk.write(path, *offset, data)
+            self.sync(disk, path)?;
+        }
+        for write in &self.writes {
+            self.write_records(disk, write)
                 .map_err(CommitError::Write)?;
-            if *zeros > 0 {
-                let _ = disk.write(path, offset + data.len() as u64, &vec![0; *zeros]);
-            }
             if self.is_synced {
-                self.sync(disk, path)?;
-                if *offset == 0 && self.mutant != Some(Mutant::NoDirectorySync) {
+                self.sync(disk, &write.path)?;
+                if write.offset == 0 && self.mutant != Some(Mutant::NoDirectorySync) {
                     self.sync_directory(disk)?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn write_records(&self, disk: &dyn Disk, write: &SegmentWrite) -> io::Result<()> {
+        let SegmentWrite {
+            path, offset, data, ..
+        } = write;
+        if *offset == 0 {
+            disk.create(path)?;
+        }
+        match self.has_readers || data.len() < UNCACHED_BYTES_MIN {
+            true => disk.write(path, *offset, data)?,
+            false => disk.write_uncached(path, *offset, data)?,
+        }
+        if write.zeros > 0 {
+            let _ = disk.write(path, offset + data.len() as u64, &vec![0; write.zeros]);
         }
         Ok(())
     }

@@ -97,7 +97,7 @@ impl Directory {
         }
     }
 
-    /// Returns the directory of the log that the replicas of a member share.
+    /// Returns the directory of the log that all streams share.
     pub(crate) fn of_shared_log() -> Self {
         Self {
             path: format!("{ROOT}/shared").into(),

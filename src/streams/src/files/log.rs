@@ -7,6 +7,10 @@ use super::directory::Directory;
 use super::replica::{create_directory, replace_via};
 use crate::interface::Disk;
 
+/// Ending of a log that is being replaced. A recovery of the stream may run meanwhile, which
+/// removes the usual temporary files.
+pub(super) const NEW: &str = ".new";
+
 /// One operation on a log.
 pub(crate) enum Step {
     /// Replaces the file durably.
@@ -33,8 +37,7 @@ pub(crate) fn write(disk: &dyn Disk, directory: &Directory, steps: &[Step]) -> i
     steps.iter().try_for_each(|step| match step {
         Step::Replace(file) => {
             create_directory(disk, directory)?;
-            // A recovery of the stream may run meanwhile, which removes the usual temporary files.
-            replace_via(disk, directory, &path, ".new", file)
+            replace_via(disk, directory, &path, NEW, file)
         }
         Step::Write(offset, bytes) => disk.write(&path, *offset, bytes),
         Step::Sync => disk.sync(&path),

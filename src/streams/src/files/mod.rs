@@ -19,6 +19,7 @@ pub(crate) mod rescue;
 mod reserve;
 mod rewrite;
 mod rollbacks;
+pub(crate) mod shared_log;
 pub(crate) mod staging;
 mod summaries;
 mod survey;
@@ -27,7 +28,7 @@ pub(crate) use aside::{set_directory_aside, set_segment_aside, take_duplicates};
 pub(crate) use blocks::read_around;
 pub(crate) use builder::{Builder, SizeEstimate};
 pub use check::{Check, check};
-pub(crate) use commit::{Commit, CommitError, JournalWrite, SegmentWrite, erase};
+pub(crate) use commit::{Commit, CommitError, JournalWrite, Outcome, SegmentWrite, erase};
 pub(crate) use definition::{
     ConsumerDefinition, StreamDefinition, consumer_version, stream_version,
 };

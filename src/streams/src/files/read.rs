@@ -10,7 +10,7 @@ use super::delete::DELETED;
 use super::dictionaries::{has_last_copy, restore_copy};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use crate::format::{
-    Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, Runs,
+    Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, Runs, Salt,
     SegmentIndex, Version,
 };
 use crate::interface::Disk;
@@ -248,13 +248,22 @@ pub(super) fn scan_segment(
     name: SegmentName,
 ) -> io::Result<(SegmentIndex, bool)> {
     let (file, unreadable) = read_file(disk, directory, &directory.segment(name))?;
-    let mut listing = SegmentIndex::scan(&file, directory.salt())?;
+    scan_content(&file, &unreadable, directory.salt())
+}
+
+/// Works like [`scan_segment`] on a file that has been read, with its `unreadable` pages.
+pub(super) fn scan_content(
+    file: &[u8],
+    unreadable: &[u64],
+    salt: Salt,
+) -> io::Result<(SegmentIndex, bool)> {
+    let mut listing = SegmentIndex::scan(file, salt)?;
     // The zeros for an unreadable page must not pass for the free space behind the records.
     let end = u64::from(listing.end);
     let mut pages = unreadable
         .iter()
         .map(|start| *start..start + PAGE_BYTES as u64);
-    let hidden_bytes = pages_behind(&unreadable, end) * PAGE_BYTES;
+    let hidden_bytes = pages_behind(unreadable, end) * PAGE_BYTES;
     // Readable zeros behind the last record show that no record follows on a later page.
     let may_go_on = listing.ending != Ending::Clean || pages.any(|page| page.contains(&end));
     if listing.end < listing.file_length && hidden_bytes > 0 && may_go_on {
@@ -263,8 +272,7 @@ pub(super) fn scan_segment(
         listing.ending = Ending::Closed;
     }
     let lacks_copy = listing.packing == Packing::Packed && listing.dictionaries.len() < 2;
-    let is_sound =
-        unreadable.is_empty() && !lacks_copy && FileKind::Segment.check(&file)?.is_some();
+    let is_sound = unreadable.is_empty() && !lacks_copy && FileKind::Segment.check(file)?.is_some();
     Ok((listing, is_sound))
 }
 

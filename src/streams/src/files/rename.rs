@@ -94,10 +94,10 @@ fn move_stream(disk: &dyn Disk, old: &Directory, account: &str) -> io::Result<()
         number,
         first_copy: None,
     };
-    let mut commit = Commit {
+    let commit = Commit {
         journal: Some(write),
         unsynced: Some(segments.collect()),
         ..Commit::new(directory.clone(), RESERVE_BYTES)
     };
-    Ok(commit.run(disk).0?)
+    Ok(commit.run(disk).result?)
 }

@@ -149,6 +149,12 @@ impl Batch {
         self.version = self.version.max(version);
     }
 
+    /// Gives the journal that the batch starts a lease on the shared log.
+    pub(crate) fn lease(&mut self, lease: u64) {
+        self.require(Version::Four);
+        notes::put_lease(&mut self.notes, lease);
+    }
+
     /// Lets the batch store the deadlines of deliveries as times of day.
     pub(crate) fn set_clock_lead(&mut self, lead: Nanos) {
         self.clock_lead = lead;
@@ -550,6 +556,9 @@ impl Journal {
             id_bytes_max = usize::MAX;
         }
         batch.require(self.version);
+        if let Some(lease) = self.notes.lease {
+            batch.lease(lease);
+        }
         batch.define_stream(&self.definition);
         batch.lost(&self.lost);
         batch.losses(&self.notes.losses);

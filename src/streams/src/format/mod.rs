@@ -12,6 +12,7 @@ mod packed;
 mod pairs;
 mod record;
 mod replica;
+mod ring;
 mod short_deflate;
 mod summary;
 #[cfg(test)]
@@ -32,4 +33,7 @@ pub(crate) use record::{
     SEGMENT_BYTES, SEQUENCE_MAX, Salt, Version, decode_messages, stored_length, unknown,
 };
 pub(crate) use replica::{Checkpoint, Effects, Lineage, Membership, Revision};
+pub(crate) use ring::{
+    COPY_BYTES_MAX, LOG_ZEROS_MAX, Logged, Part, Ring, SEAL_HEAD_BYTES, SharedContent, seal_bytes,
+};
 pub(crate) use summary::{IndexHead, SegmentSummary};

@@ -36,6 +36,9 @@ const CHECKPOINT: u64 = 8;
 /// Tag of the note that replaces [`Notes::lineage`].
 const LINEAGE: u64 = 9;
 
+/// Tag of the note that sets [`Notes::lease`].
+const LEASE: u64 = 10;
+
 /// A field of the [`Progress`](super::Progress) of a consumer.
 #[derive(Clone, Debug)]
 pub(crate) enum ConsumerNote {
@@ -72,6 +75,8 @@ pub(crate) struct Notes {
     pub(crate) checkpoint: Checkpoint,
     /// The earlier states of a replica.
     pub(crate) lineage: Lineage,
+    /// The lease under which the shared log may have records that the segments lack.
+    pub(crate) lease: Option<u64>,
     /// The next times of the schedules that have run or are cancelled, by their sequences.
     pub(crate) next_runs: BTreeMap<u64, Nanos>,
     /// The ids by the sequences of their messages.
@@ -144,6 +149,10 @@ pub(super) fn put_lineage(out: &mut Vec<u8>, lineage: &Lineage) {
     put_note(out, LINEAGE, &content);
 }
 
+pub(super) fn put_lease(out: &mut Vec<u8>, lease: u64) {
+    put_note(out, LEASE, &lease.to_le_bytes());
+}
+
 pub(super) fn put_written_at(out: &mut Vec<u8>, time: Nanos) {
     put_note(out, WRITTEN_AT, &time.to_le_bytes());
 }
@@ -167,6 +176,7 @@ impl Notes {
                 ABANDONED => self.losses.abandoned = Runs::decode(&mut content)?,
                 CHECKPOINT => self.checkpoint = Checkpoint::decode(&mut content)?,
                 LINEAGE => self.lineage = Lineage::decode(&mut content)?,
+                LEASE => self.lease = Some(u64::from_le_bytes(*content.0.first_chunk()?)),
                 NEXT_RUN => {
                     let sequence = content.number()?;
                     self.next_runs

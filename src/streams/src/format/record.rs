@@ -13,6 +13,8 @@ pub(crate) enum Version {
     One = 1,
     Two = 2,
     Three = 3,
+    /// Only the head of a journal with a lease. Older servers would overlook the shared log.
+    Four = 4,
 }
 
 /// Length of the head of a file.
@@ -86,6 +88,9 @@ impl FileKind {
             Some(head) if head == self.head(Version::One) => Ok(Some(Version::One)),
             Some(head) if head == self.head(Version::Two) => Ok(Some(Version::Two)),
             Some(head) if matches!(self, Self::Journal) && head == self.head(Version::Three) => {
+                Ok(Some(Version::Three))
+            }
+            Some(head) if matches!(self, Self::Journal) && head == self.head(Version::Four) => {
                 Ok(Some(Version::Three))
             }
             Some(head) if crc32fast::hash(&head[..12]).to_le_bytes() == head[12..] => {

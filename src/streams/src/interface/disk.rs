@@ -59,6 +59,12 @@ pub trait Disk: Send + Sync {
     /// Writes all of `data` to an existing file. After an error, a part may have been written.
     fn write(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()>;
 
+    /// Works like [`write`](Self::write), but leaves the page cache out where it can. That costs
+    /// less for many pages that nobody will read soon. It does not replace a sync.
+    fn write_uncached(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.write(path, offset, data)
+    }
+
     /// Shortens a file to `length` bytes.
     fn truncate(&self, path: &str, length: u64) -> io::Result<()>;
 
@@ -125,6 +131,15 @@ pub struct DiskResult {
 }
 
 impl DiskResult {
+    /// Returns the result of work that another job has done.
+    pub(crate) fn delegated(id: u64, value: JobValue) -> Self {
+        Self {
+            id,
+            value,
+            output: None,
+        }
+    }
+
     /// Returns the commands that this result would cause, so that clients need not wait for a step.
     ///
     /// Calling this is optional, and only allowed if the last step has started the job. The caller

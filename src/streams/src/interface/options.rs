@@ -105,6 +105,14 @@ pub enum Mutant {
     DamageTakenAsTorn,
     /// A replica keeps its id although the shared log has lost its writes.
     SharedLossIgnored,
+    /// Recovery takes a write from an earlier lap of the shared log.
+    OldGenerationBelieved,
+    /// The shared log overwrites writes that the files of their stream lack.
+    ReusedBeforeCheckpoint,
+    /// An erased message stays in the shared log.
+    ErasedMessageRepeated,
+    /// A stream releases its records in the shared log without a sync of their segment.
+    LeaseEndsUnsynced,
     /// Groups sleep on although the beats of a member have ended.
     SilenceIgnored,
     /// A leader reports a loss without asking the other replicas.

@@ -81,6 +81,8 @@ rules! {
     RetireForSharedLog,
     /// Recovery takes writes from the shared log.
     SharedRecovery,
+    /// The shared log takes old writes again, because it needs their place.
+    CarriedOver,
     /// A replica retires its id, because its checkpoint is damaged or old.
     RetireForCheckpoint,
     /// A replica retires its id, because it has forgotten entries that it had confirmed.

@@ -9,7 +9,7 @@ use crate::api::SECOND;
 use crate::commit::{JOURNAL_BYTES_MIN, Tail};
 use crate::consensus::SharedGroup;
 use crate::contents::Contents;
-use crate::files::{Commit, CommitError};
+use crate::files::{Commit, Outcome};
 use crate::format::{Checkpoint, Ledger, PAGE_BYTES, Version};
 use crate::interface::{Mutant, Nanos, Rule};
 use crate::runtime::{Job, NEVER};
@@ -18,14 +18,6 @@ use crate::store::Fault;
 
 /// Time within which an entry reaches a checkpoint.
 const DELAY: Nanos = 60 * SECOND;
-
-/// A checkpoint that has run.
-struct Outcome {
-    commit: Commit,
-    place: Checkpoint,
-    result: Result<(), CommitError>,
-    was_full: bool,
-}
 
 /// The schedule of the checkpoints, and the one that runs.
 pub(super) struct Checkpoints {
@@ -36,7 +28,8 @@ pub(super) struct Checkpoints {
     snapshot_length: u64,
     /// Time of the next checkpoint, or [`NEVER`] if the last one has all applied entries.
     due: Nanos,
-    job: Option<Job<Outcome>>,
+    /// The running checkpoint, with its place in the log.
+    job: Option<Job<(Outcome, Checkpoint)>>,
 }
 
 impl Checkpoints {
@@ -90,6 +83,7 @@ impl Checkpoints {
     /// Collects the unwritten records and the jobs that free space for a checkpoint, if any.
     pub(super) fn plan(&self, contents: &mut Contents) -> Option<Commit> {
         let mut commit = contents.take_records(false)?;
+        commit.has_readers = self.group.borrow().view().is_leader;
         let has_room = !self.services.is_disk_full() && !self.group.borrow().view().is_full;
         (contents.plan_space(&mut commit, has_room) || self.has_changes()).then_some(commit)
     }
@@ -125,26 +119,18 @@ impl Checkpoints {
             "a checkpoint has only committed entries"
         );
         self.due = NEVER;
-        self.job = Some(runtime.spawn(move |disk| {
-            let (result, was_full) = commit.run(disk);
-            Outcome {
-                commit,
-                place,
-                result,
-                was_full,
-            }
-        }));
+        self.job = Some(runtime.spawn(move |disk| (commit.run(disk), place)));
     }
 
     /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
     /// After an error, the contents must be loaded again.
     pub(super) fn poll(&mut self, contents: &mut Contents) -> Result<bool, Fault> {
         let runtime = self.services.runtime();
-        if let Some(outcome) = self.job.as_ref().and_then(Job::take) {
+        if let Some((outcome, place)) = self.job.as_ref().and_then(Job::take) {
             self.job = None;
             let mut group = self.group.borrow_mut();
 
-            if outcome.was_full {
+            if outcome.is_disk_full == Some(true) {
                 self.services.set_disk_full(true, &contents.config().name);
             }
             runtime.reach(if outcome.result.is_ok() {
@@ -156,7 +142,7 @@ impl Checkpoints {
             if let Some(length) = outcome.commit.compacted_length {
                 self.tail = Tail::new(1, length);
             }
-            group.note_checkpoint(&outcome.place);
+            group.note_checkpoint(&place);
             contents.confirm_commit(outcome.commit);
         }
         let work = contents

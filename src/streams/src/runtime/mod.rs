@@ -99,6 +99,10 @@ pub(crate) struct Job<T> {
 }
 
 impl<T: 'static> Job<T> {
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Returns the result if the job has ended.
     ///
     /// # Panics
@@ -266,16 +270,24 @@ impl Runtime {
         &self,
         work: impl FnOnce(&dyn Disk) -> T + Send + 'static,
     ) -> Job<T> {
-        let id = self.next_id();
-        let outcome = Outcome::default();
+        let job = self.delegate();
         self.jobs.change(|jobs| {
-            jobs.running.insert(id, (self.task(), outcome.clone()));
             jobs.new.push(DiskJob {
-                id,
+                id: job.id,
                 work: Box::new(|disk| Box::new(work(disk))),
                 output: None,
             });
         });
+        job
+    }
+
+    /// Returns a job of the current task that runs until somebody [finishes](Self::finish_job) it.
+    #[inline]
+    pub(crate) fn delegate<T>(&self) -> Job<T> {
+        let id = self.next_id();
+        let outcome = Outcome::default();
+        self.jobs
+            .change(|jobs| jobs.running.insert(id, (self.task(), outcome.clone())));
         Job {
             id,
             outcome,

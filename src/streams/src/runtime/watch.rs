@@ -190,6 +190,10 @@ impl Disk for WatchedDisk<'_> {
         self.count(self.disk.write(path, offset, data))
     }
 
+    fn write_uncached(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.count(self.disk.write_uncached(path, offset, data))
+    }
+
     fn truncate(&self, path: &str, length: u64) -> io::Result<()> {
         self.count(self.disk.truncate(path, length))
     }

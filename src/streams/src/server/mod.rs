@@ -30,7 +30,7 @@ use crate::member::Agent;
 use crate::runtime::{IdMap, Job, NEVER};
 use crate::services::{Account, Accounts, Services};
 use crate::stream::{Command, Item};
-use crate::tasks::{Groups, Local, Tasks};
+use crate::tasks::{Groups, Local, SharedWriter, Tasks};
 
 /// Shortest time between two checks of all consumers for their subscribers.
 const INTEREST_PERIOD: Nanos = 5 * MILLISECOND;
@@ -50,6 +50,7 @@ pub struct Streams {
     accounts: Accounts,
     tasks: Tasks,
     groups: Groups,
+    shared_writer: SharedWriter,
     /// A member has an agent as soon as its store is listed.
     agent: Option<Box<Agent>>,
     /// The incomplete operation at the end of the bytes of each link.
@@ -81,6 +82,7 @@ impl Streams {
             accounts: Accounts::default(),
             tasks: Tasks::default(),
             groups: Groups::new(),
+            shared_writer: SharedWriter::new(),
             agent: None,
             partial: IdMap::default(),
             paused: BTreeSet::new(),
@@ -116,18 +118,22 @@ impl Streams {
         if self.rare_work_at <= now {
             self.do_rare_work(now);
         }
+        self.shared_writer
+            .poll(&self.services, &mut self.tasks, &mut self.groups);
         self.run_groups(output);
         self.run_tasks();
         let next_tick = self.run_agent(output).min(self.run_groups(output));
-        match self.phase {
+        let phase = self.phase;
+        match phase {
             Phase::Loading => self.continue_start(),
             Phase::Draining if self.is_drained() => self.phase = Phase::Drained,
-            Phase::Stopping if self.tasks.count() == 0 => self.phase = Phase::Stopped,
+            Phase::Stopping if self.has_stopped() => self.phase = Phase::Stopped,
             _ => {}
         }
         let timer = self
             .check_interest(now)
             .min(self.check_space(now))
+            .min(self.shared_writer.run(&self.services, &self.groups))
             .min(self.refusals.log(&self.services));
         let links = self.services.links();
         if self.tasks.has_backlog() || !self.paused.is_empty() {
@@ -269,8 +275,12 @@ impl Streams {
     }
 
     fn leave(&mut self) {
-        self.groups.drain();
+        self.groups.drain(&self.services);
         self.with_agent(|agent, _| agent.leave());
+    }
+
+    fn has_stopped(&mut self) -> bool {
+        self.tasks.count() == 0 && self.shared_writer.close(&self.services, &self.groups)
     }
 
     fn is_drained(&self) -> bool {

@@ -10,6 +10,7 @@ mod name;
 mod post;
 mod quotas;
 mod receipts;
+mod shared_log;
 pub(crate) mod test_support;
 mod tiers;
 
@@ -25,6 +26,7 @@ pub(crate) use self::name::StreamName;
 pub(crate) use self::post::{Letter, Letters, Obstacle, Outcome, Parcel, Post, Stall, Tracking};
 use self::quotas::Quotas;
 pub(crate) use self::receipts::Receipts;
+pub(crate) use self::shared_log::{LEASE_TIME, SharedLog, SharedWrite};
 pub(crate) use self::tiers::{ConsumerTiers, RemoteBytes};
 use crate::api::{Advisory, Storage};
 use crate::interface::{LinkId, Options, Quota, Setup};
@@ -84,6 +86,7 @@ pub(crate) struct Services {
     batch_bytes: Rc<Cell<u64>>,
     is_disk_full: Cell<bool>,
     health: RefCell<MemberHealth>,
+    shared_log: RefCell<SharedLog>,
     lost_messages: Cell<u64>,
     connections: Cell<u64>,
 }
@@ -109,6 +112,7 @@ impl Services {
             batch_bytes: Rc::default(),
             is_disk_full: Cell::new(false),
             health: RefCell::default(),
+            shared_log: RefCell::default(),
             lost_messages: Cell::new(0),
             connections: Cell::new(0),
         }
@@ -225,6 +229,17 @@ impl Services {
 
     pub(crate) fn health_mut(&self) -> RefMut<'_, MemberHealth> {
         self.health.borrow_mut()
+    }
+
+    /// Returns the shared log. The borrow must end before a task waits.
+    #[inline]
+    pub(crate) fn shared_log(&self) -> RefMut<'_, SharedLog> {
+        self.shared_log.borrow_mut()
+    }
+
+    /// Returns whether the disk has no space to spare for the shared log.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.is_disk_full() || self.health().missing_bytes() > 0
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {

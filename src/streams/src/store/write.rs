@@ -75,6 +75,7 @@ impl Store {
             segment.file_length = segment.file_length.max(segment.end + zeros);
             segment.in_flight = Some(data.clone());
             writes.push(SegmentWrite {
+                name: segment.name,
                 path: segment.path.clone(),
                 offset,
                 data,

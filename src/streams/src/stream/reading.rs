@@ -10,7 +10,7 @@ use crate::contents::Contents;
 use crate::files::{self, Directory, Found, Trust};
 use crate::go_format::RecordFile;
 use crate::interface::Nanos;
-use crate::services::Account;
+use crate::services::{Account, Services, StreamName};
 
 /// Time after which a stream that cannot read its files first tries again. It doubles each time.
 const DELAY_MIN: Nanos = SECOND;
@@ -48,6 +48,58 @@ impl Outage {
     }
 }
 
+/// Works like [`files::open_until`], and completes the segments from the shared log.
+pub(crate) async fn open_files(
+    services: &Services,
+    directory: Directory,
+    trust: Trust,
+    end: Option<u64>,
+) -> io::Result<Found> {
+    let runtime = services.runtime();
+    services.shared_log().need();
+    while !services.shared_log().is_tried() {
+        let attempt = services.shared_log().next_attempt(runtime);
+        attempt.wait().await;
+    }
+    let id = directory.id();
+    let is_read = services.shared_log().id().is_some();
+    let logged = services.shared_log().writes_of(id);
+    let job = runtime.spawn(move |disk| {
+        let found = files::open_until(disk, &directory, trust, end)?;
+        // After a failed sync, the page cache still has the records, and a restart repeats them.
+        if let Some(lease) = found
+            .journal
+            .notes
+            .lease
+            .filter(|_| trust == Trust::AfterSync)
+        {
+            if !is_read {
+                return Err(io::Error::other("it needs the unreadable file shared/log"));
+            } else if let Some((_, parts)) = logged.filter(|it| it.0 == lease) {
+                files::shared_log::repeat(disk, &directory, &parts)?;
+            }
+        }
+        Ok(found)
+    });
+    let found = job.wait().await?;
+    let mut shared = services.shared_log();
+    if trust == Trust::AfterSync {
+        if found.journal.notes.lease.is_some()
+            && shared.was_damaged()
+            && shared.lease_of(id).is_none()
+        {
+            let name = StreamName::new(&found.definition.account, &found.definition.config.name);
+            log::error!(
+                "{name} has used the damaged file shared/log. If the power has failed, it may lack \
+                 messages after the sequence {}",
+                found.journal.mark
+            );
+        }
+        shared.release(id);
+    }
+    Ok(found)
+}
+
 /// Opens the files of a running stream. Also returns how far recovery may believe them.
 pub(super) async fn open_again(
     account: &Account,
@@ -62,11 +114,8 @@ pub(super) async fn open_again(
         false => Trust::AsTheyAre,
     };
     let end = health.failed_batch();
-    let directory = directory.clone();
-    let job = contents
-        .runtime()
-        .spawn(move |disk| files::open_until(disk, &directory, trust, end));
-    let found = job.wait().await.and_then(|found| {
+    let found = open_files(account.services(), directory.clone(), trust, end).await;
+    let found = found.and_then(|found| {
         // A stream whose journal was unreadable at the start is listed by its directory's name.
         let definition = &found.definition;
         if definition.account != account.name() || definition.config.name != contents.config().name

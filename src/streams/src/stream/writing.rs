@@ -2,15 +2,16 @@
 
 use std::any::Any;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::api::{ApiError, SourceInfo, StreamState};
 use crate::commit::{Committer, JournalPart, Unwritten};
 use crate::contents::Contents;
-use crate::files::{self, Commit, CommitError, RESERVE_BYTES};
-use crate::format::Version;
+use crate::files::{self, Commit, Outcome, RESERVE_BYTES};
+use crate::format::{Logged, Version};
 use crate::interface::{Disk, JobOutput, Mutant, Nanos};
 use crate::replicator::Replicator;
-use crate::runtime::{Job, until};
+use crate::runtime::{Job, Share, until};
 use crate::services::Account;
 use crate::store::Fault;
 
@@ -18,14 +19,18 @@ use crate::store::Fault;
 pub(super) struct Writer {
     account: Rc<Account>,
     job: Option<Job<Outcome>>,
+    /// 1 while a commit runs that the shared log could have taken.
+    is_appending: Share,
     replicator: Option<Box<Replicator>>,
 }
 
 impl Writer {
     pub(super) fn new(account: Rc<Account>) -> Self {
+        let is_appending = account.services().shared_log().own_write_share();
         Self {
             account,
             job: None,
+            is_appending,
             replicator: None,
         }
     }
@@ -91,8 +96,27 @@ impl Writer {
         if let Some(replicator) = &mut self.replicator {
             replicator.start_round(contents, committer, state);
         } else if let Some(work) = prepare(contents, committer, &self.account, state, unwritten) {
-            self.job = Some(self.account.runtime().spawn(move |disk| work.run(disk)));
+            self.job = Some(self.start_job(work, committer));
         }
+    }
+
+    #[inline]
+    fn start_job(&self, work: Work, committer: &Committer) -> Job<Outcome> {
+        let runtime = self.account.runtime();
+        let is_small = work.commit.is_small_append();
+        if let Some(lease) = committer.lease().filter(|_| is_small && work.is_shared) {
+            let write = Logged {
+                owner: work.commit.directory.id(),
+                lease,
+                part: Arc::new(work.commit.part()),
+            };
+            let mut shared = self.account.services().shared_log();
+            if shared.has_room_for(write.bytes(), runtime) {
+                return shared.push_commit(write, work.commit, runtime);
+            }
+        }
+        self.is_appending.set(is_small.into());
+        runtime.spawn(move |disk| work.run(disk))
     }
 
     /// Lets a new commit take its output along. Only the end of a turn may call this: clients can
@@ -103,7 +127,7 @@ impl Writer {
             self.account.runtime().attach_output(job, || {
                 Some(JobOutput {
                     commands: committer.copy_output()?,
-                    claim: Outcome::claim_output,
+                    claim: claim_output,
                 })
             });
         } else if self.account.runtime().has_mutant(Mutant::DiskSendsOutput)
@@ -123,6 +147,7 @@ impl Writer {
     /// Ignores the result of the running commit.
     pub(super) fn abandon(&mut self) {
         self.job = None;
+        self.is_appending.set(0);
     }
 
     /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
@@ -137,9 +162,8 @@ impl Writer {
         }
         if let Some(outcome) = self.job.as_ref().and_then(Job::take) {
             self.job = None;
-            outcome
-                .apply(contents, committer, &self.account)
-                .map_err(Fault::commit)?;
+            self.is_appending.set(0);
+            apply(outcome, contents, committer, &self.account).map_err(Fault::commit)?;
         }
         let Some(result) = contents.poll_work() else {
             return Ok(false);
@@ -183,12 +207,27 @@ impl Writer {
 }
 
 /// Deletes the directory of a stream, if it has one. No other job may run in it.
-pub(super) async fn delete_files(contents: &Contents) -> std::io::Result<()> {
+pub(super) async fn delete_files(account: &Account, contents: &Contents) -> std::io::Result<()> {
     let Some(directory) = contents.directory() else {
         return Ok(());
     };
+    let id = directory.id();
     let job = contents.runtime().spawn(move |disk| directory.delete(disk));
-    job.wait().await
+    job.wait().await?;
+    account.services().shared_log().release(id);
+    Ok(())
+}
+
+/// Waits until the shared log has no record of a stream that has released its writes.
+pub(super) async fn clean_shared_log(account: &Account, id: u64) -> Result<(), ApiError> {
+    let shared = || account.services().shared_log();
+    while !shared().clean(id, account.runtime()) {
+        let attempt = shared().next_attempt(account.runtime());
+        if !attempt.wait().await {
+            return Err(ApiError::write_failed());
+        }
+    }
+    Ok(())
 }
 
 /// A commit that is ready for a disk thread.
@@ -196,15 +235,8 @@ struct Work {
     commit: Commit,
     /// Size of the reserve, if the commit frees space on a full disk and may restore it.
     reserve_bytes: Option<usize>,
-}
-
-/// A commit that has run.
-struct Outcome {
-    commit: Commit,
-    result: Result<(), CommitError>,
-    /// Whether the disk is full, if the commit has found that out.
-    is_disk_full: Option<bool>,
-    is_output_sent: bool,
+    /// Whether the shared log wants the commit, if that has only a few records.
+    is_shared: bool,
 }
 
 /// Returns the next commit if that is due. `state` is the state of the stream after it.
@@ -235,6 +267,19 @@ fn prepare(
     {
         contents.require(Version::Three);
     }
+    let services = account.services();
+    let is_shared = interval.is_none()
+        && !frees_space
+        && commit.is_small_append()
+        && services.shared_log().wants_commits(account.runtime())
+        && !services.lacks_space();
+    if is_shared
+        && committer.lease().is_none()
+        && committer.plan(&unwritten, None, false).journal.is_none()
+    {
+        contents.require(Version::Three);
+        committer.take_lease();
+    }
     committer.require(contents.store().version());
     let plan = committer.plan(&unwritten, interval, frees_space);
     let batch = plan.journal.map(|part| match part {
@@ -250,54 +295,47 @@ fn prepare(
     let may_restore = frees_space && account.services().is_disk_full();
     Some(Work {
         commit,
+        is_shared,
         reserve_bytes: may_restore.then(|| account.runtime().scaled(RESERVE_BYTES)),
     })
 }
 
 impl Work {
     /// Writes the commit. This blocks.
-    fn run(mut self, disk: &dyn Disk) -> Outcome {
-        let (result, was_full) = self.commit.run(disk);
-        let is_disk_full = match self.reserve_bytes {
-            Some(bytes) => Some(!files::restore_reserve(disk, bytes)),
-            None => was_full.then_some(true),
-        };
-        Outcome {
-            commit: self.commit,
-            result,
-            is_disk_full,
-            is_output_sent: false,
+    fn run(self, disk: &dyn Disk) -> Outcome {
+        let mut outcome = self.commit.run(disk);
+        if let Some(bytes) = self.reserve_bytes {
+            outcome.is_disk_full = Some(!files::restore_reserve(disk, bytes));
         }
+        outcome
     }
 }
 
-impl Outcome {
-    /// Works as [`JobOutput::claim`].
-    fn claim_output(value: &mut dyn Any) -> bool {
-        let outcome: &mut Self = value.downcast_mut().expect("the value of a commit");
-        outcome.is_output_sent = outcome.result.is_ok();
-        outcome.is_output_sent
-    }
+/// Works as [`JobOutput::claim`].
+fn claim_output(value: &mut dyn Any) -> bool {
+    let outcome: &mut Outcome = value.downcast_mut().expect("the value of a commit");
+    outcome.is_output_sent = outcome.result.is_ok();
+    outcome.is_output_sent
+}
 
-    /// Tells the committer and the contents of the result. An error is that of [`Committer::end`].
-    fn apply(
-        self,
-        contents: &mut Contents,
-        committer: &mut Committer,
-        account: &Account,
-    ) -> Result<(), ApiError> {
-        if let Some(is_full) = self.is_disk_full {
-            let stream = &contents.config().name;
-            account.services().set_disk_full(is_full, stream);
-        }
-        if self.is_output_sent {
-            committer.gate().note_copy_sent();
-        }
-        let ended = committer.end(&self.commit, &self.result);
-        match self.result {
-            Ok(()) => contents.confirm_commit(self.commit),
-            Err(_) => contents.cancel_commit(self.commit),
-        }
-        ended
+/// Tells the committer and the contents of a result. An error is that of [`Committer::end`].
+fn apply(
+    outcome: Outcome,
+    contents: &mut Contents,
+    committer: &mut Committer,
+    account: &Account,
+) -> Result<(), ApiError> {
+    if let Some(is_full) = outcome.is_disk_full {
+        let stream = &contents.config().name;
+        account.services().set_disk_full(is_full, stream);
     }
+    if outcome.is_output_sent {
+        committer.gate().note_copy_sent();
+    }
+    let ended = committer.end(&outcome);
+    match outcome.result {
+        Ok(()) => contents.confirm_commit(outcome.commit),
+        Err(_) => contents.cancel_commit(outcome.commit),
+    }
+    ended
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
-use super::logs::{LogWriter, Logs};
+use super::logs::LogWriter;
 use super::table::Tasks;
 use crate::api::SECOND;
 use crate::consensus::{Group, Memory, News, Order, SharedGroup, TICK};
@@ -71,7 +71,7 @@ pub(crate) struct Groups {
     /// The ids of the groups that sleep.
     sleeping: BTreeSet<u64>,
     memory: Memory,
-    logs: Logs,
+
     /// Number of the last tick.
     tick: u64,
     tick_at: Nanos,
@@ -85,7 +85,6 @@ pub(crate) struct Groups {
 
 impl Groups {
     pub(crate) fn new() -> Self {
-        let memory = Memory::default();
         Self {
             slots: BTreeMap::new(),
             tasks: BTreeMap::new(),
@@ -94,8 +93,7 @@ impl Groups {
             changed: BTreeSet::new(),
             due_ticks: BTreeMap::new(),
             sleeping: BTreeSet::new(),
-            logs: Logs::new(memory.shared_log.clone()),
-            memory,
+            memory: Memory::default(),
             tick: 0,
             tick_at: 0,
             space_job: None,
@@ -132,7 +130,7 @@ impl Groups {
             Slot {
                 group: group.clone(),
                 id,
-                log: LogWriter::new(directory),
+                log: LogWriter::new(id, directory, services),
                 last_tick: self.tick,
 
                 headline: Headline::default(),
@@ -190,6 +188,19 @@ impl Groups {
         self.touched.extend(self.slots.keys());
     }
 
+    /// Gives each replica a turn.
+    pub(super) fn wake_replicas(&self, tasks: &mut Tasks) {
+        self.slots.keys().for_each(|task| tasks.wake(*task));
+    }
+
+    /// Ends the write of a group that has waited for the shared log.
+    pub(super) fn end_shared_write(&mut self, id: u64, is_synced: bool) {
+        let slot = self.tasks.get(&id).and_then(|it| self.slots.get_mut(it));
+        if let Some(file) = slot.and_then(|it| it.log.end_shared_write()) {
+            self.change(id, |it| it.end_write(is_synced.then_some(file)));
+        }
+    }
+
     /// Returns whether a group sleeps. Then it has a leader, and all its wanted members are current
     /// voters.
     pub(crate) fn is_asleep(&self, id: u64) -> bool {
@@ -244,10 +255,10 @@ impl Groups {
 
     /// Lets all leaders hand over, and all replicas bring their own logs up to date, because the
     /// server stops.
-    pub(crate) fn drain(&mut self) {
+    pub(crate) fn drain(&mut self, services: &Services) {
         self.is_draining = true;
         self.change_all(Group::drain);
-        let with_lease = self.memory.shared_log.borrow().overdue(NEVER);
+        let with_lease = services.shared_log().overdue(NEVER);
         with_lease
             .into_iter()
             .for_each(|id| self.change(id, Group::end_lease));
@@ -300,15 +311,6 @@ impl Groups {
         if is_tick {
             self.tick(services);
         }
-        if self.logs.read_shared(runtime) {
-            self.slots.keys().for_each(|task| tasks.wake(*task));
-        }
-        let (written, cleaned) = self.logs.poll_shared(runtime);
-        self.touched
-            .extend(cleaned.iter().filter_map(|id| self.tasks.get(id)));
-        for (id, file) in written {
-            self.change(id, |it| it.end_write(file));
-        }
         let due = self
             .timers
             .extract_if(..=(runtime.now(), TaskId::MAX), |_| true);
@@ -316,7 +318,7 @@ impl Groups {
             .extend(due.map(|it| it.1).chain(tasks.take_polled_replicas()));
         while let Some(task) = self.touched.pop_first() {
             runtime.enter(task);
-            self.run_slot(task, runtime, tasks, frames);
+            self.run_slot(task, services, tasks, frames);
         }
         runtime.enter(0);
         if is_tick {
@@ -329,7 +331,7 @@ impl Groups {
                     .map(RouteCommand::Send),
             );
         }
-        self.logs.write_shared(runtime);
+
         self.tick_at
             .min(self.timers.first().map_or(NEVER, |it| it.0))
     }
@@ -349,10 +351,8 @@ impl Groups {
         }
         let due = self.due_ticks.iter().filter(|it| *it.1 <= self.tick);
         self.touched.extend(due.map(|it| it.0));
-        for id in self
-            .logs
-            .take_overdue(|id| self.tasks.contains_key(id), services.runtime())
-        {
+        let overdue = services.shared_log().overdue(services.runtime().now());
+        for id in overdue {
             self.change(id, Group::end_lease);
         }
     }
@@ -361,27 +361,22 @@ impl Groups {
     fn run_slot(
         &mut self,
         task: TaskId,
-        runtime: &Runtime,
+        services: &Services,
         tasks: &mut Tasks,
         frames: &mut Vec<RouteCommand>,
     ) {
+        let runtime = services.runtime();
         let Some(slot) = self.slots.get_mut(&task) else {
             return;
         };
         drop(slot.at(self.tick));
         let mut group = slot.group.borrow_mut();
-        if let Some(file) = self.logs.poll_own(slot.id, &mut slot.log, runtime) {
+        if let Some(file) = slot.log.poll(services) {
             group.end_write(file);
         }
         if let Some((file, part)) = group.take_output(|it| frames.push(RouteCommand::Send(it))) {
-            self.logs.write(
-                slot.id,
-                &mut slot.log,
-                file,
-                part,
-                group.may_share_log(),
-                runtime,
-            );
+            slot.log.write(file, part, group.may_share_log(), services);
+
             self.space_check_at = 0;
         }
         self.timers

@@ -11,12 +11,12 @@ use super::table::Tasks;
 use super::worker::{Driver, Worker};
 use crate::api::StreamConfig;
 use crate::consensus::SharedGroup;
-use crate::files::{self, Directory, StreamDefinition, Trust};
+use crate::files::{Directory, StreamDefinition, Trust};
 use crate::replica::Replica;
 use crate::runtime::{TaskId, catch_panic};
 use crate::services::Accounts;
 use crate::services::{Account, Services};
-use crate::stream::Stream;
+use crate::stream::{Stream, open_files};
 
 /// Most streams that are loaded at the same time. This bounds the memory for the indexes of their
 /// segments.
@@ -95,11 +95,9 @@ impl Local<'_> {
         let accounts = self.accounts.clone();
         let task = self.services.runtime().next_id();
         let load = async move |mailbox| {
-            let opened = directory.clone();
-            let job = services
-                .runtime()
-                .spawn(move |disk| files::open(disk, &opened, Trust::AfterSync));
-            let found = catch_panic(pin!(job.wait())).await;
+            let opened = open_files(&services, directory.clone(), Trust::AfterSync, None);
+            let found = catch_panic(pin!(opened)).await;
+
             let definition = found
                 .as_ref()
                 .ok()

@@ -27,7 +27,7 @@ use self::world::World;
 pub(crate) use self::{faults::is_packed, trials::sequences_in};
 
 /// All faults that can be planted in a single server.
-pub const MUTANTS: [Mutant; 21] = [
+pub const MUTANTS: [Mutant; 22] = [
     Mutant::EarlyAcknowledgement,
     Mutant::NoDirectorySync,
     Mutant::RewriteBeforeJournal,
@@ -49,6 +49,7 @@ pub const MUTANTS: [Mutant; 21] = [
     Mutant::ReceiptOnlyInJournal,
     Mutant::LossEndsDeliveries,
     Mutant::UnlimitedState,
+    Mutant::LeaseEndsUnsynced,
 ];
 
 /// What a history runs on.

@@ -206,7 +206,9 @@ impl Relay<'_> {
         if let Some(jobs) = &self.jobs {
             assert_eq!(jobs.len() as u64, self.published, "the worker lacks jobs");
         }
-        self.server.advance(11 * SECOND);
+        // An interrupted question of the copy leaves a consumer for 5 s, and messages stay for 10 s
+        // after such a consumer.
+        self.server.advance(12 * SECOND);
         // A crash can drop the confirmation of a copy, and a purged mirror does not fetch all jobs.
         let may_keep_jobs = self.has_crashed || self.purged_below > 0;
         match self.retention {

@@ -19,7 +19,7 @@ pub(super) fn recorded(kind: &str) -> Vec<SimulatedDisk> {
         let name = entry.file_name().into_string().unwrap();
         match name.rsplit_once('-').map_or("", |it| it.0) {
             other if other == kind => all.push(sample::load(&entry.path())),
-            "" | "cluster" | "sources" => {}
+            "" | "cluster" | "shared" | "sources" => {}
             _ => panic!("no test opens {name}"),
         }
     }
@@ -96,7 +96,7 @@ fn check(disk: SimulatedDisk) {
 }
 
 /// Returns the versions of all journals.
-fn versions(disk: &SimulatedDisk) -> Vec<u8> {
+pub(super) fn versions(disk: &SimulatedDisk) -> Vec<u8> {
     let journals = disk
         .files()
         .into_iter()

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use gnatsd_streams::interface::Rule;
-use gnatsd_streams::simulated::SimulatedDisk;
+use gnatsd_streams::simulated::{Fault, SimulatedDisk};
 
 use super::format::{assert_contains, description, part, recorded};
 use super::*;
 use crate::Client;
 use crate::members::Members;
-use crate::sample::DESCRIPTION;
 use crate::sample::cluster::{self, ACK_WAIT, END, fetch, insist, message, with_members};
+use crate::sample::{DESCRIPTION, add_files};
 
 /// Returns the member and the kind of each file that contains a text, such as `n0 replica/log`.
 fn places(sample: &SimulatedDisk, text: &str) -> Vec<String> {
@@ -115,6 +115,10 @@ fn check_health(members: &Members, member: usize) {
 /// Starts the members of a sample, compares them with its description, and lets them go on.
 fn check(sample: &SimulatedDisk) {
     check_parts(sample);
+    check_content(sample);
+}
+
+fn check_content(sample: &SimulatedDisk) {
     let expected = description(sample);
     with_members(END, |members| {
         for member in members.all() {
@@ -138,6 +142,33 @@ fn check(sample: &SimulatedDisk) {
 #[test]
 fn clusters_of_all_releases_open_with_their_content() {
     recorded("cluster").iter().for_each(check);
+}
+
+#[test]
+fn clusters_of_all_releases_open_after_a_crash_in_their_first_start() {
+    for sample in recorded("cluster") {
+        for operations in (0..150).step_by(gnatsd_tiers::by_tier(37, 3)) {
+            let crashed = SimulatedDisk::default();
+            crashed.put(DESCRIPTION, &sample.files()[DESCRIPTION]);
+            with_members(END, |members| {
+                for member in members.all() {
+                    members.machines[member].replace_disk(part(&sample, &format!("n{member}/")));
+                    members.machines[member]
+                        .disk()
+                        .plan(Fault::Kill, operations);
+                    members.start(member);
+                    members.advance(100 * MILLISECOND);
+                    members.kill(member, true);
+                    add_files(
+                        &crashed,
+                        &format!("n{member}/"),
+                        members.machines[member].disk(),
+                    );
+                }
+            });
+            check_content(&crashed);
+        }
+    }
 }
 
 #[test]

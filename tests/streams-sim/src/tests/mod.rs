@@ -48,6 +48,7 @@ mod rollback_histories;
 mod rollbacks;
 mod scans;
 mod schedules;
+mod shared_log;
 mod sleeping_groups;
 mod summaries;
 mod tiers;

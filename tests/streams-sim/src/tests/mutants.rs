@@ -58,7 +58,7 @@ fn no_directory_sync_is_found() {
 
 #[test]
 fn rewrite_before_journal_is_found() {
-    assert_found(Mutant::RewriteBeforeJournal, 1);
+    assert_found(Mutant::RewriteBeforeJournal, 4);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn repeated_sync_is_found() {
 
 #[test]
 fn consumer_ahead_is_found() {
-    assert_found(Mutant::ConsumerAhead, 11);
+    assert_found(Mutant::ConsumerAhead, 12);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn bad_page_is_fatal_is_found() {
 
 #[test]
 fn copies_together_is_found() {
-    assert_found(Mutant::CopiesTogether, 1);
+    assert_found(Mutant::CopiesTogether, 10);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn journal_only_grows_is_found() {
 
 #[test]
 fn first_directory_wins_is_found() {
-    assert_found(Mutant::FirstDirectoryWins, 35);
+    assert_found(Mutant::FirstDirectoryWins, 39);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn half_batch_is_found() {
 
 #[test]
 fn total_behind_gap_is_found() {
-    assert_found(Mutant::TotalBehindGap, 505);
+    assert_found(Mutant::TotalBehindGap, 1260);
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn unsynced_death_is_found() {
 
 #[test]
 fn receipt_only_in_journal_is_found() {
-    assert_found(Mutant::ReceiptOnlyInJournal, 3);
+    assert_found(Mutant::ReceiptOnlyInJournal, 4);
 }
 
 #[test]
 fn loss_ends_deliveries_is_found() {
-    assert_found(Mutant::LossEndsDeliveries, 16);
+    assert_found(Mutant::LossEndsDeliveries, 31);
 }
 
 #[test]
@@ -158,17 +158,17 @@ fn release_after_local_sync_is_found() {
 
 #[test]
 fn read_without_round_is_found() {
-    assert_found(Mutant::ReadWithoutRound, 17);
+    assert_found(Mutant::ReadWithoutRound, 33);
 }
 
 #[test]
 fn read_joins_round_is_found() {
-    assert_found(Mutant::ReadJoinsRound, 10);
+    assert_found(Mutant::ReadJoinsRound, 15);
 }
 
 #[test]
 fn error_when_deposed_is_found() {
-    assert_found(Mutant::ErrorWhenDeposed, 20);
+    assert_found(Mutant::ErrorWhenDeposed, 23);
 }
 
 #[test]
@@ -178,17 +178,17 @@ fn disk_sends_output_is_found() {
 
 #[test]
 fn unsynced_vote_is_found() {
-    assert_found(Mutant::UnsyncedVote, 243);
+    assert_found(Mutant::UnsyncedVote, 315);
 }
 
 #[test]
 fn answer_overtakes_write_is_found() {
-    assert_found(Mutant::AnswerOvertakesWrite, 16);
+    assert_found(Mutant::AnswerOvertakesWrite, 24);
 }
 
 #[test]
 fn forwarded_proposal_is_found() {
-    assert_found(Mutant::ForwardedProposal, 1);
+    assert_found(Mutant::ForwardedProposal, 4);
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn old_id_removed_last_is_found() {
 
 #[test]
 fn entry_beside_change_is_found() {
-    assert_found(Mutant::EntryBesideChange, 34);
+    assert_found(Mutant::EntryBesideChange, 35);
 }
 
 #[test]
@@ -228,27 +228,27 @@ fn uncommitted_checkpoint_is_found() {
 
 #[test]
 fn log_before_journal_is_found() {
-    assert_found(Mutant::LogBeforeJournal, 105);
+    assert_found(Mutant::LogBeforeJournal, 117);
 }
 
 #[test]
 fn older_checkpoint_believed_is_found() {
-    assert_found(Mutant::OlderCheckpointBelieved, 384);
+    assert_found(Mutant::OlderCheckpointBelieved, 808);
 }
 
 #[test]
 fn damage_taken_as_torn_is_found() {
-    assert_found(Mutant::DamageTakenAsTorn, 206);
+    assert_found(Mutant::DamageTakenAsTorn, 978);
 }
 
 #[test]
 fn shared_loss_ignored_is_found() {
-    assert_found(Mutant::SharedLossIgnored, 206);
+    assert_found(Mutant::SharedLossIgnored, 376);
 }
 
 #[test]
 fn local_loss_replicated_is_found() {
-    assert_found(Mutant::LocalLossReplicated, 136);
+    assert_found(Mutant::LocalLossReplicated, 142);
 }
 
 #[test]
@@ -258,12 +258,12 @@ fn snapshot_before_records_is_found() {
 
 #[test]
 fn catch_up_misses_erasure_is_found() {
-    assert_found(Mutant::CatchUpMissesErasure, 212);
+    assert_found(Mutant::CatchUpMissesErasure, 343);
 }
 
 #[test]
 fn catch_up_keeps_differing_records_is_found() {
-    assert_found(Mutant::CatchUpKeepsDifferingRecords, 173);
+    assert_found(Mutant::CatchUpKeepsDifferingRecords, 342);
 }
 
 #[test]
@@ -304,4 +304,24 @@ fn rescue_keeps_id_is_found() {
 #[test]
 fn silence_ignored_is_found() {
     assert_found(Mutant::SilenceIgnored, 44);
+}
+
+#[test]
+fn old_generation_believed_is_found() {
+    assert_found(Mutant::OldGenerationBelieved, 9);
+}
+
+#[test]
+fn reused_before_checkpoint_is_found() {
+    assert_found(Mutant::ReusedBeforeCheckpoint, 36);
+}
+
+#[test]
+fn erased_message_repeated_is_found() {
+    assert_found(Mutant::ErasedMessageRepeated, 19);
+}
+
+#[test]
+fn lease_ends_unsynced_is_found() {
+    assert_found(Mutant::LeaseEndsUnsynced, 22);
 }

@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::server::{MILLISECOND, SECOND, Settings};
 
 /// All faults that can be planted in a group.
-pub const GROUP_MUTANTS: [Mutant; 24] = [
+pub const GROUP_MUTANTS: [Mutant; 27] = [
     Mutant::ReleaseAfterLocalSync,
     Mutant::ReadWithoutRound,
     Mutant::ReadJoinsRound,
@@ -39,6 +39,9 @@ pub const GROUP_MUTANTS: [Mutant; 24] = [
     Mutant::OlderCheckpointBelieved,
     Mutant::DamageTakenAsTorn,
     Mutant::SharedLossIgnored,
+    Mutant::OldGenerationBelieved,
+    Mutant::ReusedBeforeCheckpoint,
+    Mutant::ErasedMessageRepeated,
     Mutant::SilenceIgnored,
     Mutant::LocalLossReplicated,
     Mutant::SnapshotBeforeRecords,
