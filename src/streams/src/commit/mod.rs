@@ -345,6 +345,11 @@ impl Committer {
         self.request_snapshot();
     }
 
+    /// Lets the next commit sync what only the shared log has. Returns `false` without a lease.
+    pub(crate) fn demand_release(&mut self) -> bool {
+        self.journal.lease.inspect(|_| self.demand_sync()).is_some()
+    }
+
     /// Returns whether the journal is busy enough for the layout of version 3.
     pub(crate) fn has_many_batches(&self) -> bool {
         self.journal.batch_count >= self.runtime.scaled(PADDED_BATCHES_MAX).max(4)

@@ -1,7 +1,7 @@
 //! The writes of replicas in the shared log, and the version 1 of that file.
 //!
-//! The last write of a replica's own log can name a [`Lease`]. Its next own write repeats all that it
-//! has written under that lease.
+//! The last write of a replica's own log can name a [`Lease`]. Its next own write repeats all that
+//! it has written under that lease.
 
 use std::io;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::interface::{Mutant, Rule};
 use crate::runtime::Runtime;
 use crate::services::SharedLog;
 
-/// Reads a shared log that is no ring: an empty one, or one of an older server. It has the layout of
-/// a replica's log, with one entry for each write.
+/// Reads a shared log that is no ring: an empty one, or one of an older server. It has the layout
+/// of a replica's log, with one entry for each write.
 pub(crate) fn read_plain(file: &[u8], runtime: &Runtime) -> io::Result<SharedContent> {
     let Some(log) = LogFile::new(Salt(0), runtime).recover(file, runtime)? else {
         return Ok(SharedContent::default());

@@ -1,4 +1,4 @@
-//! Reading around the blocks that a disk cannot read.
+//! Reading around the blocks that a disk cannot read, and writing past the page cache.
 
 use std::io::{self, ErrorKind};
 
@@ -8,6 +8,9 @@ use crate::interface::Disk;
 
 /// Number of failed reads after which a page counts as damaged.
 const ATTEMPTS: usize = 3;
+
+/// Fewest bytes for which a write gains by leaving the page cache out.
+const UNCACHED_BYTES_MIN: usize = 128 << 10;
 
 /// Result of a read that goes on behind unreadable pages.
 pub(crate) struct Filled {
@@ -95,4 +98,17 @@ pub(super) fn read_file(
     let filled = read_around(disk, directory, path, 0, &mut file)?;
     file.truncate(filled.count);
     Ok((file, filled.unreadable))
+}
+
+/// Writes bytes that nobody will read soon.
+pub(super) fn write_unread(
+    disk: &dyn Disk,
+    path: &str,
+    offset: u64,
+    data: &[u8],
+) -> io::Result<()> {
+    match data.len() < UNCACHED_BYTES_MIN {
+        true => disk.write(path, offset, data),
+        false => disk.write_uncached(path, offset, data),
+    }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use super::blocks::read_file;
+use super::blocks::{read_file, write_unread};
 use super::directory::{Directory, SegmentName, TEMPORARY};
 use super::reserve::{self, Claim, is_full, with_reserve};
 use super::shared_log::Append;
@@ -12,9 +12,6 @@ use crate::interface::{Disk, Mutant};
 
 /// Most bytes of records that go through the shared log. More are written only once.
 const LOGGED_BYTES_MAX: usize = 16 << 10;
-
-/// Fewest bytes for which a write gains by leaving the page cache out.
-const UNCACHED_BYTES_MIN: usize = 128 << 10;
 
 /// New records of a segment.
 pub(crate) struct SegmentWrite {
@@ -197,11 +194,17 @@ impl Commit {
 
     /// Returns what the shared log keeps of a [small append](Self::is_small_append).
     pub(crate) fn part(&self) -> Vec<u8> {
-        Append::encode(&self.writes[0])
+        let write = &self.writes[0];
+        let append = Append {
+            segment: write.name,
+            offset: write.offset as u32,
+            data: &write.data,
+        };
+        append.encode()
     }
 
-    /// Writes a small append, and leaves its sync to the shared log. If that write fails, the commit
-    /// runs like any other.
+    /// Writes a small append, and leaves its sync to the shared log. If that write fails, the
+    /// commit runs like any other.
     pub(crate) fn run_for_log(self, disk: &dyn Disk) -> Outcome {
         match self.write_records(disk, &self.writes[0]) {
             Ok(()) => Outcome {
@@ -293,9 +296,9 @@ impl Commit {
         if *offset == 0 {
             disk.create(path)?;
         }
-        match self.has_readers || data.len() < UNCACHED_BYTES_MIN {
+        match self.has_readers {
             true => disk.write(path, *offset, data)?,
-            false => disk.write_uncached(path, *offset, data)?,
+            false => write_unread(disk, path, *offset, data)?,
         }
         if write.zeros > 0 {
             let _ = disk.write(path, offset + data.len() as u64, &vec![0; write.zeros]);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
-use super::blocks::read_file;
+use super::blocks::{read_file, write_unread};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use super::read::{self, Found, Trust, covering, list_segment};
 use crate::format::{Ending, FileKind, Journal, Record, Records, Runs, Unpacked, Version};
@@ -65,7 +65,7 @@ pub(super) fn replace_unsynced(
 ) -> io::Result<()> {
     let new = format!("{path}{ending}");
     disk.create(&new)
-        .and_then(|()| disk.write(&new, 0, content))
+        .and_then(|()| write_unread(disk, &new, 0, content))
         .and_then(|()| disk.sync(&new))
         .and_then(|()| disk.rename(&new, path))
         .inspect_err(|_| drop(disk.remove(&new)))

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 
-use super::commit::SegmentWrite;
 use super::directory::{Directory, SegmentName};
 use super::log::NEW;
 use super::read::{Trust, about, find_streams};
@@ -109,13 +108,13 @@ pub(super) struct Append<'a> {
 }
 
 impl<'a> Append<'a> {
-    pub(super) fn encode(write: &SegmentWrite) -> Vec<u8> {
-        let mut part = Vec::with_capacity(32 + write.data.len());
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut part = Vec::with_capacity(32 + self.data.len());
         put_all(
             &mut part,
-            &[write.name.first, write.name.number, write.offset],
+            &[self.segment.first, self.segment.number, self.offset.into()],
         );
-        part.extend_from_slice(&write.data);
+        part.extend_from_slice(self.data);
         part
     }
 

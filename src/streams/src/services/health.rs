@@ -186,8 +186,9 @@ impl MemberHealth {
         self.missing_bytes
     }
 
-    /// Returns whether the disk has recently been slower than the others. It then needs work until it
-    /// is either ill or fast again, or a member with little to do would be found out only by clients.
+    /// Returns whether the disk has recently been slower than the others. It then needs work until
+    /// it is either ill or fast again, or a member with little to do would be found out only by
+    /// clients.
     pub(crate) fn needs_exercise(&self) -> bool {
         self.slow_ticks > 0
     }

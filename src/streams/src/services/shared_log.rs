@@ -1,11 +1,12 @@
 //! The *shared log*, in which busy streams share their syncs.
 //!
-//! The own files of a stream name a *lease*, under which its next writes go here. A replica names it
-//! in its log, and any other stream in its journal. When its own files have these writes, the stream
-//! *releases* them, which makes them *stale*. Damage here thus concerns only streams with a lease.
+//! The own files of a stream name a *lease*, under which its next writes go here. A replica names
+//! it in its log, and any other stream in its journal. When its own files have these writes, the
+//! stream *releases* them, which makes them *stale*. Damage here thus concerns only streams with a
+//! lease.
 //!
-//! Memory has all writes that are not released. The ring therefore never waits for a stream: it takes
-//! old writes once more, and a new file can replace it at any time. This file starts no job.
+//! Memory has all writes that are not released. The ring therefore never waits for a stream: it
+//! takes old writes once more, and a new file can replace it at any time. This file starts no job.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -448,6 +448,23 @@ impl ConsumerCalls<'_> {
             .await
     }
 
+    /// Applies an acknowledgement, unless it is for another server. Returns the pull that it has.
+    #[inline(always)]
+    pub(super) async fn receive_ack<'m>(
+        &mut self,
+        address: Address,
+        message: Message<'m>,
+    ) -> Result<Option<&'m [u8]>, Fault> {
+        if self.may_get_foreign_acks() && self.is_foreign(address, message).await? {
+            return Ok(None);
+        }
+        let next = self.acknowledge(address, message);
+        if self.contents.has_done_messages() {
+            self.contents.remove_done().await?;
+        }
+        Ok(next)
+    }
+
     /// Deletes the consumers whose mirrors or sources have left the catalogue without doing so.
     pub(super) async fn delete_orphans(&mut self) -> Result<(), Fault> {
         let account = self.account;

@@ -6,7 +6,6 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `roles.rs` | the part of the turn that only a cluster needs |
 //! | `stage.rs` | where the stream is in its life, and the timers of the turn |
 //! | `mailbox.rs`, `subscriptions.rs`, `relay.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
@@ -30,7 +29,6 @@ mod open_batches;
 mod publish;
 mod reading;
 mod relay;
-mod roles;
 mod sources;
 mod stage;
 mod subscriptions;
@@ -60,15 +58,15 @@ use self::subscriptions::Subscriptions;
 use self::writing::Writer;
 use crate::api::{ApiError, Request, StreamCall, StreamConfig, StreamEvent, StreamInfo};
 use crate::commit::{Committer, Gate, Health};
-
+use crate::consensus::Dismissal;
 use crate::consumer::{ConsumerId, Consumers};
 use crate::contents::{Contents, Reading};
 use crate::files::{Directory, Found, StreamDefinition, Trust};
 use crate::go_format::RecordFile;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
-use crate::links::{Address, Purpose};
-
+use crate::links::{Address, Ping, Purpose};
+use crate::replicator::Replicator;
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
 use crate::services::{Account, Caller};
 use crate::store::{Fault, Store};
@@ -401,15 +399,7 @@ impl Stream {
             }
             _ if self.stage == Stage::Ended || committer.health().is_offline() => {}
             Purpose::Acknowledgement | Purpose::LongAcknowledgement => {
-                if self.consumers().may_get_foreign_acks()
-                    && self.consumers().is_foreign(address, message).await?
-                {
-                    return Ok(());
-                }
-                let next = self.consumers().acknowledge(address, message);
-                if self.contents.has_done_messages() {
-                    self.contents.remove_done().await?;
-                }
+                let next = self.consumers().receive_ack(address, message).await?;
                 if let Some(payload) = next {
                     Box::pin(self.pull(id, Message { payload, ..message })).await;
                 }
@@ -602,8 +592,13 @@ impl Stream {
         }
         if let Some(sequence) = calls::erased_sequence(&request) {
             // The shared log, a rewrite or a dictionary would keep a copy of the erased message.
-            self.leave_shared_log().await?;
+            if self.committer.demand_release() {
+                self.commit_or_recover().await;
+            }
             self.await_disk_or_recover().await;
+            self.writer
+                .clean_shared_log(&self.contents, &self.committer)
+                .await?;
             if self.contents.prepare_erasure(sequence).await? {
                 self.commit_or_recover().await;
                 self.await_disk_or_recover().await;
@@ -692,20 +687,6 @@ impl Stream {
         Ok(())
     }
 
-    /// Waits until the shared log has no record of this stream. The group of a replica does that.
-    async fn leave_shared_log(&mut self) -> Result<(), ApiError> {
-        let directory = self.contents.directory().filter(|_| !self.is_replica());
-        let Some(id) = directory.map(|it| it.id()) else {
-            return Ok(());
-        };
-        if self.committer.lease().is_some() {
-            self.committer.demand_sync();
-            self.commit_or_recover().await;
-        }
-        self.committer.health().check_changeable()?;
-        writing::clean_shared_log(&self.account, id).await
-    }
-
     /// Answers the earlier clients, and waits until no job can write into the directory.
     pub(crate) async fn come_to_rest(&mut self) {
         if self.account.services().is_clustered() {
@@ -722,14 +703,8 @@ impl Stream {
         self.unsubscribe();
         self.account.unlist(&self.contents.config().name);
         self.committer.close();
+        self.writer.leave_shared_log(&self.contents);
         self.stage = Stage::Ended;
-        if let Some(directory) = self.contents.directory() {
-            let now = self.runtime().now();
-            self.account
-                .services()
-                .shared_log()
-                .forget(directory.id(), now);
-        }
     }
 
     /// Ends all backups, consumers and sources.
@@ -800,6 +775,106 @@ impl Stream {
         }
         let links = self.account.services().links();
         until(|| links.has_room_or_wakes().then_some(())).await;
+    }
+
+    // Clusters
+
+    /// Applies a configuration unless the stream has a later one, and confirms it after its commit.
+    async fn revise(&mut self, revision: u64, config: &StreamConfig) -> Result<(), Fault> {
+        if !self.is_serving() || self.health().check_changeable().is_err() {
+            return Ok(());
+        }
+        if self.contents.raise_revision(revision) {
+            self.update(config.clone())
+                .await
+                .or_else(|it| it.split().1)?;
+        }
+        self.committer
+            .show_revision(self.contents.revision(), &self.contents.unwritten());
+        Ok(())
+    }
+
+    /// Ends all writing, because the files now belong to a replica.
+    pub(crate) fn abandon_files(&mut self) {
+        self.committer.close();
+    }
+
+    /// Ends the stream, but leaves its files. A replica needs no round for that.
+    pub(crate) async fn dismiss(&mut self, dismissal: Dismissal) {
+        match self.is_replica() {
+            true => self.writer.replicator_mut().end_reign(None),
+            false => self.come_to_rest().await,
+        }
+        if dismissal == Dismissal::Deleted {
+            self.committer.resign();
+            self.sources.leave(self.committer.gate());
+        } else {
+            self.consumers().resign();
+        }
+        self.end();
+        self.committer.gate().send_farewells();
+    }
+
+    /// Ends the subscriptions of a leader that steps down. No message follows the PONG.
+    pub(crate) fn stop_listening(&mut self) -> Option<Ping> {
+        self.unsubscribe();
+        let link = self.account.links()?.files;
+        Some(self.account.services().links().ping(link))
+    }
+
+    /// Makes a new stream a follower, which has no turns until it [leads](Self::lead).
+    pub(crate) fn replicate(&mut self, replicator: Replicator) {
+        self.writer.replicate(replicator);
+        self.resign(None);
+    }
+
+    fn is_replica(&self) -> bool {
+        self.writer.replicator().is_some()
+    }
+
+    /// Returns the parts of a replica that its driver works with.
+    pub(crate) fn replica_parts(&mut self) -> (&mut Contents, &mut Replicator) {
+        (&mut self.contents, self.writer.replicator_mut())
+    }
+
+    pub(crate) fn replicator(&self) -> &Replicator {
+        self.writer.replicator().expect("the stream is a replica")
+    }
+
+    /// Returns whether a replica has changes that are not committed.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.writer.is_ahead(&self.contents, &self.committer)
+    }
+
+    /// Starts to serve, because a reign has begun.
+    pub(crate) fn lead(&mut self) {
+        self.committer.lead(self.contents.store().last());
+        self.apply_config();
+        self.attach();
+    }
+
+    /// Commits all changes of a leader, unless its reign ends first.
+    pub(crate) async fn commit_everything(&mut self) {
+        while self.is_ahead() {
+            if self.committer.has_changes(&self.contents.unwritten()) {
+                self.committer.demand_journal();
+            }
+            self.commit_or_recover().await;
+        }
+    }
+
+    /// Stops serving, and drops all that lasts only for a reign.
+    pub(crate) fn resign(&mut self, fault: Option<Fault>) {
+        self.writer.replicator_mut().end_reign(fault);
+        self.backups.abort(&self.contents, self.committer.gate());
+        self.consumers().resign();
+
+        std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
+        self.intake = Intake::new(self.account.clone(), self.contents.config());
+        self.unsubscribe();
+        if !self.has_ended() {
+            self.stage = Stage::Detached;
+        }
     }
 
     // Faults

@@ -144,6 +144,35 @@ impl Writer {
         }
     }
 
+    /// Waits until the shared log has no record of a stream that has released its writes. For a
+    /// replica, its group does that.
+    pub(super) async fn clean_shared_log(
+        &self,
+        contents: &Contents,
+        committer: &Committer,
+    ) -> Result<(), ApiError> {
+        let Some(directory) = contents.directory().filter(|_| self.replicator.is_none()) else {
+            return Ok(());
+        };
+        committer.health().check_changeable()?;
+        let shared = || self.account.services().shared_log();
+        while !shared().clean(directory.id(), contents.runtime()) {
+            let attempt = shared().next_attempt(contents.runtime());
+            if !attempt.wait().await {
+                return Err(ApiError::write_failed());
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the shared log drop the records of a stream that has ended.
+    pub(super) fn leave_shared_log(&self, contents: &Contents) {
+        if let Some(directory) = contents.directory() {
+            let mut shared = self.account.services().shared_log();
+            shared.forget(directory.id(), contents.runtime().now());
+        }
+    }
+
     /// Ignores the result of the running commit.
     pub(super) fn abandon(&mut self) {
         self.job = None;
@@ -215,18 +244,6 @@ pub(super) async fn delete_files(account: &Account, contents: &Contents) -> std:
     let job = contents.runtime().spawn(move |disk| directory.delete(disk));
     job.wait().await?;
     account.services().shared_log().release(id);
-    Ok(())
-}
-
-/// Waits until the shared log has no record of a stream that has released its writes.
-pub(super) async fn clean_shared_log(account: &Account, id: u64) -> Result<(), ApiError> {
-    let shared = || account.services().shared_log();
-    while !shared().clean(id, account.runtime()) {
-        let attempt = shared().next_attempt(account.runtime());
-        if !attempt.wait().await {
-            return Err(ApiError::write_failed());
-        }
-    }
     Ok(())
 }
 

@@ -29,7 +29,8 @@ pub fn publish(server: &mut Server, round: usize) -> usize {
         .count()
 }
 
-/// Adds the streams `S0` and so on, with `rounds` messages each. From the fifth on, they are logged.
+/// Adds the streams `S0` and so on, with `rounds` messages each. From the fifth on, they are
+/// logged.
 pub fn add_streams(server: &mut Server, rounds: usize) {
     for stream in 0..STREAMS {
         server.add_stream(&format!("S{stream}"), json!({}));
