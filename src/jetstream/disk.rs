@@ -335,8 +335,7 @@ impl Disk for RealDisk {
         let cached = self.file(path, Access::Write)?;
         let start = offset + head.len() as u64;
         let direct = self.open(path, Access::Write, OFlags::DIRECT);
-        // No page gets both kinds of writes at once, and a direct one drops its pages from the
-        // cache.
+        // Linux keeps both kinds of writes coherent as long as they follow each other.
         let result = cached.write_all_at(head, offset).and_then(|()| {
             match direct.map(|file| write_aligned(&file, start, blocks)) {
                 Ok(Err(error)) if error.kind() != ErrorKind::InvalidInput => Err(error),

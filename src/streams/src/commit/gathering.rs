@@ -3,7 +3,7 @@
 //! Without this, they split into two halves that take turns, and each waits for two syncs. After a
 //! commit, the stream therefore expects as many messages as it has answered, beside those that
 //! wait. The next commit starts when they are there, or after half the duration of the last one. A
-//! single publisher never waits.
+//! single publisher never waits. The shared log does the same with the writes of streams.
 
 use crate::api::MILLISECOND;
 use crate::interface::Nanos;
@@ -35,7 +35,7 @@ enum Phase {
 
 /// What the last commits of a stream tell about its publishers.
 #[derive(Default)]
-pub(super) struct Gathering {
+pub(crate) struct Gathering {
     phase: Phase,
     credit: u8,
     /// Commits without a wait since the credit was used up.
@@ -45,7 +45,7 @@ pub(super) struct Gathering {
 impl Gathering {
     /// Returns when a commit that would answer this many publishers may start.
     #[inline]
-    pub(super) fn due(&self, waiting: usize) -> Nanos {
+    pub(crate) fn due(&self, waiting: usize) -> Nanos {
         match self.phase {
             Phase::Waiting { answers, until } if (1..answers).contains(&waiting) => until,
             _ => 0,
@@ -58,7 +58,7 @@ impl Gathering {
     }
 
     /// Notes the start of a commit with `answers` for publishers, and with `bytes` of records.
-    pub(super) fn begin(&mut self, answers: usize, bytes: usize, now: Nanos) {
+    pub(crate) fn begin(&mut self, answers: usize, bytes: usize, now: Nanos) {
         if let Phase::Waiting {
             answers: expected, ..
         } = self.phase
@@ -78,7 +78,7 @@ impl Gathering {
     }
 
     /// Notes the end of that commit. Further publishers are `waiting` for the next one.
-    pub(super) fn end(&mut self, waiting: usize, now: Nanos) {
+    pub(crate) fn end(&mut self, waiting: usize, now: Nanos) {
         let Phase::Committing { since, answers } = std::mem::take(&mut self.phase) else {
             return;
         };

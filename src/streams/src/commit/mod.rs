@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(crate) use self::gate::Gate;
-use self::gathering::Gathering;
+pub(crate) use self::gathering::Gathering;
 use self::health::FailedJob;
 pub(crate) use self::health::Health;
 pub(crate) use self::tail::Tail;
@@ -370,10 +370,10 @@ impl Committer {
     /// `false` if there are none.
     pub(crate) fn demand_everything(&mut self, unwritten: &Unwritten) -> bool {
         // Older servers can open the stream again when its journal has no lease.
-        let has_lease = self.journal.lease.take().is_some();
-        self.journal.wants_snapshot |= has_lease;
+        if self.journal.lease.take().is_some() || self.journal.wants_snapshot {
+            self.request_snapshot();
+        }
         let is_needed = self.journal_delay(unwritten).is_some()
-            || self.journal.wants_snapshot
             || self.logged.is_some()
             || self.unsynced.is_some()
             || self.has_promises(unwritten.record_bytes);

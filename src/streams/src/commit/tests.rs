@@ -71,7 +71,7 @@ fn acknowledgement_waits_for_its_own_commit() {
     assert_eq!(committer.next_commit(&RECORDS), NEVER);
     assert_eq!(sent(&committer), "");
     assert!(!committer.gate().is_visible(1));
-    assert_eq!(committer.end(&first, &Ok(())), Ok(()));
+    assert_eq!(committer.end(&Outcome::new(first, Ok(()))), Ok(()));
     assert_eq!(
         sent(&committer),
         "PUB inbox 22\r\n{\"stream\":\"S\",\"seq\":1}\r\n"
@@ -87,7 +87,7 @@ fn answer_without_changes_waits_for_the_running_commit() {
     committer.gate().acknowledge(b"duplicate", 1, b"");
     committer.flush(0);
     assert_eq!(sent(&committer), "");
-    assert_eq!(committer.end(&commit, &Ok(())), Ok(()));
+    assert_eq!(committer.end(&Outcome::new(commit, Ok(()))), Ok(()));
     assert!(sent(&committer).contains("PUB duplicate"));
 }
 
@@ -98,7 +98,9 @@ fn failed_commit_turns_all_waiting_acknowledgements_into_errors() {
     committer.gate().acknowledge(b"later", 2, b"");
     committer.gate().events().extend(b"PUB event 0\r\n\r\n");
     let failure = CommitError::Write(ErrorKind::Other.into());
-    let error = committer.end(&commit, &Err(failure)).unwrap_err();
+    let error = committer
+        .end(&Outcome::new(commit, Err(failure)))
+        .unwrap_err();
     committer.give_up(&error);
     let text = sent(&committer);
     assert_eq!(text.matches(r#"{"error":"#).count(), 2, "{text}");
@@ -113,7 +115,7 @@ fn failed_sync_ends_all_commits() {
     let mut committer = committer();
     let commit = begin(&mut committer, 1, None);
     let failure = CommitError::Sync(ErrorKind::Other.into());
-    assert!(committer.end(&commit, &Err(failure)).is_err());
+    assert!(committer.end(&Outcome::new(commit, Err(failure))).is_err());
     committer.demand_journal();
     assert_eq!(committer.next_commit(&RECORDS), NEVER);
     assert!(committer.summary().borrow().failure.is_some());
@@ -124,7 +126,7 @@ fn postponed_sync_is_due_after_the_interval() {
     let mut committer = committer();
     let commit = begin(&mut committer, 1, Some(MILLISECOND));
     assert!(!commit.is_synced);
-    assert_eq!(committer.end(&commit, &Ok(())), Ok(()));
+    assert_eq!(committer.end(&Outcome::new(commit, Ok(()))), Ok(()));
     assert_eq!(committer.next_commit(&Unwritten::default()), MILLISECOND);
 }
 

@@ -97,13 +97,11 @@ pub(crate) fn offer(
 ) -> Option<Log> {
     let now = runtime.now();
     let bytes = part.bytes();
-    let may_share = may_share && shared.has_room_for(bytes, runtime);
-    // A large write costs least in the ring, and small ones share their sync there.
-    let gains = !part.entries.is_empty() && (file.is_large(bytes) || shared.is_crowded(runtime));
-    let lease = shared.lease_of(group);
-    let is_leased = lease.is_some_and(|(_, until)| now < until);
-    if let Some((lease, _)) = lease.filter(|_| !file.is_new()) {
-        if may_share && is_leased {
+    let may_share = may_share && shared.has_room_for(group, bytes, runtime);
+    // Large writes would wait for each other there, and take their time for the bytes anyway.
+    let gains = !part.entries.is_empty() && !file.is_large(bytes) && shared.is_crowded(runtime);
+    if let Some((lease, until)) = shared.lease_of(group).filter(|_| !file.is_new()) {
+        if may_share && now < until {
             if gains {
                 shared.prolong(group, lease, now);
             }
@@ -120,7 +118,7 @@ pub(crate) fn offer(
             part = all;
         }
     }
-    if may_share && (gains || is_leased) {
+    if may_share && gains {
         part.lease = shared.id_for_lease().map(|file| Lease {
             file,
             id: runtime.random(),

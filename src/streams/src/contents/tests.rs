@@ -41,8 +41,9 @@ fn write(contents: &mut Contents, disk: &SimulatedDisk, has_journal: bool) {
             first_copy: None,
         });
     }
-    commit.run(disk).0.unwrap();
-    contents.confirm_commit(commit);
+    let outcome = commit.run(disk);
+    outcome.result.unwrap();
+    contents.confirm_commit(outcome.commit);
 }
 
 #[test]

@@ -126,6 +126,11 @@ impl Check {
     ) -> io::Result<()> {
         let found = open(disk, directory, Trust::AsTheyAre)?;
         let journal = &found.journal;
+        if journal.notes.lease.is_some() && disk.length(&Directory::of_shared_log().log()).is_err()
+        {
+            let text = "has used the missing file shared/log. If the power has failed, it may lack its last messages";
+            self.findings.push(line(directory, text));
+        }
         let own = logged
             .iter()
             .filter(|it| Some(it.lease) == journal.notes.lease && it.owner == directory.id());

@@ -87,7 +87,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    fn new(commit: Commit, result: Result<(), CommitError>) -> Self {
+    pub(crate) fn new(commit: Commit, result: Result<(), CommitError>) -> Self {
         Self {
             commit,
             result,

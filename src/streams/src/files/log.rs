@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use super::blocks::read_file;
+use super::blocks::{read_file, write_unread};
 use super::directory::Directory;
 use super::replica::{create_directory, replace_via};
 use crate::interface::Disk;
@@ -39,7 +39,7 @@ pub(crate) fn write(disk: &dyn Disk, directory: &Directory, steps: &[Step]) -> i
             create_directory(disk, directory)?;
             replace_via(disk, directory, &path, NEW, file)
         }
-        Step::Write(offset, bytes) => disk.write(&path, *offset, bytes),
+        Step::Write(offset, bytes) => write_unread(disk, &path, *offset, bytes),
         Step::Sync => disk.sync(&path),
     })
 }

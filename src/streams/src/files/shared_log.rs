@@ -70,9 +70,10 @@ pub(crate) fn append(
     mut ring: Ring,
     parts: &[Logged],
     start: u64,
+    needs_seal: bool,
 ) -> io::Result<Ring> {
     let path = Directory::of_shared_log().log();
-    let write = ring.write(parts, start);
+    let write = ring.write(parts, start, needs_seal);
     for (offset, bytes) in write.pieces() {
         match write.is_small {
             // The sync then sends the write and its seal to the device together.
@@ -80,7 +81,7 @@ pub(crate) fn append(
             false => disk.write_uncached(&path, offset, bytes)?,
         }
     }
-    if !write.is_small {
+    if write.needs_two_syncs {
         disk.sync(&path)?;
     }
     disk.write(&path, write.seal_offset, &write.seal)?;

@@ -126,8 +126,10 @@ pub(crate) struct RingWrite {
     places: [(u64, Range<usize>); 2],
     pub(crate) seal: Vec<u8>,
     pub(crate) seal_offset: u64,
-    /// Whether the seal has a copy. Otherwise it must not reach the disk before the write.
+    /// Whether the seal has a copy.
     pub(crate) is_small: bool,
+    /// Whether the seal must not reach the disk before the write.
+    pub(crate) needs_two_syncs: bool,
 }
 
 impl RingWrite {
@@ -181,7 +183,10 @@ impl Ring {
     }
 
     /// Encodes a write, and moves behind it. Afterwards, recovery reads from `start` on.
-    pub(crate) fn write(&mut self, parts: &[Logged], start: u64) -> RingWrite {
+    ///
+    /// Without `needs_seal`, only the next seal confirms a large write. Until then, its damage
+    /// looks like a torn write.
+    pub(crate) fn write(&mut self, parts: &[Logged], start: u64, needs_seal: bool) -> RingWrite {
         let mut buffer = Vec::<u8>::with_capacity(PAGE_BYTES + Self::bytes_for(parts.iter()));
         let first = buffer.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
         buffer.resize(first, 0);
@@ -198,7 +203,14 @@ impl Ring {
         self.start = start;
         self.last = self.end;
         self.end += length.next_multiple_of(PAGE_BYTES) as u64;
-        let seal = self.encode_seal(if is_small { &buffer[first..] } else { &[] });
+        let seal = match is_small || needs_seal {
+            true => self.encode_seal(if is_small { &buffer[first..] } else { &[] }),
+            false => Self {
+                end: self.last,
+                ..*self
+            }
+            .encode_seal(&[]),
+        };
         let mut end = self.end;
         if is_small && self.grown < end && end < self.capacity as u64 {
             end = (end + self.last.min(LOG_ZEROS_MAX as u64)).min(self.capacity as u64);
@@ -217,12 +229,13 @@ impl Ring {
             seal,
             seal_offset: self.number % 2 * self.seal_bytes as u64,
             is_small,
+            needs_two_syncs: needs_seal && !is_small,
         }
     }
 
     /// Returns the whole file of a new ring whose first write has these parts.
     pub(crate) fn first_file(&mut self, parts: &[Logged]) -> Vec<u8> {
-        let write = self.write(parts, 0);
+        let write = self.write(parts, 0, true);
         let mut file = Vec::new();
         for end in [self.seal_bytes, 2 * self.seal_bytes] {
             file.extend_from_slice(&write.seal);
@@ -370,7 +383,7 @@ mod tests {
             let parts = part(owner, random.index(bytes_max));
             assert!(ring.has_room_for(Ring::bytes_for(parts.iter())));
             positions.push(ring.end());
-            let write = ring.write(&parts, positions[positions.len().saturating_sub(3)]);
+            let write = ring.write(&parts, positions[positions.len().saturating_sub(3)], true);
             for (offset, piece) in write.pieces() {
                 assert_eq!((offset as usize | piece.len()) % PAGE_BYTES, 0);
                 put(&mut file, offset, piece);
@@ -407,6 +420,19 @@ mod tests {
                 assert_eq!(missing.count(), usize::from(id.is_none()), "page {page}");
             }
         }
+    }
+
+    #[test]
+    fn write_without_a_seal_counts_if_it_is_whole() {
+        let mut ring = Ring::new(9, PAGE_BYTES, 13 * PAGE_BYTES);
+        let mut file = ring.first_file(&part(0, 1));
+        let write = ring.write(&part(1, 9000), 0, false);
+        put(&mut file, write.seal_offset, &write.seal);
+        assert_eq!(owners(&file), (Some(9), vec![0]));
+        write
+            .pieces()
+            .for_each(|(offset, piece)| put(&mut file, offset, piece));
+        assert_eq!(owners(&file), (Some(9), vec![0, 1]));
     }
 
     #[test]

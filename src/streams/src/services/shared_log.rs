@@ -16,10 +16,10 @@ use crate::api::SECOND;
 use crate::files::shared_log::RING_BYTES_MIN;
 use crate::files::{Commit, Outcome};
 use crate::format::{Logged, Ring, SharedContent};
-use crate::interface::{Mutant, Nanos, Rule};
+use crate::interface::{DISK_THREADS_MAX, Mutant, Nanos, Rule};
 use crate::runtime::{Job, NEVER, Runtime, Share};
 
-/// Number of writes at the same time from which streams get leases. A disk does fewer in parallel.
+/// Number of writes at the same time from which replicas get leases. A disk does fewer in parallel.
 const CROWD: usize = 5;
 
 /// Most bytes of the ring. The writes that are not released may take half of it.
@@ -33,6 +33,15 @@ const IDLE_TIME: Nanos = 60 * SECOND;
 
 /// Time between two attempts to read or to replace the file.
 const RETRY_DELAY: Nanos = SECOND;
+
+/// Factor by which the pause between two replacements for erasures exceeds the last one.
+const CLEANING_PAUSE_FACTOR: Nanos = 9;
+
+/// Longest such pause.
+const CLEANING_PAUSE_MAX: Nanos = 2 * SECOND;
+
+/// Divisor of the largest ring that gives the smallest useful one. Others are replaced too often.
+const SMALL_RING_DIVISOR: usize = 64;
 
 /// The synced writes of one lease.
 #[derive(Default)]
@@ -83,7 +92,8 @@ pub(crate) struct SharedLog {
     file: File,
     /// Random id of the file, which does not survive damage. It is 0 until the file is read.
     id: u64,
-    was_damaged: bool,
+    /// Whether the start has found no file, or a damaged one.
+    was_lost: bool,
     /// The ring, if this process has written one, and the last write has succeeded.
     ring: Option<Ring>,
     leases: BTreeMap<u64, Leased>,
@@ -91,6 +101,10 @@ pub(crate) struct SharedLog {
     bytes: usize,
     /// The streams with stale writes in the file.
     stale: BTreeSet<u64>,
+    /// The streams that have erased a message, each with the time until which it stays away.
+    barred: BTreeMap<u64, Nanos>,
+    /// Earliest time of the next replacement for an erasure.
+    cleaning_at: Nanos,
     next: Vec<Queued>,
     /// While a job writes: its number of new writes, and the streams whose stale ones it drops.
     running: Option<(usize, BTreeSet<u64>)>,
@@ -98,8 +112,10 @@ pub(crate) struct SharedLog {
     own_writes: Rc<Cell<u64>>,
     /// Time until which small commits come here.
     crowded_until: Nanos,
+
     replace_at: Option<Nanos>,
     retry_at: Nanos,
+    /// When the last write has begun.
     written_at: Nanos,
     /// Ids of the jobs from [`next_attempt`](Self::next_attempt).
     waiters: Vec<u64>,
@@ -124,9 +140,9 @@ impl SharedLog {
         Some(self.id).filter(|it| *it != 0)
     }
 
-    /// Returns whether the file has lacked synced writes at the start.
-    pub(crate) fn was_damaged(&self) -> bool {
-        self.was_damaged
+    /// Returns whether the file was missing or damaged at the start.
+    pub(crate) fn was_lost(&self) -> bool {
+        self.was_lost
     }
 
     /// Returns a job that ends with the next read or write of the file, and tells its success.
@@ -165,18 +181,19 @@ impl SharedLog {
         1 + self.other_writes() >= runtime.scaled(CROWD)
     }
 
-    /// Returns whether a small commit should come here, because there have just been many.
+    /// Returns whether a small commit should come here, because others have just taken all disk
+    /// threads. With fewer, waiting for the running write would take longer than a sync of its own.
     #[inline]
     pub(crate) fn wants_commits(&mut self, runtime: &Runtime) -> bool {
         let others = self.other_writes();
-        if others > 0 && others >= runtime.scaled(CROWD - 1) {
+        if others > 0 && others >= runtime.scaled(DISK_THREADS_MAX) {
             self.need();
             self.crowded_until = runtime.now() + SECOND;
         }
-        runtime.now() < self.crowded_until && self.id != 0
+        runtime.now() < self.crowded_until && self.id_for_lease().is_some()
     }
 
-    /// Returns the id of the file for a new lease of a replica. If the disk lacks it, this asks for
+    /// Returns the id of the file for a new lease. If the disk lacks it, this asks for
     /// a file instead.
     pub(crate) fn id_for_lease(&mut self) -> Option<u64> {
         if self.file == File::Missing && self.running.is_none() {
@@ -185,12 +202,17 @@ impl SharedLog {
         (self.file == File::Present).then_some(self.id)
     }
 
-    /// Returns whether the log can take a write of so many bytes.
-    pub(crate) fn has_room_for(&self, bytes: usize, runtime: &Runtime) -> bool {
-        let capacity = self
-            .ring
-            .map_or(Self::capacity_max(runtime), |it| it.capacity());
-        matches!(self.file, File::Missing | File::Present) && self.bytes + bytes <= capacity / 2
+    /// Returns whether the log can take a write of so many bytes from a stream.
+    pub(crate) fn has_room_for(&self, owner: u64, bytes: usize, runtime: &Runtime) -> bool {
+        let capacity_max = Self::capacity_max(runtime);
+        let capacity = self.ring.map_or(capacity_max, |it| it.capacity());
+        matches!(self.file, File::Missing | File::Present)
+            && self.bytes + bytes <= capacity / 2
+            && capacity >= capacity_max / SMALL_RING_DIVISOR
+            && self
+                .barred
+                .get(&owner)
+                .is_none_or(|it| *it <= runtime.now())
     }
 
     /// Starts or prolongs a lease, which the own files of the stream name.
@@ -249,12 +271,20 @@ impl SharedLog {
         }
     }
 
-    /// Returns whether the file has no stale write of a stream. Otherwise it is replaced at once.
+    /// Returns whether the file has no stale write of a stream that is open. Otherwise it is
+    /// replaced soon.
+    ///
+    /// That writes all leases again. The stream therefore stays away for a while, so that its next
+    /// erasures cost the others nothing.
     pub(crate) fn clean(&mut self, owner: u64, runtime: &Runtime) -> bool {
+        if self.lease_of(owner).is_none() {
+            self.release(owner);
+        }
         if runtime.has_mutant(Mutant::ErasedMessageRepeated) {
             return true;
         } else if self.stale.contains(&owner) {
-            self.replace_at = Some(0);
+            self.barred.insert(owner, runtime.now() + LEASE_TIME);
+            self.replace_at = Some(self.replace_at.unwrap_or(NEVER).min(self.cleaning_at));
             return false;
         }
         self.running.iter().all(|it| !it.1.contains(&owner))
@@ -298,7 +328,7 @@ impl SharedLog {
     pub(crate) fn end_read(&mut self, content: Option<SharedContent>, runtime: &Runtime) {
         // This mends what recovery has tolerated.
         self.replace_at = content.is_some().then_some(0);
-        self.was_damaged = content.as_ref().is_some_and(|it| it.id.is_none());
+        self.was_lost = content.as_ref().is_none_or(|it| it.id.is_none());
         let SharedContent { id, parts } = content.unwrap_or_default();
         self.file = id.map_or(File::Missing, |_| File::Present);
         self.id = id.unwrap_or_else(|| runtime.random().max(1));
@@ -339,6 +369,11 @@ impl SharedLog {
         unused_until
             .min(self.replace_at.unwrap_or(NEVER))
             .max(self.retry_at)
+    }
+
+    /// Returns the number of writes that wait.
+    pub(crate) fn waiting(&self) -> usize {
+        self.next.len()
     }
 
     /// Starts the write that is due. The caller must pass its result to
@@ -387,6 +422,7 @@ impl SharedLog {
             runtime.reach(Rule::CarriedOver);
         }
         self.running = Some((new.len(), cleaned));
+        self.written_at = runtime.now();
         SharedWrite {
             place: ring.map(|it| (it, start)),
             kept,
@@ -414,7 +450,11 @@ impl SharedLog {
                 }
             }
         }
-        self.written_at = now;
+        if !cleaned.is_empty() {
+            let pause = CLEANING_PAUSE_FACTOR * (now - self.written_at);
+            self.cleaning_at = now + pause.min(CLEANING_PAUSE_MAX);
+            self.barred.retain(|_, until| now < *until);
+        }
         self.ring = ring.unwrap_or_default();
         self.file = ring.map_or(File::Failed, |_| File::Present);
         if ring.is_err() {

@@ -84,14 +84,12 @@ pub(crate) async fn open_files(
     let found = job.wait().await?;
     let mut shared = services.shared_log();
     if trust == Trust::AfterSync {
-        if found.journal.notes.lease.is_some()
-            && shared.was_damaged()
-            && shared.lease_of(id).is_none()
+        if found.journal.notes.lease.is_some() && shared.was_lost() && shared.lease_of(id).is_none()
         {
             let name = StreamName::new(&found.definition.account, &found.definition.config.name);
             log::error!(
-                "{name} has used the damaged file shared/log. If the power has failed, it may lack \
-                 messages after the sequence {}",
+                "{name} has used the file shared/log, which is damaged or missing. If the power has \
+                 failed, it may lack messages after the sequence {}",
                 found.journal.mark
             );
         }

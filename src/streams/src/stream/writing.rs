@@ -111,7 +111,7 @@ impl Writer {
                 part: Arc::new(work.commit.part()),
             };
             let mut shared = self.account.services().shared_log();
-            if shared.has_room_for(write.bytes(), runtime) {
+            if shared.has_room_for(write.owner, write.bytes(), runtime) {
                 return shared.push_commit(write, work.commit, runtime);
             }
         }

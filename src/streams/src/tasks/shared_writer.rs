@@ -7,6 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::groups::Groups;
 use super::logs::{Failures, finish};
 use super::table::Tasks;
+use crate::commit::Gathering;
 use crate::consensus::{LogFile, shared_log};
 use crate::files::shared_log::{self as file, RingPlan};
 use crate::files::{Directory, Outcome};
@@ -32,6 +33,8 @@ struct Written {
 
 /// Writes the commits to their segments, and then all that is due to the log. This blocks.
 fn write(disk: &dyn Disk, work: SharedWrite, plan: RingPlan, empty: Option<Vec<u8>>) -> Written {
+    // A replica must not forget what it has confirmed, and old writes lose their first place.
+    let needs_seal = !work.kept.is_empty() || work.new.iter().any(|it| it.commit.is_none());
     let mut parts = work.kept;
     let mut new = Vec::with_capacity(work.new.len());
     let mut commits = Vec::new();
@@ -50,7 +53,7 @@ fn write(disk: &dyn Disk, work: SharedWrite, plan: RingPlan, empty: Option<Vec<u
         new.push((queued.write, is_written));
     }
     let ring = Panic::catch(|| match (work.place, empty) {
-        (Some((ring, start)), _) => file::append(disk, ring, &parts, start).map(Some),
+        (Some((ring, start)), _) => file::append(disk, ring, &parts, start, needs_seal).map(Some),
         (None, Some(empty)) => file::empty(disk, &empty).map(|()| None),
         (None, None) => file::create_ring(disk, plan, &parts).map(Some),
     });
@@ -104,6 +107,7 @@ pub(crate) struct SharedWriter {
     is_busy: bool,
     reading: Option<Job<io::Result<Vec<u8>>>>,
     writing: Option<Job<Written>>,
+    gathering: Gathering,
     /// The search for the streams that have a lease, but no directory.
     search: Option<Job<io::Result<Vec<u64>>>>,
     search_at: Nanos,
@@ -119,6 +123,7 @@ impl SharedWriter {
             is_busy: false,
             reading: None,
             writing: None,
+            gathering: Gathering::default(),
             search: None,
             search_at: 0,
             failures: Failures::default(),
@@ -187,6 +192,8 @@ impl SharedWriter {
         let cleaned = services
             .shared_log()
             .end_write(ring.ok_or(()), written.new, runtime.now());
+        self.gathering
+            .end(services.shared_log().waiting(), runtime.now());
         cleaned.into_iter().for_each(|id| groups.change(id, |_| {}));
         for id in written.groups {
             groups.end_shared_write(id, ring.is_some());
@@ -237,7 +244,9 @@ impl SharedWriter {
             return timer;
         }
         let read_due = shared.read_due();
-        let write_due = shared.write_due(self.is_closing || services.lacks_space());
+        let write_due = shared
+            .write_due(self.is_closing || services.lacks_space())
+            .max(self.gathering.due(shared.waiting()));
         if read_due <= now {
             self.reading = Some(runtime.spawn(file::read));
         } else if write_due <= now {
@@ -248,6 +257,8 @@ impl SharedWriter {
                 headroom: services.headroom_bytes(),
             };
             let work = shared.begin_write(runtime);
+            let bytes = work.new.iter().map(|it| it.write.bytes()).sum();
+            self.gathering.begin(work.new.len(), bytes, now);
             let is_empty = work.kept.is_empty() && work.new.is_empty();
             let empty = is_empty.then(|| shared_log::empty_file(plan.id, runtime));
             self.writing = Some(runtime.spawn(move |disk| write(disk, work, plan, empty)));

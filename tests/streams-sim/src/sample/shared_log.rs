@@ -8,7 +8,7 @@ use crate::message::Message;
 use crate::server::Server;
 
 /// Number of streams. Their commits are enough for the shared log.
-pub const STREAMS: usize = 6;
+pub const STREAMS: usize = 18;
 
 /// Returns the payload of a stream's message.
 pub fn text(stream: usize, round: usize) -> String {
@@ -29,7 +29,7 @@ pub fn publish(server: &mut Server, round: usize) -> usize {
         .count()
 }
 
-/// Adds the streams `S0` and so on, with `rounds` messages each. From the fifth on, they are
+/// Adds the streams `S0` and so on, with `rounds` messages each. From the sixth on, they are
 /// logged.
 pub fn add_streams(server: &mut Server, rounds: usize) {
     for stream in 0..STREAMS {

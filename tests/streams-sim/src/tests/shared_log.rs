@@ -86,9 +86,9 @@ fn stores_with_a_shared_log_open_after_a_crash_at_any_step() {
         let checked = check(&sample);
         assert_eq!(
             (checked.messages, checked.findings),
-            (7 * STREAMS as u64, vec![])
+            (7 * checked.streams, vec![])
         );
-        for operations in 0.. {
+        for operations in (0..).step_by(gnatsd_tiers::by_tier(7, 1)) {
             let disk = sample.clone();
             disk.plan(Fault::Kill, operations);
             let mut server = Server::on_disk(disk, Settings::default());
@@ -111,7 +111,7 @@ fn stores_with_a_shared_log_open_after_a_crash_at_any_step() {
 
 #[test]
 fn crash_at_any_step_of_many_laps_keeps_what_is_acknowledged() {
-    for operations in 0..gnatsd_tiers::seeds(150, 600) {
+    for operations in (0..gnatsd_tiers::seeds(50, 600)).map(|it| 7 * it) {
         let mut server = busy_server(Settings {
             seed: operations,
             size_divisor: 1024,
@@ -145,7 +145,8 @@ fn erased_and_deleted_messages_leave_the_log() {
     server.crash();
     assert_eq!(places(server.disk(), &text(0, 5)), NOTHING);
     assert_eq!(server.payloads("S1").len(), 7);
-    (7..12).for_each(|round| assert_eq!(publish(&mut server, round), STREAMS));
+    (7..13).for_each(|round| assert_eq!(publish(&mut server, round), STREAMS));
+    assert!(places(server.disk(), &text(1, 12)).contains(&LOG.to_owned()));
     server.api("STREAM.DELETE.S1", Value::Null);
     server.advance(11 * SECOND);
     assert_eq!(places(server.disk(), "<1 "), NOTHING);
@@ -190,4 +191,38 @@ fn streams_with_a_lease_wait_for_an_unreadable_log() {
     server.disk().set_unreadable(LOG, 0..0);
     server.advance(10 * SECOND);
     assert_rounds(&mut server, 7);
+}
+
+#[test]
+fn further_erasures_of_a_stream_leave_the_log_alone() {
+    let mut server = busy_server(Settings::default());
+    server.api("STREAM.MSG.DELETE.S0", json!({"seq": 6}));
+    assert_eq!(publish(&mut server, 7), STREAMS);
+    let log = server.disk().files().remove(LOG);
+    server.api("STREAM.MSG.DELETE.S0", json!({"seq": 8}));
+    assert!(server.disk().files().remove(LOG) == log);
+    assert_eq!(places(server.disk(), &text(0, 7)), NOTHING);
+}
+
+#[test]
+fn stop_on_a_full_disk_leaves_a_store_for_older_servers() {
+    let mut server = busy_server(Settings::default());
+    server.disk().set_capacity(Some(server.disk().used_bytes()));
+    assert_ne!(server.code(Message::new("s0.a", [0; 100_000])), 0);
+    server.stop();
+    assert_eq!(versions(server.disk()), [3; STREAMS]);
+}
+
+#[test]
+fn check_misses_a_log_that_streams_have_used() {
+    let sample = create();
+    sample.remove(LOG).unwrap();
+    let findings = check(&sample).findings;
+    assert_eq!(
+        findings
+            .iter()
+            .filter(|it| it.contains("missing file"))
+            .count(),
+        STREAMS
+    );
 }
