@@ -212,6 +212,11 @@ impl Contents {
         Ok(())
     }
 
+    /// Returns whether any recovery has got as far as the segments.
+    pub(crate) fn has_read_segments(&self) -> bool {
+        self.has_read_segments
+    }
+
     /// Drops all messages and all uncommitted changes, because the stream goes offline.
     pub(crate) fn forget_messages(&mut self) {
         self.reset(self.directory());

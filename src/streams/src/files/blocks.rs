@@ -10,7 +10,7 @@ use crate::interface::Disk;
 const ATTEMPTS: usize = 3;
 
 /// Fewest bytes for which a write gains by leaving the page cache out.
-const UNCACHED_BYTES_MIN: usize = 64 << 10;
+const UNCACHED_BYTES_MIN: usize = 128 << 10;
 
 /// Result of a read that goes on behind unreadable pages.
 pub(crate) struct Filled {

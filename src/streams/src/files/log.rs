@@ -34,12 +34,19 @@ pub(crate) fn read(disk: &dyn Disk, directory: &Directory) -> io::Result<Vec<u8>
 /// Changes a log. After an error, only [`Step::Replace`] may follow.
 pub(crate) fn write(disk: &dyn Disk, directory: &Directory, steps: &[Step]) -> io::Result<()> {
     let path = directory.log();
-    steps.iter().try_for_each(|step| match step {
-        Step::Replace(file) => {
-            create_directory(disk, directory)?;
-            replace_via(disk, directory, &path, NEW, file)
-        }
-        Step::Write(offset, bytes) => write_unread(disk, &path, *offset, bytes),
-        Step::Sync => disk.sync(&path),
-    })
+    steps
+        .iter()
+        .enumerate()
+        .try_for_each(|(place, step)| match step {
+            Step::Replace(file) => {
+                create_directory(disk, directory)?;
+                replace_via(disk, directory, &path, NEW, file)
+            }
+            Step::Write(offset, bytes) if matches!(steps.get(place + 1), Some(Step::Sync)) => {
+                write_unread(disk, &path, *offset, bytes)
+            }
+            // The zeros behind a small write stay cached, or the next ones would have to read them.
+            Step::Write(offset, bytes) => disk.write(&path, *offset, bytes),
+            Step::Sync => disk.sync(&path),
+        })
 }

@@ -49,7 +49,7 @@ use self::get::DirectGet;
 pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
 use self::reading::Outage;
-pub(crate) use self::reading::open_files;
+pub(crate) use self::reading::open_first;
 pub(crate) use self::relay::Relay;
 use self::sources::Sources;
 use self::stage::Stage;

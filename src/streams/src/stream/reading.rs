@@ -49,7 +49,7 @@ impl Outage {
 }
 
 /// Works like [`files::open_until`], and completes the segments from the shared log.
-pub(crate) async fn open_files(
+async fn open_files(
     services: &Services,
     directory: Directory,
     trust: Trust,
@@ -82,20 +82,28 @@ pub(crate) async fn open_files(
         Ok(found)
     });
     let found = job.wait().await?;
-    let mut shared = services.shared_log();
     if trust == Trust::AfterSync {
-        if found.journal.notes.lease.is_some() && shared.was_lost() && shared.lease_of(id).is_none()
-        {
-            let name = StreamName::new(&found.definition.account, &found.definition.config.name);
-            log::error!(
-                "{name} has used the file shared/log, which is damaged or missing. If the power has \
-                 failed, it may lack messages after the sequence {}",
-                found.journal.mark
-            );
-        }
-        shared.release(id);
+        services.shared_log().release(id);
     }
     Ok(found)
+}
+
+/// Logs an error if a stream that has just been opened for the first time needs a lost shared log.
+fn check_lease(services: &Services, found: &Found) {
+    if found.journal.notes.lease.is_some() && services.shared_log().was_lost() {
+        let name = StreamName::new(&found.definition.account, &found.definition.config.name);
+        log::error!(
+            "{name} has used the file shared/log, which is damaged or missing. If the power has \
+             failed, it may lack messages after the sequence {}",
+            found.journal.mark
+        );
+    }
+}
+
+/// Opens the files of a stored stream at the start.
+pub(crate) async fn open_first(services: &Services, directory: Directory) -> io::Result<Found> {
+    let found = open_files(services, directory, Trust::AfterSync, None).await;
+    found.inspect(|it| check_lease(services, it))
 }
 
 /// Opens the files of a running stream. Also returns how far recovery may believe them.
@@ -121,6 +129,9 @@ pub(super) async fn open_again(
             return Err(io::Error::other(
                 "its journal has other names than its directory, and needs a restart",
             ));
+        }
+        if !contents.has_read_segments() {
+            check_lease(account.services(), &found);
         }
         Ok(found)
     });

@@ -11,12 +11,12 @@ use super::table::Tasks;
 use super::worker::{Driver, Worker};
 use crate::api::StreamConfig;
 use crate::consensus::SharedGroup;
-use crate::files::{Directory, StreamDefinition, Trust};
+use crate::files::{Directory, StreamDefinition};
 use crate::replica::Replica;
 use crate::runtime::{TaskId, catch_panic};
 use crate::services::Accounts;
 use crate::services::{Account, Services};
-use crate::stream::{Stream, open_files};
+use crate::stream::{Stream, open_first};
 
 /// Most streams that are loaded at the same time. This bounds the memory for the indexes of their
 /// segments.
@@ -95,7 +95,7 @@ impl Local<'_> {
         let accounts = self.accounts.clone();
         let task = self.services.runtime().next_id();
         let load = async move |mailbox| {
-            let opened = open_files(&services, directory.clone(), Trust::AfterSync, None);
+            let opened = open_first(&services, directory.clone());
             let found = catch_panic(pin!(opened)).await;
 
             let definition = found
