@@ -144,6 +144,10 @@ JOBS = [
     suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
     suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
+    Job("encrypted-stores", WAITS, "source target/tools/peers\n" + "\n".join(
+        f"python3 -B {SUITES}/review/parity7/{name}.py {SERVER} {extra}"
+        for name in ("encrypted_store", "encrypted_volume_is_imported") for extra in BOTH),
+        ("release", "tools"), only_with=f"{SUITES}/review/parity7/lib.py"),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
           before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
     script("failover", "failover"),

@@ -50,8 +50,8 @@ groups:
         for: 0m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.server_id }}: JetStream is off, because its files cannot be encrypted{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Remove the key and the cipher from the jetstream block, use an encrypted volume, and restart the server."
+          summary: "{{ $labels.server_id }}: JetStream cannot open its encrypted store{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Set the right key in the jetstream block, after a change with the former one as prev_key, and restart the server. A wrong key has changed no file."
 
       - alert: GnatsdStoreUnreadable
         expr: gnatsd_health_cause{cause="store_unreadable"} == 1

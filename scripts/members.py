@@ -38,13 +38,14 @@ def wait_for_health(servers: list[Server]) -> None:
 
 
 @contextlib.contextmanager
-def cluster(command: list[str], folder: str) -> Iterator[list[Server]]:
+def cluster(command: list[str], folder: str, settings: str = "") -> Iterator[list[Server]]:
     """Runs healthy members. Their names, tags and stores in `folder` are n0 to n2."""
     routes = [f"nats://127.0.0.1:{free_port()}" for _ in range(3)]
     with contextlib.ExitStack() as stack:
         servers = []
         for at, route in enumerate(routes):
-            (file := pathlib.Path(folder, f"n{at}.conf")).write_text(f"server_name: n{at}, server_tags: n{at}")
+            file = pathlib.Path(folder, f"n{at}.conf")
+            file.write_text(f"server_name: n{at}, server_tags: n{at}\n{settings}")
             flags = ["-js", "-sd", f"{folder}/n{at}", "--cluster_name", "C", "--cluster", route]
             server = Server([*command, "-c", str(file), *flags, "--routes", ",".join(routes)])
             servers.append(stack.enter_context(server))

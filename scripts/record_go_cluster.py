@@ -1,4 +1,4 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues|drained|started]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues|drained|started|encrypted]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
@@ -10,6 +10,7 @@ With "lagging", n0 is killed before the last changes of buckets and rings, and t
 With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.
 With "drained", work queues still have jobs when the streams that copy them are empty. n0 misses the end.
 With "started", a restart would let streams copy finished jobs again: from an opt_start_seq on, or after an old job.
+With "encrypted", the history is the first one, and the files have the key "recorded".
 """
 
 import json
@@ -311,12 +312,13 @@ def started_history(servers: list[Server]) -> dict[str, Any]:
 
 HISTORIES = {
     "": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history,
-    "queues": queues_history, "drained": drained_history, "started": started_history,
+    "queues": queues_history, "drained": drained_history, "started": started_history, "encrypted": differing_history,
 }
 
 
 def main(program: str, archive: str, mode: str = "") -> None:
-    with tempfile.TemporaryDirectory() as folder, cluster([program], folder) as servers:
+    settings = "jetstream { key: recorded }" if mode == "encrypted" else ""
+    with tempfile.TemporaryDirectory() as folder, cluster([program], folder, settings) as servers:
         expected = HISTORIES[mode](servers)
         time.sleep(2)
         names = api(servers[2], "STREAM.NAMES")["streams"]

@@ -43,12 +43,8 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        Outcome::RenameAccount {
-            directory,
-            old,
-            new,
-        } => conclude(
-            gnatsd::jetstream::rename_account(&directory, &old, &new)
+        Outcome::RenameAccount { options, old, new } => conclude(
+            gnatsd::jetstream::rename_account(&options, &old, &new)
                 .map(|count| format!("Moved {count} stream(s) from account {old:?} to {new:?}")),
         ),
         Outcome::Rescue { directory, lost } => {

@@ -111,6 +111,8 @@ pub(crate) struct Demands {
     pub(crate) has_imports: bool,
     /// Durability of streams, if the server needs JetStream.
     pub(crate) streams: Option<SyncInterval>,
+    /// Whether the store is encrypted.
+    pub(crate) has_key: bool,
     /// Number of the server in its cluster, which selects its store.
     pub(crate) member: usize,
     /// End of the leaf connection that the server has, if any.
@@ -155,6 +157,7 @@ impl Demands {
             websocket: self.websocket.or(others.websocket),
             has_imports: self.has_imports || others.has_imports,
             streams: self.streams.or(others.streams),
+            has_key: self.has_key || others.has_key,
             member: self.member,
             leaf_end: self.leaf_end.or(others.leaf_end),
             user: match self.user {
@@ -183,9 +186,14 @@ impl Demands {
         if let Some(sync) = self.streams {
             let _ = writeln!(
                 text,
-                "jetstream {{\n  store_dir: \"{}\"\n  sync_interval: \"{}\"\n}}",
+                "jetstream {{\n  store_dir: \"{}\"\n  sync_interval: \"{}\"\n{}}}",
                 folder.join(STORE).join(self.member.to_string()).display(),
-                sync.name()
+                sync.name(),
+                if self.has_key {
+                    "  key: measured\n"
+                } else {
+                    ""
+                }
             );
         }
         if self.requires_tls {
@@ -389,6 +397,7 @@ mod tests {
             member: 0,
             leaf_end: None,
             streams: None,
+            has_key: false,
             requires_tls: true,
             user: User::Policy(7),
             websocket: Some(Mode::Deflate),

@@ -264,6 +264,7 @@ impl Shape {
             },
             Shape::Stored(stored) => Demands {
                 streams: Some(stored.sync),
+                has_key: stored.job == Job::Encrypted,
                 ..nothing
             },
             _ => nothing,

@@ -9,7 +9,7 @@ use gnatsd_streams::{Check, DryRunMember};
 
 use super::dry_disk::DryDisk;
 use super::place::Place;
-use super::store::default_max_storage;
+use super::store::{default_max_storage, with_keys};
 
 /// Writes to `out` what a start would do with the store, and changes nothing. Returns whether
 /// nothing is damaged or would be refused.
@@ -51,8 +51,9 @@ pub fn check(
             false
         }
     };
-    let is_intact = own.is_none_or(|disk| verify(&disk, &place, &mut print));
-    Ok(is_importable && is_intact)
+    let verified =
+        own.map(|disk| with_keys(&disk, options, |it| Ok(verify(it, &place, &mut print))));
+    Ok(verified.unwrap_or(Ok(true)).map_err(failure)? && is_importable)
 }
 
 /// Runs [`gnatsd_streams::dry_run`] with the options of a start.
@@ -70,7 +71,9 @@ fn try_import(
         system_account,
         max_storage: options.max_storage.unwrap_or_else(default),
     });
-    gnatsd_streams::dry_run(&disk, member, print)
+    with_keys(&disk, options, |disk| {
+        gnatsd_streams::dry_run(disk, member, print)
+    })
 }
 
 /// Verifies all records of our streams. Returns whether there are no findings.

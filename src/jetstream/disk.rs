@@ -16,7 +16,7 @@ use rustix::process::{Resource, getrlimit};
 use super::open_files::{Access, OpenFiles};
 
 /// Name of the directory that has our files. Nothing outside of it is ever changed.
-pub(super) const OWN_DIRECTORY: &str = "streams-gnatsd";
+pub(super) const OWN_DIRECTORY: &str = gnatsd_streams::interface::STORE_DIRECTORY;
 /// Permissions of new directories.
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
 /// Most open files, unless that is more than a quarter of what the process may have.

@@ -81,7 +81,7 @@ impl JetStream {
         let options = store.options(prepared);
         log_options(&options);
         let (wanted, wanted_accounts) = bounded(WANTED_ACCOUNTS_MAX);
-        let (handle, phases) = worker::spawn(store.disk(), wanted, options, server_name, shards)
+        let (handle, phases) = worker::spawn(&store, wanted, options, server_name, shards)
             .map_err(|e| format!("Can't start JetStream: {}", error_text(&e)))?;
         Ok(JetStream {
             store,

@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::LazyLock;
 
 use gnatsd_config::{JetStreamOptions, Prepared};
+use gnatsd_core::auth::StoreKeys;
+use gnatsd_encryption::EncryptedDisk;
 use gnatsd_host::system_memory;
 use gnatsd_host::text::error_text;
 use gnatsd_streams::interface::{ClusterOptions, Disk, Options, Site};
@@ -28,6 +30,7 @@ const TEMPORARY_STORES_MAX: usize = 1000;
 #[derive(Debug)]
 pub struct Store {
     disk: Arc<RealDisk>,
+    keys: Option<StoreKeys>,
     /// The result of [`default_max_storage`] at the start.
     default_max_storage: u64,
 }
@@ -56,12 +59,21 @@ impl Store {
         }
         Ok(Store {
             disk: Arc::new(disk),
+            keys: options.keys.clone(),
             default_max_storage: default_max_storage(&place, free),
         })
     }
 
     pub(super) fn disk(&self) -> &Arc<RealDisk> {
         &self.disk
+    }
+
+    /// Returns the disk as the streams see it.
+    pub(super) fn disk_of_streams(&self) -> Arc<dyn Disk> {
+        match self.keys.clone() {
+            Some(keys) => Arc::new(EncryptedDisk::new(self.disk.clone(), keys)),
+            None => self.disk.clone(),
+        }
     }
 
     /// Returns the options of the streams, with all defaults filled in.
@@ -172,14 +184,33 @@ fn access_remedy(root: &Path) -> String {
     )
 }
 
-/// Moves the streams below `root` from the account `old` to `new`, and returns their number.
+/// Calls `work` with the files of a store whose server does not run. Its keys stay as they are.
+pub(super) fn with_keys<T>(
+    disk: &impl Disk,
+    options: &JetStreamOptions,
+    work: impl FnOnce(&dyn Disk) -> io::Result<T>,
+) -> io::Result<T> {
+    let Some(keys) = options.keys.clone() else {
+        return work(disk);
+    };
+    let disk = EncryptedDisk::as_it_is(disk, keys);
+    disk.unlock()?;
+    work(&disk)
+}
+
+/// Moves the streams of a store from the account `old` to `new`, and returns their number.
 ///
 /// # Errors
 /// Returns a message if a server uses the store, or if the streams cannot be moved.
-pub fn rename_account(root: &Path, old: &str, new: &str) -> Result<usize, String> {
-    Place::find(root)
+pub fn rename_account(options: &JetStreamOptions, old: &str, new: &str) -> Result<usize, String> {
+    let root = options.directory();
+    Place::find(&root)
         .and_then(|place| place.lock())
-        .and_then(|disk| gnatsd_streams::rename_account(&disk, old, new))
+        .and_then(|disk| {
+            with_keys(&disk, options, |it| {
+                gnatsd_streams::rename_account(it, old, new)
+            })
+        })
         .map_err(|error| format!("Can't move the streams in {root:?}: {}", error_text(&error)))
 }
 

@@ -20,18 +20,18 @@ use gnatsd_streams::interface::{
     Setup,
 };
 
-use super::disk::RealDisk;
 use super::gauges::FreeSpace;
 use super::handle::{ReportQuery, StreamsHandle};
 use super::pool::DiskPool;
 use super::spare_blocks::SpareBlocks;
+use super::store::Store;
 
 /// Longest time for which the streams do not learn of a commit whose output a deputy has sent.
 const DEPUTY_TIME: Nanos = 10_000_000;
 
 /// Starts the stream thread. The channel gets each new phase, and disconnects when the thread ends.
 pub(super) fn spawn(
-    disk: &Arc<RealDisk>,
+    store: &Store,
     wanted_accounts: Sender<String>,
     options: Options,
     server_name: &str,
@@ -41,6 +41,7 @@ pub(super) fn spawn(
     let (to_queries, queries) = unbounded();
     let (to_connections, connections) = bounded(1);
     let (to_main, phases) = unbounded();
+    let disk = store.disk_of_streams();
     let setup = Setup {
         disk: disk.clone(),
         // The keys of the hasher are random bytes of the system.
@@ -63,10 +64,10 @@ pub(super) fn spawn(
             .as_ref()
             .and(shards.last())
             .map(RouteShard::new),
-        pool: DiskPool::new(disk.clone(), move |commands| send(&shard, commands)),
+        pool: DiskPool::new(disk, move |commands| send(&shard, commands)),
     };
     let jobs = Arc::clone(worker.pool.times());
-    let space = FreeSpace::start(disk.clone())?;
+    let space = FreeSpace::start(store.disk().clone())?;
     let (from_shard, first_options) = (to_inputs.clone(), options.clone());
     let shards = shards.to_vec();
     let thread = thread::Builder::new()
@@ -83,7 +84,7 @@ pub(super) fn spawn(
     let handle = StreamsHandle::new(
         (to_inputs, to_queries, to_connections),
         thread.thread().clone(),
-        Arc::clone(disk),
+        Arc::clone(store.disk()),
         jobs,
         space,
         options,

@@ -2,6 +2,7 @@
 
 mod back_pressure;
 mod dry_run;
+mod encryption;
 mod founding;
 pub(crate) mod go_cluster;
 mod isolation;

@@ -107,6 +107,7 @@ impl TestedServer {
         let start = |sync| -> Result<(Load, Running)> {
             let demands = Demands {
                 streams: Some(sync),
+                has_key: stored.job == Job::Encrypted,
                 ..self.peer.demands
             };
             let server = Running::start(&self.peer, demands, &plan.server_cpus, files)?;
@@ -163,6 +164,7 @@ impl TestedServer {
                 peer,
                 Demands {
                     streams: Some(stored.sync),
+                    has_key: stored.job == Job::Encrypted,
                     ..peer.demands
                 },
                 &plan.server_cpus,

@@ -22,6 +22,8 @@ pub(crate) enum Job {
     Memory,
     /// Two publishers with 500 log lines in flight each, to a stream with compression.
     Compressed,
+    /// Like [`Publish`](Self::Publish), to a server with a key.
+    Encrypted,
     /// One publisher with 100 large messages in flight, as in the upload of an object.
     Chunks,
     /// Like [`Publish`](Self::Publish), while another client sends single requests outside of the
@@ -49,10 +51,11 @@ pub(crate) enum Job {
     Recover,
 }
 
-const JOBS: [(&str, Job); 17] = [
+const JOBS: [(&str, Job); 18] = [
     ("publish", Job::Publish),
     ("memory", Job::Memory),
     ("compressed", Job::Compressed),
+    ("encrypted", Job::Encrypted),
     ("chunks", Job::Chunks),
     ("flooded", Job::Flooded),
     ("sync1", Job::Waiting(1)),

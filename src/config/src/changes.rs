@@ -274,6 +274,10 @@ impl Changes {
             let [old, new] = [old, new].map(|it| it.directory().display().to_string());
             self.refuse("store_dir", &old, &new);
         }
+        if old.keys != new.keys {
+            let text = "Config reload not supported for the key, prev_key and cipher of jetstream";
+            self.errors.push(text.to_owned());
+        }
         self.secret("jetstream", old, new);
     }
 

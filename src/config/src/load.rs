@@ -43,8 +43,8 @@ pub enum Outcome {
     },
     /// Move stored streams to another account and exit.
     RenameAccount {
-        /// The store directory.
-        directory: PathBuf,
+        /// The options with the store directory and its key.
+        options: Box<JetStreamOptions>,
         /// The account that has the streams.
         old: String,
         /// The account that gets the streams.
@@ -176,7 +176,7 @@ fn rename_account(program: &str, accounts: &str, resolved: &Resolved) -> Result<
         .filter(|(old, new)| !old.is_empty() && !new.is_empty() && old != new)
         .ok_or_else(|| fail(program, text))?;
     Ok(Outcome::RenameAccount {
-        directory: store_options(program, resolved)?.directory(),
+        options: store_options(program, resolved)?.clone().into(),
         old: old.to_owned(),
         new: new.to_owned(),
     })

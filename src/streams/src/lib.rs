@@ -64,4 +64,5 @@ mod tasks;
 pub use consensus::pledge_in;
 pub use files::rescue::request_rescue;
 pub use files::{Check, check, rename_account};
+pub use go_format::go_checksum;
 pub use server::{DryRunMember, Streams, dry_run};

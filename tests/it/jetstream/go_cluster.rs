@@ -146,10 +146,16 @@ fn fetch_skipped_job(server: &Server, client: &mut RawClient) {
     assert_eq!(copied["message"]["data"], "bGFzdA==");
 }
 
-fn take_over(version: &str) {
+/// Starts the members with further settings in their blocks `jetstream`.
+pub(super) fn start_with(members: &Members, jetstream: &str) -> Vec<Server> {
+    members.start_with(|at, it| it.conf(&members.conf(at, jetstream, "")))
+}
+
+/// Takes the volumes over with the first of the `keys`, and starts again with each other one.
+fn take_over(version: &str, keys: &[&str]) {
     let (members, expected) = volumes_of(version);
     let before = [0, 1, 2].map(|at| go_files(members.store(at)));
-    let all = members.start();
+    let all = start_with(&members, keys[0]);
     for name in expected.as_object().unwrap().keys() {
         expect_stream(&all[0], name, &expected);
     }
@@ -181,8 +187,10 @@ fn take_over(version: &str) {
     all[1].move_leader("DELETED", 1);
     assert_eq!(request(client, "DELETED.0", "")["seq"], 11);
 
-    drop(all);
-    let all = members.start();
+    let all = keys[1..].iter().fold(all, |all, keys| {
+        drop(all);
+        start_with(&members, keys)
+    });
     assert_eq!(
         all[2].wait_stream("DELETED", |_| true)["state"]["messages"],
         11
@@ -200,12 +208,20 @@ fn take_over(version: &str) {
 
 #[test]
 fn differing_volumes_of_2_12_give_the_last_state() {
-    take_over("2.12.4");
+    take_over("2.12.4", &["", ""]);
 }
 
 #[test]
 fn differing_volumes_of_2_15_give_the_last_state() {
-    take_over("2.15.3");
+    take_over("2.15.3", &["", ""]);
+}
+
+#[test]
+fn encrypted_volumes_give_the_last_state_also_after_a_change_of_the_key() {
+    take_over(
+        "2.15.3-encrypted",
+        &["key: recorded", "key: new, prev_key: recorded", "key: new"],
+    );
 }
 
 #[test]

@@ -114,9 +114,9 @@ fn only_a_server_that_stores_streams_has_threads_and_files_for_them() {
             false,
         ),
         (
-            "jetstream { key: secret }",
+            "jetstream { tpm { keys_file: k } }",
             "-js",
-            "files cannot be encrypted",
+            "the key cannot come from a TPM",
             false,
         ),
     ] {
@@ -165,7 +165,7 @@ fn reload_changes_limits_accounts_and_the_domain_and_keeps_the_data() {
         reload_fails(
             &server,
             &format!("{ACCOUNTS}\njetstream {{ key: k }}"),
-            "not supported for jetstream",
+            "not supported for the key",
         );
     });
 }

@@ -57,7 +57,9 @@ const CASES: [(&str, Case); 51] = [
     ("jetstream_in_cluster", |cause| {
         unserved(cause, "cluster { listen: '127.0.0.1:-1' }", "")
     }),
-    ("jetstream_encrypted", |cause| unserved(cause, "", "key: k")),
+    ("jetstream_encrypted", |cause| {
+        unserved(cause, "", "tpm { keys_file: k }")
+    }),
     ("store_unreadable", store_unreadable),
     ("streams_loading", streams_loading),
     ("streams_failed", streams_failed),

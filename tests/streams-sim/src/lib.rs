@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   tests > history, sample > cluster, members, model > client > server > broker >
-//!   router > digest, message
+//!   router > digest, keys, message
 //! ```
 #![forbid(unsafe_code)]
 
@@ -16,6 +16,7 @@ mod client;
 mod cluster;
 mod digest;
 mod history;
+mod keys;
 mod members;
 mod message;
 mod model;
@@ -29,6 +30,7 @@ pub use client::{Client, time_text};
 pub use history::{
     CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, Tally, run, run_many, unreached_rules,
 };
+pub use keys::FIRST_SEED_WITH_KEY;
 pub use message::{Delivery, Message, text_of};
 pub use router::Inbox;
 pub use server::{MILLISECOND, SECOND, Server, Settings};

@@ -83,6 +83,8 @@ impl Default for Settings {
 pub(crate) struct Process {
     pub(crate) streams: Streams,
     disk: Arc<SimulatedDisk>,
+    /// The disk as the streams see it.
+    view: Arc<dyn Disk>,
     pub(crate) input: Vec<Input>,
     pub(crate) commands: VecDeque<LinkCommand>,
     pub(crate) jobs: Vec<DiskJob>,
@@ -103,9 +105,11 @@ impl Process {
         random: &mut Random,
         now: Nanos,
     ) -> Self {
+        let seed = [(); 4].map(|()| random.number());
+        let view = crate::keys::view(disk, seed[0]);
         let setup = Setup {
-            disk: disk.clone(),
-            seed: [(); 4].map(|()| random.number()),
+            disk: view.clone(),
+            seed,
             server_name: settings.name.clone(),
             size_divisor: settings.size_divisor,
             mutant: settings.mutant,
@@ -113,6 +117,7 @@ impl Process {
         Self {
             streams: Streams::new(setup, settings.options.clone()),
             disk: disk.clone(),
+            view,
             input: Vec::new(),
             commands: VecDeque::new(),
             jobs: Vec::new(),
@@ -155,15 +160,16 @@ impl Process {
         for job in self.jobs {
             disk.revive();
             disk.plan(Fault::Kill, random.below(6));
-            job.run(disk);
+            job.run(&*self.view);
         }
         disk.revive();
+        crate::keys::check_nothing_is_plain(disk);
     }
 
     /// Runs the job at `index`, and sends its output if the rules allow that.
-    pub(crate) fn run_job(&mut self, index: usize, disk: &dyn Disk) {
+    pub(crate) fn run_job(&mut self, index: usize) {
         let is_new = std::mem::take(&mut self.is_last_job_new) && index + 1 == self.jobs.len();
-        let mut result = self.jobs.swap_remove(index).run(disk);
+        let mut result = self.jobs.swap_remove(index).run(&*self.view);
         match is_new.then(|| result.take_output()).flatten() {
             Some(commands) => {
                 crate::digest::add(format_args!("{commands:?}"));
@@ -531,7 +537,7 @@ impl Server {
                 process.input.push(self.broker.hand_over(bytes_max, random));
             }
             Turn::RunJob => {
-                process.run_job(random.index(process.jobs.len()), &*self.disk);
+                process.run_job(random.index(process.jobs.len()));
                 if self.disk.is_killed() {
                     self.kill();
                 }

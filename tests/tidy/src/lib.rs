@@ -296,6 +296,7 @@ fn unsafe_code_is_only_in_shards() {
         "src/config/src/lib.rs",
         "src/core/src/lib.rs",
         "src/edge/src/lib.rs",
+        "src/encryption/src/lib.rs",
         "src/host/src/lib.rs",
         "src/logins/src/lib.rs",
         "src/streams/src/lib.rs",

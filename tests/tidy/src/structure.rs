@@ -7,12 +7,13 @@ use std::path::Path;
 use super::{TextFile, assert_no_findings, sources};
 
 /// For each workspace package, its source folder and the file that documents its module layers.
-const PACKAGES: [(&str, &str); 12] = [
+const PACKAGES: [(&str, &str); 13] = [
     ("src/", "src/lib.rs"),
     ("src/access/src/", "src/access/src/lib.rs"),
     ("src/config/src/", "src/config/src/lib.rs"),
     ("src/core/src/", "src/core/src/lib.rs"),
     ("src/edge/src/", "src/edge/src/lib.rs"),
+    ("src/encryption/src/", "src/encryption/src/lib.rs"),
     ("src/host/src/", "src/host/src/lib.rs"),
     ("src/logins/src/", "src/logins/src/lib.rs"),
     ("src/streams/src/", "src/streams/src/lib.rs"),
@@ -64,6 +65,7 @@ const HOMES: &[(&str, &[&str])] = &[
         &[
             "src/access/src/auth/",
             "src/config/src/digest.rs",
+            "src/encryption/src/",
             "src/access/src/tls/",
             "src/access/src/websocket/upgrade.rs",
             "perf/src/wire/tls/",
@@ -89,6 +91,7 @@ const HOMES: &[(&str, &[&str])] = &[
     (
         "data_encoding",
         &[
+            "src/encryption/src/go_files.rs",
             "src/streams/src/",
             "src/access/src/websocket/upgrade.rs",
             "src/access/src/auth/",

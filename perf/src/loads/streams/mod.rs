@@ -46,6 +46,7 @@ fn backlog(job: Job) -> u64 {
         Job::Publish
         | Job::Memory
         | Job::Compressed
+        | Job::Encrypted
         | Job::Chunks
         | Job::Flooded
         | Job::Waiting(_)
@@ -122,6 +123,19 @@ pub(crate) fn state(load: &Load) -> Result<(u64, u64)> {
         .ok_or("the stream has no state")?)
 }
 
+/// Returns the number of clients, and of the requests that each has in flight.
+fn clients(job: Job) -> (usize, u64) {
+    match job {
+        Job::Publish | Job::Memory | Job::Compressed | Job::Encrypted | Job::Flooded => (2, 500),
+        Job::Chunks => (1, 100),
+        Job::Waiting(count) => (count, 1),
+        Job::Atomic => (4, 1),
+        Job::Many => (MANY_STREAMS, 4),
+        Job::Put | Job::Get => (4, 16),
+        Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => (1, BATCH),
+    }
+}
+
 /// Measures a server that was `started` with the stream of [`fill`].
 ///
 /// # Errors
@@ -133,24 +147,16 @@ pub(crate) fn run(
     started: Instant,
 ) -> Result<Outcome> {
     let job = stored.job;
-    let clients = match job {
-        Job::Publish | Job::Memory | Job::Compressed | Job::Flooded => (2, 500),
-        Job::Chunks => (1, 100),
-        Job::Waiting(count) => (count, 1),
-        Job::Atomic => (4, 1),
-        Job::Many => (MANY_STREAMS, 4),
-        Job::Put | Job::Get => (4, 16),
-        Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => (1, BATCH),
-    };
     if job == Job::Memory {
         create(job, load)?;
     }
-    let mut requesters = Requesters::connect(scenario, job, load, clients)?;
+    let mut requesters = Requesters::connect(scenario, job, load, clients(job))?;
     let mut sequences = [0; MANY_STREAMS];
     match job {
         Job::Publish
         | Job::Memory
         | Job::Compressed
+        | Job::Encrypted
         | Job::Chunks
         | Job::Flooded
         | Job::Waiting(_)
@@ -164,9 +170,13 @@ pub(crate) fn run(
     let mut times = LatencyHistogram::new()?;
     let meter = Meter::begin(load)?;
     let counted = match job {
-        Job::Publish | Job::Memory | Job::Compressed | Job::Chunks | Job::Waiting(_) | Job::Put => {
-            requesters.publish(load.stop)?
-        }
+        Job::Publish
+        | Job::Memory
+        | Job::Compressed
+        | Job::Encrypted
+        | Job::Chunks
+        | Job::Waiting(_)
+        | Job::Put => requesters.publish(load.stop)?,
         Job::Flooded => requesters.publish_beside_requests(load, &mut times)?,
         Job::Atomic => requesters.publish_atomic(load.stop)?,
         Job::Many => requesters.publish_apart(load.stop, &mut sequences)?,

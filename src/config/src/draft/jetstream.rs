@@ -1,5 +1,6 @@
 //! Options of JetStream while they are read, and the decision whether the server stores streams.
 
+use gnatsd_core::auth::StoreKeys;
 use gnatsd_core::permissions::Permissions;
 use gnatsd_core::position::Position;
 
@@ -23,8 +24,10 @@ pub(crate) struct JetStreamDraft {
     pub(crate) origin: String,
     /// Value and position of the domain.
     pub(crate) domain: Option<(String, Position)>,
-    /// Whether the file asks for encryption.
-    pub(crate) is_encrypted: bool,
+    /// The options of encryption. An empty key means none.
+    pub(crate) keys: StoreKeys,
+    /// Whether the file asks for the key of a TPM.
+    pub(crate) needs_tpm: bool,
     /// Position of `extension_hint: will_extend`.
     pub(crate) extension: Option<Position>,
 }
@@ -47,7 +50,7 @@ impl JetStreamDraft {
                 "{origin} has no effect: a member of a cluster stores nothing without {key}"
             ));
             options.unserved_streams = Some(UnservedStreams::Nameless(key));
-        } else if self.is_encrypted {
+        } else if self.needs_tpm {
             options.unserved_streams = Some(UnservedStreams::Encrypted);
         } else {
             if let Some(cluster) = &options.cluster {
@@ -56,6 +59,7 @@ impl JetStreamDraft {
                     .extend(route_warnings(cluster).map(str::to_owned));
                 self.options.member.clone_from(&options.server_name);
             }
+            self.options.keys = Some(self.keys).filter(|it| !it.key.is_empty());
             options.enable_streams(self.options);
         }
     }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use gnatsd_core::accounts::check_domain;
+use gnatsd_core::auth::{Cipher, Secret};
 use gnatsd_core::stream_limits::{BatchLimits, Durability, Nanos};
 
 use crate::block::{self, Change, Effect, Opt};
@@ -22,10 +23,10 @@ use crate::settings::JetStreamOptions;
 use crate::test_support::{does_nothing, reads, warns};
 use crate::values;
 #[cfg(test)]
-use tests::of;
+use tests::{keys, of};
 
-/// Warning text for the options of encryption.
-const NOT_ENCRYPTED: &str = "files cannot be encrypted, so JetStream stays off and stores nothing";
+/// Warning text for the key of a TPM.
+const NO_TPM: &str = "the key cannot come from a TPM, so JetStream stays off and stores nothing";
 /// Warning text for the options that tune or extend the Raft of nats-server.
 pub(super) const FIXED_REPLICATION: &str = "replication has fixed settings, and uses only routes";
 /// Warning text for the options that tune the queues of nats-server.
@@ -47,7 +48,9 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
             reads("jetstream {}; cluster { port: 1 }", |o| {
                 o.jetstream.is_none()
             }),
-            reads("jetstream { key: k }", |o| o.jetstream.is_none()),
+            reads("jetstream { tpm { keys_file: k } }", |o| {
+                o.jetstream.is_none()
+            }),
             warns(
                 "jetstream {}; cluster { port: 1 }",
                 "1:1: \"jetstream\" has no effect: ",
@@ -232,19 +235,61 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &[
-            "key",
-            "ek",
-            "encryption_key",
-            "cipher",
-            "prev_key",
-            "prev_ek",
-            "prev_encryption_key",
-            "tpm",
-        ],
-        effect: Effect::Missing(NOT_ENCRYPTED),
+        keys: &["key", "ek", "encryption_key"],
+        about: "Key with which all files are encrypted. Take a long random text, from the environment.",
+        example: "\"6dYfBV0zzEkR3vxZCNjxmnVh\"",
+        is_secret: true,
+        is_unset: |it| values::is_zero_value(it) || values::is_disabled(it),
+        effect: Effect::Set(|jetstream, value| {
+            jetstream.keys.key = Secret::new(values::text(value)?);
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns("jetstream { key: k }", NOT_ENCRYPTED)],
+        tests: &[reads("jetstream { ek: k }", |o| {
+            keys(o).key.reveal() == "k"
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["prev_key", "prev_ek", "prev_encryption_key"],
+        about: "The former `key`, for the first start after a change.",
+        example: "\"aLmT0Zbr8EgpU5qwc1HJxs7N\"",
+        is_secret: true,
+        is_unset: |it| values::is_zero_value(it) || values::is_disabled(it),
+        effect: Effect::Set(|jetstream, value| {
+            jetstream.keys.previous = Some(Secret::new(values::text(value)?));
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("jetstream { key: k, prev_key: p }", |o| {
+            keys(o).previous == Some("p".into())
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["cipher"],
+        about: "Cipher for what is written with a `key`: `chachapoly` (or `chacha`), or `aes`.",
+        default: "chachapoly",
+        is_unset: values::is_zero_value,
+        effect: Effect::Set(|jetstream, value| {
+            jetstream.keys.cipher = match &*values::text(value)?.to_ascii_lowercase() {
+                "chacha" | "chachapoly" => Cipher::ChaCha,
+                "aes" => Cipher::Aes,
+                _ => return Err(values::wrong_value(value, "chachapoly or aes")),
+            };
+            Ok(())
+        }),
+        #[cfg(test)]
+        tests: &[reads("jetstream { key: k, cipher: AES }", |o| {
+            keys(o).cipher == Cipher::Aes
+        })],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["tpm"],
+        effect: Effect::Missing(NO_TPM),
+        #[cfg(test)]
+        tests: &[warns("jetstream { tpm { keys_file: k } }", NO_TPM)],
         ..Opt::NEW
     },
     Opt {
@@ -551,9 +596,9 @@ fn read_server(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     jetstream.origin = format!("{}: {:?}", entry.key_position, entry.key);
     if let Value::Map(map) = &entry.value.value {
         entries::apply(&[BLOCK], STRICT, map, jetstream, findings);
-        jetstream.is_encrypted |= map.iter().any(|entry| {
+        jetstream.needs_tpm |= map.iter().any(|entry| {
             let value = &entry.value.value;
-            block::option_name(&[BLOCK], &entry.key) == Some("key")
+            block::option_name(&[BLOCK], &entry.key) == Some("tpm")
                 && !(values::is_zero_value(value) || values::is_disabled(value))
         });
     }
@@ -567,6 +612,10 @@ mod tests {
 
     pub(super) fn of(options: &Options) -> &JetStreamOptions {
         options.jetstream.as_ref().unwrap()
+    }
+
+    pub(super) fn keys(options: &Options) -> &gnatsd_core::auth::StoreKeys {
+        of(options).keys.as_ref().unwrap()
     }
 
     #[test]
@@ -653,7 +702,11 @@ mod tests {
                 "server_name: a; jetstream {}; cluster { port: 1, name: C }",
                 None,
             ),
-            ("jetstream { key: k }", Some(UnservedStreams::Encrypted)),
+            ("jetstream { key: k }", None),
+            (
+                "jetstream { tpm { keys_file: k } }",
+                Some(UnservedStreams::Encrypted),
+            ),
             ("jetstream { enabled: false }; cluster { port: 1 }", None),
             (
                 "accounts { A { jetstream: on } }; cluster { port: 1 }",

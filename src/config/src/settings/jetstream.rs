@@ -5,6 +5,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use gnatsd_core::auth::StoreKeys;
 use gnatsd_core::stream_limits::{AccountLimits, Durability, ServerLimits};
 use rustix::fs::Access;
 
@@ -20,7 +21,7 @@ pub enum UnservedStreams {
     NeedsRestart,
     /// The server is in a cluster, and could not open its store at the start.
     NoStore,
-    /// The configuration asks for encrypted files.
+    /// The configuration asks for files that are encrypted with the key of a TPM.
     Encrypted,
 }
 
@@ -29,6 +30,8 @@ pub enum UnservedStreams {
 pub struct JetStreamOptions {
     /// Configured store directory.
     pub store_dir: Option<PathBuf>,
+    /// The keys, if the store is encrypted.
+    pub keys: Option<StoreKeys>,
     /// Limit for all streams in memory, in bytes. `None` derives it from the memory.
     pub max_memory: Option<u64>,
     /// Limit for all streams in files, in bytes. `None` derives it from the free space.
@@ -55,6 +58,7 @@ impl Default for JetStreamOptions {
     fn default() -> Self {
         JetStreamOptions {
             store_dir: None,
+            keys: None,
             max_memory: None,
             max_storage: None,
             durability: Durability::Always,

@@ -30,15 +30,21 @@ pub(super) const JETSTREAM_ENCRYPTED: Kind = Kind {
     name: "jetstream_encrypted",
     gravity: Gravity::Down,
     is_outage: true,
-    title: "JetStream is off, because its files cannot be encrypted",
-    remedy: "Remove the key and the cipher from the jetstream block, use an encrypted volume, \
-             and restart the server.",
+    title: "JetStream cannot open its encrypted store",
+    remedy: "Set the right key in the jetstream block, after a change with the former one as \
+             prev_key, and restart the server. A wrong key has changed no file.",
     alert: Some(("GnatsdJetStreamEncrypted", "0m")),
     find: |facts, found| {
         found.add_if(
             facts.config.options.unserved_streams == Some(UnservedStreams::Encrypted),
-            "JetStream is off, because the configuration asks for encryption, so /healthz fails.",
+            "JetStream is off, because its key would come from a TPM, so /healthz fails.",
         );
+        if let Some(reason) = &facts.report.locked {
+            found.add_if(
+                true,
+                &format!("No stream is served, so /healthz fails: {reason}."),
+            );
+        }
     },
     ..Kind::NEW
 };
@@ -52,7 +58,10 @@ pub(super) const STORE_UNREADABLE: Kind = Kind {
     alert: Some(("GnatsdStoreUnreadable", "0m")),
     find: |facts, found| {
         let text = "The store cannot be read, and no stream is served, so /healthz fails.";
-        found.add_if(facts.report.is_store_unreadable, text);
+        found.add_if(
+            facts.report.is_store_unreadable && facts.report.locked.is_none(),
+            text,
+        );
         found.add_if(
             facts.config.options.unserved_streams == Some(UnservedStreams::NoStore),
             "This member runs without streams, because it needs a writable store_dir that no \

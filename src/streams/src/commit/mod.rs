@@ -587,9 +587,12 @@ impl Committer {
             batch.follow_unsynced(journal.unsynced_batches);
         }
         journal.batch_count += 1;
-        let write = journal
-            .tail
-            .append(&batch, journal.version, commit.directory.salt());
+        let write = journal.tail.append(
+            &batch,
+            journal.version,
+            commit.directory.salt(),
+            &self.runtime,
+        );
         if is_snapshot {
             journal.snapshot_length = journal.tail.length();
             journal.wants_snapshot = false;

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::files::JournalWrite;
 use crate::format::{Batch, PAGE_BYTES, Salt, Version};
+use crate::runtime::Runtime;
 
 /// The end of a journal.
 #[derive(Default)]
@@ -33,7 +34,13 @@ impl Tail {
     }
 
     /// Returns the write for the next batch, and moves behind it.
-    pub(crate) fn append(&mut self, batch: &Batch, version: Version, salt: Salt) -> JournalWrite {
+    pub(crate) fn append(
+        &mut self,
+        batch: &Batch,
+        version: Version,
+        salt: Salt,
+        runtime: &Runtime,
+    ) -> JournalWrite {
         const PAGE: u64 = PAGE_BYTES as u64;
         self.number += 1;
         let mut write = JournalWrite {
@@ -47,7 +54,7 @@ impl Tail {
             write.data = batch.record(self.number, salt);
             let bytes = write.data.len() as u64;
             let end = self.free.start + bytes;
-            if end <= self.free.end && end.next_multiple_of(PAGE) <= self.length {
+            if end <= self.free.end && runtime.page_end(end - 1) <= self.length {
                 write.first_copy = Some(std::mem::replace(&mut self.free.start, end));
             } else {
                 self.free = self.length + bytes..self.length + bytes + PAGE;
@@ -70,6 +77,7 @@ mod tests {
     /// Returns a journal with `count` batches, each with a source whose key has a random length.
     fn journal(count: u64, key_bytes_max: usize) -> Vec<u8> {
         let mut random = Random::new(count);
+        let account = crate::services::test_support::account_on("n0", 1);
         let mut tail = Tail::default();
         let mut file = Vec::new();
         for number in 0..count {
@@ -79,7 +87,7 @@ mod tests {
                 &format!("{number}{}", "x".repeat(random.index(key_bytes_max))),
                 1,
             );
-            let write = tail.append(&batch, Version::Three, Salt(7));
+            let write = tail.append(&batch, Version::Three, Salt(7), account.runtime());
             if let Some(offset) = write.first_copy {
                 file[offset as usize..][..write.data.len()].copy_from_slice(&write.data);
             }

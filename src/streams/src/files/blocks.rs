@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use super::directory::Directory;
-use crate::format::PAGE_BYTES;
+
 use crate::interface::Disk;
 
 /// Number of failed reads after which a page counts as damaged.
@@ -43,7 +43,7 @@ pub(crate) fn read_around(
     let end = disk
         .length(path)?
         .clamp(offset, offset + buffer.len() as u64);
-    let page_end = |start: u64| end.min((start + 1).next_multiple_of(PAGE_BYTES as u64));
+    let page_end = |start: u64| end.min(disk.page_end(start));
     let place = |start: u64| (start - offset) as usize..(page_end(start) - offset) as usize;
     let starts = std::iter::successors(Some(offset), |start| Some(page_end(*start)));
     let mut unreadable = Vec::from_iter(starts.take_while(|start| *start < end));

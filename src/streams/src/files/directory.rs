@@ -4,9 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use crate::format::Salt;
-
-/// Directory of all streams, below the store directory.
-pub(crate) const ROOT: &str = "streams-gnatsd";
+pub(crate) use crate::interface::STORE_DIRECTORY as ROOT;
 
 /// Ending of a file or directory that is being written or deleted. Recovery removes it.
 pub(super) const TEMPORARY: &str = ".tmp";

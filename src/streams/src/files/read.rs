@@ -13,7 +13,10 @@ use crate::format::{
     Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, Runs, Salt,
     SegmentIndex, Version,
 };
-use crate::interface::Disk;
+use crate::interface::{Disk, KEY_FILES};
+
+/// Kind of the errors that say why an encrypted store does not open. No call on files returns it.
+pub(crate) const LACKS_KEY: ErrorKind = ErrorKind::NotConnected;
 
 /// Whether the content of files is known to be on the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,10 +53,22 @@ pub(super) fn about(path: &str) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{path}: {error}"))
 }
 
+/// Works like [`Disk::unlock`]. An error has the kind [`LACKS_KEY`].
+pub(crate) fn unlock(disk: &dyn Disk) -> io::Result<()> {
+    disk.unlock()
+        .map_err(|error| io::Error::new(LACKS_KEY, error))
+}
+
 /// Returns the directories of all streams.
 pub(crate) fn find_streams(disk: &dyn Disk, trust: Trust) -> io::Result<Vec<Directory>> {
     let mut names = disk.list(ROOT).map_err(about(ROOT))?;
     names.sort();
+    if names.iter().any(|it| KEY_FILES.contains(&it.as_str())) {
+        return Err(io::Error::new(
+            LACKS_KEY,
+            "the store is encrypted, and jetstream has no key",
+        ));
+    }
     let deleted = BTreeSet::from_iter(names.iter().filter_map(|it| it.strip_suffix(DELETED)));
     if trust == Trust::AfterSync {
         disk.sync_directory(ROOT).map_err(about(ROOT))?;

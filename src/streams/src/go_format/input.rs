@@ -33,6 +33,12 @@ pub(super) fn hasher(name: &str) -> HighwayHasher {
     HighwayHasher::new(Key(std::array::from_fn(|at| u64::from_le_bytes(words[at]))))
 }
 
+/// Returns the checksum that nats-server gives to a small file of the stream or consumer with this
+/// name.
+pub fn go_checksum(name: &str, bytes: &[u8]) -> [u8; 8] {
+    highway::HighwayHash::hash64(hasher(name), bytes).to_le_bytes()
+}
+
 /// Returns a reader for a file.
 pub(super) fn open(disk: &dyn Disk, path: &str) -> impl Read {
     BufReader::with_capacity(

@@ -56,6 +56,7 @@ pub(crate) use import::go_stream::GoStream;
 pub(crate) use import::import_all;
 pub(crate) use import::progress::ImportProgress;
 pub(crate) use import::record::RecordFile;
+pub use input::go_checksum;
 pub(crate) use takeover::comparison::Comparison;
 pub(crate) use takeover::lasting::Sequels;
 pub(crate) use takeover::volume::Volume;

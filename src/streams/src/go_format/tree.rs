@@ -31,7 +31,7 @@ pub(super) fn walk_directory(disk: &dyn Disk, root: &str, visit: Visitor) -> io:
     let top = list(disk, root)?;
     ensure(
         !top.iter().any(|name| name == "meta.key"),
-        "it is encrypted, so move it by a backup",
+        "it is encrypted, and jetstream lacks its key",
     )?;
     for name in top
         .iter()

@@ -6,6 +6,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use gnatsd_core::link::LinkCommand;
 
+/// Directory of all streams, below the store directory.
+pub const STORE_DIRECTORY: &str = "streams-gnatsd";
+
+/// Names of the files in [`STORE_DIRECTORY`] that an encrypted store has.
+pub const KEY_FILES: [&str; 2] = ["key", "key-copy"];
+
 /// Files below the store directory.
 ///
 /// A path is relative to that directory, with `/` between its parts. The empty path is the
@@ -15,6 +21,18 @@ use gnatsd_core::link::LinkCommand;
 /// The content and length of a file survive a power failure only after [`sync`](Self::sync).
 /// A new, renamed or removed name survives only after [`sync_directory`](Self::sync_directory).
 pub trait Disk: Send + Sync {
+    /// Makes encrypted files readable, which can take long. It is the first call, and is made once.
+    /// A disk that can read an encrypted store does not list its [`KEY_FILES`].
+    fn unlock(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Returns the offset in a file at which the device's next page starts, after the byte at
+    /// `offset`. A page is the largest unit in which data gets lost, and has 4 KiB at most.
+    fn page_end(&self, offset: u64) -> u64 {
+        (offset + 1).next_multiple_of(4096)
+    }
+
     /// Returns the names in a directory, in any order.
     fn list(&self, directory: &str) -> io::Result<Vec<String>>;
 

@@ -52,6 +52,8 @@ pub struct Report {
     pub rest: Option<ReportPlace>,
     /// Whether the streams cannot be listed on the disk, so that none is served.
     pub is_store_unreadable: bool,
+    /// Why the store is not served, if it is encrypted or should be.
+    pub locked: Option<String>,
     /// Whether messages for files are refused because the disk is full.
     pub is_disk_full: bool,
     /// Number of streams that cannot be opened, or that refuse changes after an error of the disk.

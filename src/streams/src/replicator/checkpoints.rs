@@ -102,6 +102,7 @@ impl Checkpoints {
             &ledger.take_batch(is_snapshot),
             Version::Three,
             commit.directory.salt(),
+            runtime,
         ));
         if is_snapshot {
             self.snapshot_length = self.tail.length();

@@ -265,6 +265,11 @@ impl Runtime {
         self.setup.disk.read_if_cached(path, offset, buffer)
     }
 
+    /// Works like [`Disk::page_end`].
+    pub(crate) fn page_end(&self, offset: u64) -> u64 {
+        self.setup.disk.page_end(offset)
+    }
+
     /// Starts blocking work on a disk thread.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,

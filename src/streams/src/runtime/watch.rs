@@ -133,6 +133,10 @@ impl WatchedDisk<'_> {
 }
 
 impl Disk for WatchedDisk<'_> {
+    fn page_end(&self, offset: u64) -> u64 {
+        self.disk.page_end(offset)
+    }
+
     fn list(&self, directory: &str) -> io::Result<Vec<String>> {
         self.count(self.disk.list(directory))
     }

@@ -47,6 +47,8 @@ pub struct Streams {
     services: Rc<Services>,
     phase: Phase,
     start: Start,
+    /// Why an encrypted store has not opened.
+    locked: Option<String>,
     accounts: Accounts,
     tasks: Tasks,
     groups: Groups,
@@ -79,6 +81,7 @@ impl Streams {
             start: Start::new(&services),
             services,
             phase: Phase::Loading,
+            locked: None,
             accounts: Accounts::default(),
             tasks: Tasks::default(),
             groups: Groups::new(),

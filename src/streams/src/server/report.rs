@@ -32,6 +32,7 @@ impl Streams {
             account_count: self.services.options().accounts.len(),
             is_subscribed: self.is_subscribed(),
             is_store_unreadable: self.start.has_failed(),
+            locked: self.locked.clone(),
             is_disk_full: self.services.is_disk_full() || self.groups.lack_room(),
             failed_streams: self.start.has_failed().into(),
             lost_messages: self.services.lost_messages(),

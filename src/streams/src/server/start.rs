@@ -58,7 +58,8 @@ impl Start {
             }));
         }
         Self::Finding(services.runtime().spawn(move |disk| {
-            let found = files::replica::check_single(disk)
+            let found = files::unlock(disk)
+                .and_then(|()| files::replica::check_single(disk))
                 .and_then(|()| files::find_streams(disk, Trust::AfterSync))
                 .map(|mut directories| {
                     if mutant != Some(Mutant::FirstDirectoryWins) {
@@ -82,6 +83,7 @@ impl Start {
 }
 
 fn find_as_member(disk: &dyn Disk, member: &str, system: &str) -> io::Result<catalogue::Inventory> {
+    files::unlock(disk)?;
     let mut streams = files::find_streams(disk, Trust::AfterSync)?;
     // Once there is a catalogue, it tells which directory is the right one.
     if files::replica::check_single(disk).is_ok() {
@@ -114,6 +116,7 @@ impl Streams {
             && let Some((inventory, has_space)) = job.take()
         {
             self.services.set_disk_full(!has_space, "");
+            self.note_lock(&inventory);
             self.agent = Some(Agent::new(inventory, &mut self.local()).into());
             return self.finish_loading();
         }
@@ -125,6 +128,7 @@ impl Streams {
                 return;
             };
             self.services.set_disk_full(!has_space, "");
+            self.note_lock(&found);
             let found = found.inspect_err(|error| {
                 log::error!("JetStream is unavailable until a restart: {error}")
             });
@@ -162,6 +166,14 @@ impl Streams {
         } else if self.is_subscribed() {
             self.phase = Phase::Running;
         }
+    }
+
+    fn note_lock<T>(&mut self, listed: &io::Result<T>) {
+        let error = listed
+            .as_ref()
+            .err()
+            .filter(|it| it.kind() == files::LACKS_KEY);
+        self.locked = error.map(ToString::to_string);
     }
 
     /// Returns whether the streams are loaded, and all their subscriptions are in effect.

@@ -390,6 +390,10 @@ impl Disk for SimulatedDisk {
             return result;
         } else if result.is_err() {
             end -= state.random.index(len + 1);
+            if (offset | len).is_multiple_of(SECTOR_BYTES) {
+                // The system copies whole pages.
+                end -= end % SECTOR_BYTES;
+            }
         }
         let old_len = state.tree.file(path)?.content().len();
         let len_max = if state.copies_on_write {

@@ -288,10 +288,7 @@ impl World<'_> {
 
     fn check_space(&mut self, name: &str) {
         // If a removal has failed, the files of a deleted stream stay until the next start.
-        let files = self
-            .server
-            .disk()
-            .files()
+        let files = crate::keys::plain_files(self.server.disk())
             .into_iter()
             .filter(|(path, _)| !path.contains(".tmp/"));
         let segments =

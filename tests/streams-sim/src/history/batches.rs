@@ -215,7 +215,7 @@ impl History<'_> {
         self.server.start();
         let left = self.server.read_all("S").len();
         assert!(
-            left + 1 >= count,
+            left + crate::keys::messages_per_byte() >= count,
             "a byte leaves {left} of {count} messages"
         );
     }

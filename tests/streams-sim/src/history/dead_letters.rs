@@ -192,7 +192,7 @@ impl Jobs<'_> {
             .unwrap_or(place);
         bytes[place] ^= 0x10;
         self.server.disk().put(&path, &bytes);
-        self.damaged += usize::from(path.ends_with(".seg"));
+        self.damaged += usize::from(path.ends_with(".seg")) * crate::keys::messages_per_byte();
         self.server.start();
     }
 

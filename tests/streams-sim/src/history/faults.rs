@@ -5,6 +5,7 @@ use gnatsd_streams::simulated::Fault;
 
 use super::trials::sequences_in;
 use super::world::{PAYLOAD_MARK, World};
+use crate::keys;
 use crate::server::{MILLISECOND, SECOND};
 
 /// Returns the name of the stream that a file or directory belongs to.
@@ -170,7 +171,7 @@ impl World<'_> {
 
     /// Counts an event for each stream that has a packed segment.
     fn count_packed(&mut self, event: &'static str) {
-        let files = self.server.disk().files();
+        let files = keys::plain_files(self.server.disk());
         for name in self.stream_names() {
             let own = || files.iter().filter(|it| stream_of(it.0) == Some(&name));
             if own().any(|(_, file)| is_packed(file)) {
@@ -210,7 +211,7 @@ impl World<'_> {
         self.restart();
         self.server.stop();
         self.collect();
-        self.trial();
+        keys::without_new_keys(|| self.trial());
         self.start();
     }
 
@@ -264,11 +265,12 @@ impl World<'_> {
             self.server.note(format_args!("{path} at {offset}"));
             content[offset] ^= 1 + self.random.below(255) as u8;
             self.server.disk().put(path, &content);
-            return 1;
+            return keys::messages_per_byte();
         }
         self.count("cut or removed files");
         self.server.note(format_args!("{path} at {offset}"));
         let disk = self.server.disk();
+        let plain = keys::plain_files(disk).remove(path).expect("a file");
         disk.put(path, &content[..offset]);
         if self.random.chance(50) {
             let directory = path.rsplit_once('/').expect("a directory").0;
@@ -277,6 +279,10 @@ impl World<'_> {
                 .expect("a sound disk");
             offset = 0;
         }
+        let offset = keys::plain_range(&content, &(offset..offset))
+            .start
+            .min(plain.len());
+        let mut content = plain;
         if is_packed(&content) {
             // The payloads are not visible. A cut in the first dictionary precedes all records.
             return sequences_in(&content, &(offset..usize::MAX), self.server.now()).len();

@@ -71,6 +71,7 @@ pub fn run(
     is_traced: bool,
     tally: &mut Tally,
 ) -> Result<(), String> {
+    crate::keys::begin(seed);
     let history = AssertUnwindSafe(|| {
         if shape == Shape::Cluster {
             return cluster::run(seed, mutant, is_traced, tally);
@@ -88,6 +89,7 @@ pub fn run(
         world.finish();
     });
     let result = catch_unwind(history);
+    crate::keys::begin(0);
     crate::digest::end(format_args!("{shape:?} {seed}"));
     result.map_err(|panic| match panic.downcast::<String>() {
         Ok(text) => *text,

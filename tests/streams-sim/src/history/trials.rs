@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::faults::{is_packed, stream_of};
 use super::world::World;
 use crate::client::parse_time;
+use crate::keys;
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND, Server};
 
@@ -169,6 +170,17 @@ impl World<'_> {
         }
     }
 
+    /// Works like [`sequences_in`] for a range of the `content` that the disk has of a file.
+    pub(super) fn sequences_hit(
+        &self,
+        path: &str,
+        content: &[u8],
+        range: &Range<usize>,
+    ) -> BTreeSet<u64> {
+        let plain = &keys::plain_files(self.server.disk())[path];
+        sequences_in(plain, &keys::plain_range(content, range), self.server.now())
+    }
+
     /// Returns a random block of a file, and the messages in it.
     fn block(&mut self, path: &str, content: &[u8], size: usize) -> (Range<usize>, BTreeSet<u64>) {
         let used = Vec::from_iter((0..content.len()).filter(|it| content[*it] != 0));
@@ -176,7 +188,7 @@ impl World<'_> {
         let start = offset / size * size;
         let range = start..content.len().min(start + size);
         self.server.note(format_args!("block {range:?}"));
-        let mut sequences = sequences_in(content, &range, self.server.now());
+        let mut sequences = self.sequences_hit(path, content, &range);
         sequences.retain(|_| path.ends_with(".seg"));
         (range, sequences)
     }
@@ -207,7 +219,7 @@ impl World<'_> {
     fn restore_segment(&mut self, name: &str, path: &str, content: &[u8]) {
         self.count("restored segments");
         let length = self.random.index(content.len()) * self.random.index(2);
-        let sequences = sequences_in(content, &(length..usize::MAX), self.server.now());
+        let sequences = self.sequences_hit(path, content, &(length..usize::MAX));
         let mut tried = self.fork(|disk| match length {
             0 => remove(disk, path),
             _ => disk.put(path, &content[..length]),
@@ -229,7 +241,8 @@ impl World<'_> {
 
     fn fail_reads_for_a_while(&mut self, name: &str) {
         self.count("passing read errors");
-        let is_at_start = self.random.chance(50);
+        // A server that cannot read its key needs a restart.
+        let is_at_start = self.random.chance(50) && !keys::are_used();
         let mut tried = self.fork(|disk| disk.set_away(is_at_start));
         tried.disk().set_away(true);
         tried.try_request(Message::api(

@@ -245,7 +245,7 @@ impl Machine {
             }
         }
         if self.disk_busy_until <= now && !process.jobs.is_empty() && random.chance(75) {
-            process.run_job(random.index(process.jobs.len()), &*self.disk);
+            process.run_job(random.index(process.jobs.len()));
             process
                 .input
                 .extend(process.results.drain(..).map(Input::Disk));

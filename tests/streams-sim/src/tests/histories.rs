@@ -83,6 +83,18 @@ fn histories_of_clusters_keep_all_promises() {
 }
 
 #[test]
+fn histories_with_keys_keep_all_promises() {
+    for shape in [Shape::Single, Shape::Group, Shape::Cluster] {
+        let seeds = (0..gnatsd_tiers::seeds(12, 400)).map(|it| crate::FIRST_SEED_WITH_KEY + it);
+        assert_eq!(
+            run_many(shape, seeds, None, false, 3).failures,
+            [],
+            "{shape:?}"
+        );
+    }
+}
+
+#[test]
 fn catch_up_follows_a_leadership_that_moves_all_the_time() {
     for seed in [12_625, 19_276] {
         run(Shape::Group, seed, None, false, &mut Tally::new()).unwrap();

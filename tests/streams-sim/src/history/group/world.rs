@@ -105,6 +105,11 @@ impl World {
             if self.clock_errors[member] != 0 {
                 server.set_clock(-std::mem::take(&mut self.clock_errors[member]));
             }
+            // A server that could not read or write its key needs a restart.
+            if cluster.server(member).is_alive() && cluster.server(member).report().locked.is_some()
+            {
+                cluster.kill(member);
+            }
             cluster.start(member);
         }
     }
@@ -189,7 +194,9 @@ impl World {
             .members()
             .filter(|it| !self.cluster.watch.harmed.contains(it))
         {
-            for (path, file) in self.cluster.machines[member].server.disk().files() {
+            for (path, file) in
+                crate::keys::plain_files(self.cluster.machines[member].server.disk())
+            {
                 let kept = tags.iter().find(|tag| {
                     (path.contains(".replica") || path.ends_with("shared/log"))
                         && find(&file, tag).is_some()
