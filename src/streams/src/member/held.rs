@@ -571,13 +571,14 @@ impl Held {
         }
     }
 
-    /// Closes a follower for good if the stop record should have it, and returns its last entry.
+    /// Closes a replica for good if the stop record should have it, and returns its last entry.
     pub(super) fn stop(&mut self, groups: &mut Groups) -> Option<LogEnd> {
         let stream = self.entry.id;
         let is_due = matches!(self.state, State::Running(_))
             && self.entry.stage == Stage::Live
             && stop::needs_log_end(&self.cluster, &self.entry);
-        let group = groups.get(stream).filter(|it| is_due && !it.is_leader())?;
+        // A leader whose successor has stopped, too, serves nobody, and counts like a follower.
+        let group = groups.get(stream).filter(|it| is_due && it.reign() == 0)?;
         let LogPosition { term, index } = group.log_end()?;
         let replica = group.replica();
         drop(group);

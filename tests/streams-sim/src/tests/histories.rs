@@ -70,7 +70,7 @@ fn histories_of_clusters_keep_all_promises() {
     // with a slow disk holds gets. In 701200 and 718340, a slow member has hardly any work.
     let rare = [
         1148, 1935, 2794, 7298, 22_542, 411_052, 415_734, 505_238, 512_036, 701_200, 712_748,
-        718_340,
+        718_340, 905_725, 912_857, 919_622,
     ];
     let seeds = (1..=gnatsd_tiers::seeds(40, 1000)).chain(rare);
     let summary = run_many(Shape::Cluster, seeds, None, false, 3);

@@ -43,8 +43,9 @@ pub(crate) fn needs_rescue(cluster: &Cluster, entry: &Entry, gone: &[Member]) ->
         let all = entry.holders.len();
         let lost = entry.holders.iter().filter(|it| gone.contains(it)).count();
         // A holder that replaces a removed one has no vote yet.
-        let has_proof = 2 * (ends.len() + 1) > all.min(entry.config.replicas().max(3));
-        return all > 2 && lost < all && 2 * lost >= all && !has_proof;
+        let voters = all.min(entry.config.replicas().max(3));
+        let has_proof = 2 * (ends.len() + 1) > voters;
+        return all > 2 && lost < all && 2 * lost >= voters && !has_proof;
     };
     best.voters.len() > 2
         && last_voter::lacks_majority(best, |it| gone.contains(it))
