@@ -1,10 +1,10 @@
-"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [killed|lagging|mixed|queues|drained|started|encrypted]
+"""Usage: python3 scripts/record_go_cluster.py NATS_SERVER ARCHIVE [KIND]
 
 Lets three nats-servers write volumes that differ, for tests/it/jetstream/go_cluster.rs. The member n0 is killed
 early, so it misses a purge, deletions, an update, acknowledgements, and a new stream with an old name. The archive has
 the stores n0 to n2, and in expected.json the last answers of nats-server about all messages and consumers.
 
-With "killed", the volumes are equal, but all members are killed before they have written an index.
+With the KIND "killed", the volumes are equal, but all members are killed before they have written an index.
 With "lagging", n0 is killed before the last changes of buckets and rings, and the others are killed afterwards.
 "mixed" is like that for streams with several limits or kinds of consumers. It waits minutes for a snapshot.
 With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.

@@ -74,6 +74,17 @@ impl Query {
         self.push(name, value);
     }
 
+    /// Returns whether a parameter is neither `callback` nor one of `names`.
+    pub(super) fn has_other_than(&self, names: &[&str]) -> bool {
+        let is_known = |key: &[u8]| {
+            names
+                .iter()
+                .chain([&CALLBACK])
+                .any(|it| it.as_bytes() == key)
+        };
+        !self.pairs.iter().all(|(key, _)| is_known(key))
+    }
+
     /// Returns all values of a parameter that are not empty.
     pub fn texts(&self, name: &str) -> impl Iterator<Item = &[u8]> {
         let pairs = self.pairs.iter();

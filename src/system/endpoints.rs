@@ -107,6 +107,11 @@ impl Action {
                 Opt("js-enabled-only", Flag("1"), "js-enabled-only"),
                 Opt("js-server-only", Flag("1"), "js-server-only"),
                 Opt("js-meta-only", Flag("1"), "js-meta-only"),
+                Opt(
+                    "leaf-remotes-connected",
+                    Flag("1"),
+                    "leaf-remotes-connected",
+                ),
                 Opt("details", Flag("1"), "details"),
                 Opt("account", Text, "account"),
                 Opt("stream", Text, "stream"),

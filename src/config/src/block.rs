@@ -37,6 +37,8 @@ pub(super) struct Opt<T: 'static> {
     /// Returns whether a value means that the option is not set. Templates write such values, for
     /// example `""`. The entry is then treated as absent, so it does not replace an earlier one.
     pub(super) is_unset: fn(&Value) -> bool,
+    /// The warning if such a value comes from a variable, because that is probably a mistake.
+    pub(super) if_unset_by_variable: Option<&'static str>,
     /// Resolves the keys nested in this option, if it is a block. When set, repeated occurrences of
     /// the block are merged.
     pub(super) inside: Option<NameOf>,
@@ -60,6 +62,7 @@ impl<T> Opt<T> {
         is_duration: false,
         ignores_invalid: false,
         is_unset: |_| false,
+        if_unset_by_variable: None,
         inside: None,
         change: Change::Restart,
         effect: Effect::Unsupported,
@@ -72,6 +75,7 @@ impl<T> Opt<T> {
         Key {
             names: self.keys,
             is_unset: self.is_unset,
+            if_unset_by_variable: self.if_unset_by_variable,
             inside: self.inside,
             is_simple: matches!(self.effect, Effect::Set(_)),
             is_unsupported: matches!(self.effect, Effect::Unsupported),
@@ -88,6 +92,8 @@ pub(super) struct Key {
     pub(super) names: &'static [&'static str],
     /// See [`Opt::is_unset`].
     pub(super) is_unset: fn(&Value) -> bool,
+    /// See [`Opt::if_unset_by_variable`].
+    pub(super) if_unset_by_variable: Option<&'static str>,
     /// See [`Opt::inside`].
     pub(super) inside: Option<NameOf>,
     /// Whether the effect is [`Effect::Set`].

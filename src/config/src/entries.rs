@@ -41,6 +41,12 @@ fn apply_keys(
     findings: &mut Findings,
     set: &mut dyn FnMut(&Entry, &mut Findings),
 ) -> Positions {
+    for entry in map.iter_all().filter(|it| it.value.is_variable) {
+        let unset = find_key(keys, &entry.key).filter(|it| (it.is_unset)(&entry.value.value));
+        if let Some(warning) = unset.and_then(|it| it.if_unset_by_variable) {
+            findings.warn(&entry.value.position, warning);
+        }
+    }
     let map = &*without_unset(keys, map);
     let map = &*merge_blocks(keys, map, findings);
     warn_about_duplicates(keys, map, findings);

@@ -88,6 +88,10 @@ impl<D: Deref<Target: Disk + Sized> + Send + Sync> Disk for EncryptedDisk<D> {
             .or(Err(ErrorKind::AlreadyExists.into()))
     }
 
+    fn sector_bytes(&self) -> usize {
+        DATA_BYTES
+    }
+
     fn page_end(&self, offset: u64) -> u64 {
         files::page_end(self.disk(), offset)
     }

@@ -12,6 +12,9 @@ use crate::sector::{DATA, DATA_BYTES, Opener, SECTOR_BYTES, Sessions, file_head}
 
 const MAGIC: &[u8; 8] = b"GNATSENC";
 
+/// The starts of a plain segment and a plain journal.
+const PLAIN_MAGICS: [&[u8; 8]; 2] = [b"GNATSSEG", b"GNATSJNL"];
+
 /// Most sectors in one call of the disk.
 const SECTORS_MAX: usize = 2048;
 
@@ -29,6 +32,11 @@ fn locate(offset: u64) -> (u64, usize) {
         offset / DATA_BYTES as u64,
         (offset % DATA_BYTES as u64) as usize,
     )
+}
+
+/// Returns the bytes on the disk of a file with this length.
+pub(crate) fn stored_length(length: u64) -> u64 {
+    place(length.div_ceil(DATA_BYTES as u64))
 }
 
 /// Works like [`Disk::page_end`].
@@ -84,10 +92,18 @@ impl Files {
         let alone = self.writing.write().unwrap_or_else(PoisonError::into_inner);
         disk.read(path, place(index), sector)?;
         drop(alone);
-        Ok(opener.open(sector, index).unwrap_or_else(|| {
-            sector.fill(DAMAGE);
-            DATA_BYTES
-        }))
+        if let Some(length) = opener.open(sector, index) {
+            return Ok(length);
+        }
+        // A file that was restored from before the key is intact, and must not count as lost.
+        let mut magic = [0; MAGIC.len()];
+        if disk.read(path, 0, &mut magic).is_ok() && PLAIN_MAGICS.contains(&&magic) {
+            return Err(io::Error::other(
+                "the file is plain, but its store is encrypted",
+            ));
+        }
+        sector.fill(DAMAGE);
+        Ok(DATA_BYTES)
     }
 
     /// Reads and decrypts one sector, and returns the length of its data. That is 0 behind the end.
@@ -191,7 +207,7 @@ impl Files {
         path: &str,
         length: usize,
     ) -> io::Result<Vec<u8>> {
-        let end = place(length.div_ceil(DATA_BYTES) as u64);
+        let end = stored_length(length as u64);
         let mut file = disk.read_uncached(path, end as usize)?;
         let opener = &mut self.sessions.opener();
         let mut bytes = Vec::with_capacity(length);

@@ -214,7 +214,7 @@ impl GoFiles {
                 Some(Ok(Some(_))) => return Ok(self.keys.clone()),
                 Some(Err(error)) if error.kind() == ErrorKind::InvalidData => {
                     let text = "nats-server has encrypted this store with another key than key and prev_key";
-                    result = Err(io::Error::other(text));
+                    result = Err(io::Error::new(gnatsd_streams::interface::LACKS_KEY, text));
                 }
                 _ => {}
             }
@@ -247,8 +247,13 @@ impl GoFiles {
         let Some((owner, file)) = Owner::of(path) else {
             return Ok(Content::Plain);
         };
-        let Some(seed) = self.seed(disk, &owner, file)? else {
-            return Ok(Content::Plain);
+        let seed = match self.seed(disk, &owner, file) {
+            Ok(Some(seed)) => seed,
+            // nats-server leaves consumers under a former key. They then count as damaged.
+            Err(error) if error.kind() != ErrorKind::InvalidData || !file.starts_with("obs/") => {
+                return Err(error);
+            }
+            _ => return Ok(Content::Plain),
         };
         let (stem, ending) = path.rsplit_once('.').unwrap_or_default();
         let plain = match ending {

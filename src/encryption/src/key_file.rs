@@ -18,6 +18,9 @@ const SALT_BYTES: usize = 16;
 /// Rounds of PBKDF2. They slow down the guessing of a key that is only a password.
 pub(crate) const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 
+/// Most rounds in a key file that is read. A later server may write more than this one.
+const ROUNDS_MAX: u32 = 2_000_000;
+
 /// What a key file protects.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secrets {
@@ -102,7 +105,8 @@ impl Secrets {
         let fields = || {
             let ([used], rest) = file.strip_prefix(&*file_head(MAGIC))?.split_first_chunk()?;
             let (rounds, rest) = rest.split_first_chunk()?;
-            let rounds = NonZeroU32::new(u32::from_le_bytes(*rounds)).filter(|it| *it <= ROUNDS)?;
+            let rounds =
+                NonZeroU32::new(u32::from_le_bytes(*rounds)).filter(|it| it.get() <= ROUNDS_MAX)?;
             Some((*used, rounds, rest.split_at_checked(SALT_BYTES)?))
         };
         let (used, rounds, (salt, sealed)) = fields().ok_or(Refusal::LaterVersion)?;

@@ -12,7 +12,7 @@ use aws_lc_rs::aead::{self, Aad, Algorithm, LessSafeKey, Nonce};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use gnatsd_core::auth::Cipher;
 
-pub(crate) const SECTOR_BYTES: usize = 512;
+pub(crate) const SECTOR_BYTES: usize = gnatsd_streams::interface::SECTOR_BYTES;
 
 /// The fields of a sector. The length and the data are encrypted.
 const SESSION: Range<usize> = 0..12;

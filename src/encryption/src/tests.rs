@@ -164,8 +164,9 @@ fn store_that_does_not_open_is_not_changed() {
             .into_iter()
             .for_each(|it| disk.remove(it).unwrap())
     };
-    let cases: [(&dyn Fn(&SimulatedDisk), _, _); 3] = [
-        (&|_| {}, "b c", "another key"),
+    let keep: &dyn Fn(&SimulatedDisk) = &|_| {};
+    let cases = [
+        (keep, "b c", "another key"),
         (&damage, "a", "both key files of the store are damaged"),
         (&remove, "a", "both key files are missing"),
     ];
@@ -180,6 +181,37 @@ fn store_that_does_not_open_is_not_changed() {
         );
         assert!(disk.files() == before);
     }
+}
+
+#[test]
+fn store_that_cannot_be_encrypted_stays_as_it_is() {
+    for reason in ["the disk lacks", "journal"] {
+        let disk = plain_store(1);
+        match reason {
+            "journal" => assert!(disk.set_unreadable(FILE, 1000..1001)),
+            _ => disk.set_capacity(Some(disk.used_bytes() + 1000)),
+        }
+        assert!(unlock(&disk, "a", 1).is_err_and(|it| it.contains(reason)));
+        assert!(disk.files() == plain_store(1).files());
+    }
+}
+
+#[test]
+fn full_disk_postpones_a_change_of_the_key() {
+    let disk = plain_store(1);
+    unlock(&disk, "a", 1).unwrap();
+    disk.set_capacity(Some(disk.used_bytes()));
+    assert_encrypted(&disk, "b a");
+    assert!(unlock(&disk, "b", 1).is_err());
+}
+
+#[test]
+fn restored_plain_file_is_an_error_and_no_damage() {
+    let disk = plain_store(1);
+    let encrypted = unlock(&disk, "a", 1).unwrap();
+    disk.put(FILE, &b"GNATSJNL".repeat(300));
+    let error = encrypted.length(FILE).unwrap_err();
+    assert!(error.to_string().contains("is plain"), "{error}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use gnatsd_core::auth::StoreKeys;
 use gnatsd_core::quote::Printable;
-use gnatsd_streams::interface::{Disk, KEY_FILES, STORE_DIRECTORY};
+use gnatsd_streams::interface::{Disk, KEY_FILES, LACKS_KEY, STORE_DIRECTORY};
 
 use crate::files::{self, Files};
 use crate::go_files::GoFiles;
@@ -57,7 +57,12 @@ pub(crate) fn is_encrypted(path: &str) -> bool {
 }
 
 fn about(path: &str) -> impl Fn(io::Error) -> io::Error {
-    move |error| io::Error::other(format!("{}: {error}", Printable(path.as_bytes())))
+    move |error| {
+        io::Error::new(
+            error.kind(),
+            format!("{}: {error}", Printable(path.as_bytes())),
+        )
+    }
 }
 
 /// Returns the files below a directory that belong encrypted, and adds the `directories`.
@@ -94,6 +99,26 @@ fn replace(
     result
         .inspect_err(|_| drop(disk.remove(&new)))
         .map_err(about(path))
+}
+
+/// Fails if [`encrypt_all`] would. After its first step, the store no longer opens without a key.
+fn check_plain_store(disk: &dyn Disk) -> io::Result<()> {
+    let (mut growth, mut largest) = (0, 0);
+    let mut piece = Vec::new();
+    for path in find_files(disk, STORE_DIRECTORY, &mut Vec::new())? {
+        let length = disk.length(&path).map_err(about(&path))?;
+        piece.resize(PIECE_BYTES.min(length as usize), 0);
+        for offset in (0..length).step_by(PIECE_BYTES) {
+            disk.read(&path, offset, &mut piece).map_err(about(&path))?;
+        }
+        growth += files::stored_length(length) - length;
+        largest = largest.max(length);
+    }
+    // Each file exists twice for a moment.
+    match (growth + largest).saturating_sub(disk.free_bytes()?) {
+        0 => Ok(()),
+        lack => Err(io::Error::other(format!("the disk lacks {lack} bytes"))),
+    }
 }
 
 /// Encrypts all files that are still plain.
@@ -192,7 +217,8 @@ impl Terms {
             (Some(secrets), _) => return Ok(Some((secrets, is_current))),
             (None, None) => return Ok(None),
             (None, Some(Refusal::WrongKey)) => {
-                "the store is encrypted with another key than key and prev_key"
+                let text = "the store is encrypted with another key than key and prev_key";
+                return Err(io::Error::new(LACKS_KEY, text));
             }
             (None, Some(Refusal::Damaged)) => {
                 "both key files of the store are damaged or unreadable"
@@ -226,12 +252,58 @@ impl Terms {
         Ok(Secrets::new(go.working_keys(disk)?, &self.random))
     }
 
+    /// Gives the store the present key, and encrypts what is still plain.
+    fn complete(
+        &self,
+        disk: &dyn Disk,
+        own: &Files,
+        secrets: &mut Secrets,
+        is_current: bool,
+    ) -> io::Result<()> {
+        let written = match is_current {
+            // A killed server may have renamed the files without this sync.
+            true => (disk.sync_directory(STORE_DIRECTORY)).map_err(about(STORE_DIRECTORY)),
+            false => self.write_secrets(disk, secrets),
+        };
+        match written {
+            // Only a running server can make room.
+            Err(error) if error.kind() == ErrorKind::StorageFull && secrets.is_complete => {
+                log::error!("The key files are not up to date, so keep any prev_key: {error}");
+                return Ok(());
+            }
+            written => written?,
+        }
+        if !secrets.is_complete {
+            encrypt_all(disk, own).map_err(|error| {
+                io::Error::other(format!("the store cannot be encrypted: {error}"))
+            })?;
+            secrets.is_complete = true;
+            self.write_secrets(disk, secrets)?;
+        }
+        log::info!(
+            "JetStream encrypts its store with {}",
+            self.keys.cipher.name()
+        );
+        if self.keys.previous.is_some() {
+            log::info!("The store has its new key, and no longer needs prev_key");
+        }
+        Ok(())
+    }
+
     pub(crate) fn unlock(&self, disk: &dyn Disk) -> io::Result<Unlocked> {
         let mut go = GoFiles::new(&self.keys);
         let (mut secrets, is_current) = match self.read_secrets(disk)? {
             Some(found) => found,
             // A mistyped key must not become that of the store, so this comes before any write.
-            None if self.may_change => (self.new_secrets(disk, &go)?, false),
+            None if self.may_change => {
+                let secrets = self.new_secrets(disk, &go)?;
+                check_plain_store(disk).map_err(|error| {
+                    io::Error::other(format!(
+                        "the store cannot be encrypted, and still opens without a key: {error}"
+                    ))
+                })?;
+                (secrets, false)
+            }
             None => {
                 return self
                     .new_secrets(disk, &go)
@@ -249,23 +321,7 @@ impl Terms {
                 "the encryption of the store is unfinished, so start the server first",
             ));
         } else if self.may_change {
-            if is_current {
-                // A killed server may have renamed the files without this sync.
-                disk.sync_directory(STORE_DIRECTORY)
-                    .map_err(about(STORE_DIRECTORY))?;
-            } else {
-                self.write_secrets(disk, &secrets)?;
-            }
-            if !secrets.is_complete {
-                encrypt_all(disk, &own).map_err(|error| {
-                    io::Error::other(format!("the store cannot be encrypted: {error}"))
-                })?;
-                secrets.is_complete = true;
-                self.write_secrets(disk, &secrets)?;
-            }
-            if self.keys.previous.is_some() {
-                log::info!("The store has its new key, and no longer needs prev_key");
-            }
+            self.complete(disk, &own, &mut secrets, is_current)?;
         }
         Ok(Unlocked { own: Some(own), go })
     }

@@ -189,6 +189,13 @@ impl Health {
         self.find(least).0
     }
 
+    /// Returns whether the last answer of the shards shows a connection for each remote.
+    pub(super) fn has_all_hubs(&self) -> bool {
+        let wanted = self.config.read().options.remotes().len();
+        let remotes = &self.answers().shards.remotes;
+        remotes.iter().filter(|it| it.down_for.is_none()).count() >= wanted
+    }
+
     /// Returns all causes, and the problems that they amount to. The gravest are first.
     pub(super) fn problems(&self) -> (Vec<Cause>, Vec<Problem>) {
         let (causes, root) = self.find(Gravity::Warning);

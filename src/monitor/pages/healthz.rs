@@ -11,6 +11,19 @@ use crate::jetstream::StreamsHandle;
 use crate::monitor::health::{Cause, Gravity};
 use crate::monitor::query::Query;
 
+/// The parameters that are true or false.
+const FLAGS: [&str; 6] = [
+    "js-enabled-only",
+    "js-enabled",
+    "js-server-only",
+    "js-meta-only",
+    "leaf-remotes-connected",
+    "details",
+];
+
+/// The parameters that name what is checked.
+const NAMES: [&str; 3] = ["account", "stream", "consumer"];
+
 /// Content of the page if a check has failed, in the format of nats-server 2.x.
 #[derive(Debug, Serialize)]
 pub struct Unhealthy {
@@ -38,12 +51,24 @@ fn fail<T>(code: u16, error: impl Into<String>) -> Result<T, Unhealthy> {
 
 /// Creates the `/healthz` page.
 pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
-    match check(request.pages, request.query) {
+    match check_parameters(request.query).and_then(|()| check(request.pages, request.query)) {
         Ok(()) => Ok(Content::json(br#"{"status":"ok"}"#.to_vec())),
         Err(failure) => Err(PageError::Unhealthy(
             failure.code,
             serde_json::to_vec(&failure)?,
         )),
+    }
+}
+
+/// Refuses a check that this server does not know, so that it does not look passed.
+fn check_parameters(query: &Query) -> Result<(), Unhealthy> {
+    let known = [&FLAGS[..], &NAMES].concat();
+    if query.has_other_than(&known) {
+        return fail(400, format!("the parameters are {}", known.join(", ")));
+    }
+    match FLAGS.iter().find(|it| query.boolean(it).is_err()) {
+        Some(name) => fail(400, format!("the parameter {name} is true or false")),
+        None => Ok(()),
     }
 }
 
@@ -76,6 +101,7 @@ pub(super) fn check(pages: &Pages, query: &Query) -> Result<(), Unhealthy> {
     let is_stale = needs_report(pages, query) && !pages.health.observe_streams();
     let causes = pages.health.causes_from(least);
     let with_details = query.boolean("details").unwrap_or_default();
+    let needs_hubs = query.boolean("leaf-remotes-connected").unwrap_or_default();
     let describe = |cause: &Cause| {
         let kind = cause.kind;
         let is_of_member = config.options.is_stream_member() && kind.gravity < Gravity::NotReady;
@@ -89,6 +115,9 @@ pub(super) fn check(pages: &Pages, query: &Query) -> Result<(), Unhealthy> {
     let mut result = match (causes.first(), pages.health.streams()) {
         (Some(cause), _) => fail(503, describe(cause)),
         _ if is_stale => fail(503, "JetStream does not respond"),
+        _ if needs_hubs && !pages.health.has_all_hubs() => {
+            fail(503, "the connection to a hub is down")
+        }
         (_, Some(streams)) if least < Gravity::Down => check_named(streams, query),
         _ => Ok(()),
     };
@@ -107,8 +136,7 @@ pub(super) fn check(pages: &Pages, query: &Query) -> Result<(), Unhealthy> {
 
 /// Checks the account, stream or consumer that the parameters name, if any.
 fn check_named(streams: &StreamsHandle, query: &Query) -> Result<(), Unhealthy> {
-    let [account, stream, consumer] =
-        ["account", "stream", "consumer"].map(|it| name_in(query, it));
+    let [account, stream, consumer] = NAMES.map(|it| name_in(query, it));
     match (&account, &stream, &consumer) {
         (None, None, None) => return Ok(()),
         (_, None, Some(_)) => return fail(400, "the parameter consumer needs a stream"),

@@ -153,17 +153,17 @@ fn members_get_their_own_keys_one_by_one() {
     let members = Members::new(Driver::Epoll, 1, 3);
     let mut all = start_with(&members, "");
     fill_with_secrets(&mut login(&all[0], ""), 3);
-    for at in 0..3 {
-        all[at].kill();
+    for (at, server) in all.iter_mut().enumerate() {
+        server.kill();
         if at == 1 {
             // This member gets the stream by a catch-up.
             std::fs::remove_dir_all(members.store(at)).unwrap();
         }
         let conf = members.conf(at, &format!("{KEY}-{at}"), "");
-        all[at] = members.member(at).conf(&conf).start();
-        all[at].wait_healthy();
-        all[at].move_leader("S", at);
-        expect_secrets(&mut login(&all[at], ""));
+        *server = members.member(at).conf(&conf).start();
+        server.wait_healthy();
+        server.move_leader("S", at);
+        expect_secrets(&mut login(server, ""));
         assert!(!shows_secrets(members.store(at)));
     }
 }

@@ -225,6 +225,24 @@ fn encrypted_volumes_give_the_last_state_also_after_a_change_of_the_key() {
 }
 
 #[test]
+fn forgotten_key_founds_no_cluster() {
+    let (members, expected) = volumes_of("2.15.3-encrypted");
+    for server in [0, 1, 2].map(|at| members.member(at).start()) {
+        wait_until(TIMEOUT, "the reason", || {
+            server
+                .http("/statez")
+                .text()
+                .contains("jetstream_encrypted")
+        });
+        assert!(!server.http("/statez").text().contains("cluster_conflict"));
+    }
+    let all = start_with(&members, "key: recorded");
+    for name in expected.as_object().unwrap().keys() {
+        expect_stream(&all[0], name, &expected);
+    }
+}
+
+#[test]
 fn import_goes_on_after_kills_and_notices_a_return_to_nats_server() {
     let (members, expected) = volumes_of("2.15.3");
     for line in [

@@ -132,7 +132,7 @@ fn only_a_server_that_stores_streams_has_threads_and_files_for_them() {
             names.any(|name| name == "streams\n" || name.starts_with("disk")),
             store.0.path().read_dir().unwrap().next().is_some(),
             client.info()["jetstream"] == true,
-            client.info()["api_lvl"] == 2,
+            client.info()["api_lvl"] == 4,
             request(&mut client, "$JS.API.INFO", "").is_object(),
         ];
         assert_eq!(signs, [stores; 5], "{conf} {flag}");

@@ -44,6 +44,8 @@ fn pages_show_streams_and_consumers_but_no_links() {
         ("account=B&stream=S", 404),
         ("account=C", 404),
         ("stream=S", 400),
+        ("js-sever-only=true", 400),
+        ("js-server-only=yes", 400),
     ] {
         assert_eq!(
             server.http(&format!("/healthz?{query}")).status,

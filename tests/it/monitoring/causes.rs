@@ -396,8 +396,16 @@ fn remote_down(cause: &str) {
     let port = reserve_port();
     let watched = Watched::start(with_conf(&leaf_conf("", port, "$G")));
     watched.expect(cause, Effect::None);
+    let status = || {
+        watched
+            .server
+            .http("/healthz?leaf-remotes-connected=true")
+            .status
+    };
+    assert_eq!(status(), 503);
     let _hub = with_conf(&hub_conf(port)).start();
     watched.expect_end(cause);
+    assert_eq!(status(), 200);
 }
 
 fn hub_silent(cause: &str) {

@@ -1,6 +1,6 @@
 //! Options of JetStream while they are read, and the decision whether the server stores streams.
 
-use gnatsd_core::auth::StoreKeys;
+use gnatsd_core::auth::{Cipher, StoreKeys};
 use gnatsd_core::permissions::Permissions;
 use gnatsd_core::position::Position;
 
@@ -14,6 +14,9 @@ const API_SUBJECTS: [&str; 4] = [
     "$JS.API.CONSUMER.INFO.S.C",
     "_R_.server.request",
 ];
+
+/// Fewest bytes of a key that gets no warning.
+const KEY_BYTES_MIN: usize = 16;
 
 /// What the file and the flags say about JetStream.
 #[derive(Default)]
@@ -59,9 +62,27 @@ impl JetStreamDraft {
                     .extend(route_warnings(cluster).map(str::to_owned));
                 self.options.member.clone_from(&options.server_name);
             }
+            findings
+                .warnings
+                .extend(key_warning(&self.keys).map(str::to_owned));
             self.options.keys = Some(self.keys).filter(|it| !it.key.is_empty());
             options.enable_streams(self.options);
         }
+    }
+}
+
+/// Returns a warning if the store has less protection than the options suggest.
+fn key_warning(keys: &StoreKeys) -> Option<&'static str> {
+    let key = keys.key.reveal();
+    let is_name = |name: &str| name.bytes().all(|it| it.is_ascii_uppercase() || it == b'_');
+    if key.is_empty() {
+        (keys.previous.is_some() || keys.cipher != Cipher::default())
+            .then_some("jetstream has cipher or prev_key but no key, so the store is not encrypted")
+    } else if key.strip_prefix('$').is_some_and(is_name) {
+        Some("The key of jetstream is the name of a variable: write that without quotes")
+    } else {
+        (key.len() < KEY_BYTES_MIN)
+            .then_some("The key of jetstream is easy to guess: take 16 random characters or more")
     }
 }
 

@@ -240,14 +240,24 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         example: "\"6dYfBV0zzEkR3vxZCNjxmnVh\"",
         is_secret: true,
         is_unset: |it| values::is_zero_value(it) || values::is_disabled(it),
+        if_unset_by_variable: Some("the variable has no key, so the store is not encrypted"),
         effect: Effect::Set(|jetstream, value| {
             jetstream.keys.key = Secret::new(values::text(value)?);
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[reads("jetstream { ek: k }", |o| {
-            keys(o).key.reveal() == "k"
-        })],
+        tests: &[
+            reads("jetstream { ek: sixteen-or-longer }", |o| {
+                keys(o).key.reveal() == "sixteen-or-longer"
+            }),
+            warns("K: ''\njetstream { key: $K }", "the store is not encrypted"),
+            warns("jetstream { cipher: aes }", "the store is not encrypted"),
+            warns("jetstream { key: short }", "easy to guess"),
+            warns(
+                "jetstream { key: \"$JETSTREAM_STORE_KEY\" }",
+                "without quotes",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -261,9 +271,10 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[reads("jetstream { key: k, prev_key: p }", |o| {
-            keys(o).previous == Some("p".into())
-        })],
+        tests: &[reads(
+            "jetstream { key: sixteen-or-longer, prev_key: p }",
+            |o| keys(o).previous == Some("p".into()),
+        )],
         ..Opt::NEW
     },
     Opt {
@@ -280,9 +291,10 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
             Ok(())
         }),
         #[cfg(test)]
-        tests: &[reads("jetstream { key: k, cipher: AES }", |o| {
-            keys(o).cipher == Cipher::Aes
-        })],
+        tests: &[reads(
+            "jetstream { key: sixteen-or-longer, cipher: AES }",
+            |o| keys(o).cipher == Cipher::Aes,
+        )],
         ..Opt::NEW
     },
     Opt {

@@ -10,7 +10,7 @@ use gnatsd_core::stream_limits::{AccountLimits, Durability, ServerLimits};
 use rustix::fs::Access;
 
 /// Level of the JetStream API that the server announces.
-pub const JETSTREAM_API_LEVEL: u8 = 2;
+pub const JETSTREAM_API_LEVEL: u8 = 4;
 
 /// Reason why a server cannot serve the JetStream that its configuration enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,6 +12,16 @@ pub enum Cipher {
     Aes = 1,
 }
 
+impl Cipher {
+    /// Returns the name for the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ChaCha => "ChaCha20-Poly1305",
+            Self::Aes => "AES-256-GCM",
+        }
+    }
+}
+
 /// What an encrypted store is opened with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreKeys {

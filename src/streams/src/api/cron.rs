@@ -1,4 +1,4 @@
-//! Cron patterns with six fields, in UTC.
+//! Cron patterns with six fields, in a time zone.
 //!
 //! The cron crates give other times than nats-server if both kinds of day are restricted, as in
 //! `0 0 0 */2 * MON`. A search must also end soon for a day that never comes.
@@ -7,13 +7,16 @@ use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
 use jiff::civil::Date;
-use jiff::tz::Offset;
+use jiff::tz::{Offset, TimeZone};
 
 use super::time::SECOND;
 use crate::interface::Nanos;
 
 /// Number of years after the current one in which a search looks, as in nats-server.
 const YEARS_MAX: i16 = 5;
+
+/// Most changes of the offset that a search passes. A pattern can select only skipped times.
+const CHANGES_MAX: i16 = 4 * YEARS_MAX;
 
 const MONTHS: &str = "jan feb mar apr may jun jul aug sep oct nov dec";
 const WEEKDAYS: &str = "sun mon tue wed thu fri sat";
@@ -75,11 +78,12 @@ pub struct Cron {
     days: Field,
     months: Field,
     weekdays: Field,
+    zone: TimeZone,
 }
 
 impl Cron {
     /// Parses six fields, or an alias such as `@daily`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str, zone: TimeZone) -> Option<Self> {
         let text = match text {
             "@hourly" => "0 0 * * * *",
             "@daily" | "@midnight" => "0 0 0 * * *",
@@ -97,6 +101,7 @@ impl Cron {
             days: field(1..=31, "")?,
             months: field(1..=12, MONTHS)?,
             weekdays: field(0..=6, WEEKDAYS)?,
+            zone,
         };
         words.next().is_none().then_some(cron)
     }
@@ -127,16 +132,30 @@ impl Cron {
     }
 
     /// Returns the first selected time after `time`, unless that is years away.
+    ///
+    /// As in nats-server, a time that summer time skips has no run, and a repeated one has two.
     pub(super) fn after(&self, time: Nanos) -> Option<Nanos> {
-        let start = Offset::UTC.to_datetime(Timestamp::from_second(time / SECOND + 1).ok()?);
+        let mut start = Timestamp::from_second(time / SECOND + 1).ok()?;
+        for _ in 0..=CHANGES_MAX {
+            let found = self.first_from(start, self.zone.to_offset(start))?;
+            match self.zone.following(start).next().map(|it| it.timestamp()) {
+                Some(change) if change <= found => start = change,
+                _ => return found.as_second().checked_mul(SECOND),
+            }
+        }
+        None
+    }
+
+    /// Returns the first selected time from `start` on, if the zone were to keep this offset.
+    fn first_from(&self, start: Timestamp, offset: Offset) -> Option<Timestamp> {
+        let start = offset.to_datetime(start);
         let mut date = start.date();
         let mut from = [start.hour(), start.minute(), start.second()];
         while date.year() <= start.year() + YEARS_MAX {
             if self.has_date(date)
                 && let Some([hour, minute, second]) = self.first_time(from)
             {
-                let found = Offset::UTC.to_timestamp(date.at(hour, minute, second, 0));
-                return found.ok()?.as_second().checked_mul(SECOND);
+                return offset.to_timestamp(date.at(hour, minute, second, 0)).ok();
             }
             if !self.months.has(date.month()) {
                 date = date.last_of_month();

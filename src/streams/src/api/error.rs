@@ -233,7 +233,12 @@ constants! {
     BATCH_WITH_DUPLICATE = 400 10201 "atomic publish batch contains duplicate message id";
     SCHEDULE_SOURCE_INVALID = 400 10203 "message schedules source is invalid";
     FAST_BATCH_DISABLED = 400 10205 "batch publish is disabled";
+    FAST_BATCH_PATTERN_INVALID = 400 10206 "batch publish pattern is invalid";
+    FAST_BATCH_ID_INVALID = 400 10207 "batch publish ID is invalid";
+    FAST_BATCH_UNKNOWN = 400 10208 "batch publish ID unknown";
+    MIRROR_WITH_FAST_BATCHES = 400 10209 "stream mirrors can not also use batch publishing";
     TOO_MANY_BATCHES = 429 10210 "atomic publish too many inflight";
+    TOO_MANY_FAST_BATCHES = 429 10211 "batch publish too many inflight";
     SCHEDULER_INVALID = 400 10212 "message schedules invalid scheduler";
     MIRROR_CONSUMER_INVALID = 400 10213 "stream mirror consumer config is invalid";
     MIRROR_CONSUMER_POLICY = 400 10214 "stream mirror consumer requires flow control ack policy";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Level of the API that the server has completely.
-pub const API_LEVEL: i64 = 2;
+pub const API_LEVEL: i64 = 4;
 /// The version in the metadata, which is that of INFO, as in nats-server.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -15,12 +15,6 @@ pub type Metadata = BTreeMap<String, String>;
 /// Returns whether the server satisfies a value of the header `Nats-Required-Api-Level`.
 pub fn is_level_supported(value: &[u8]) -> bool {
     is_at_most(value, API_LEVEL)
-}
-
-/// Works like [`is_level_supported`] for a request that defines a stream. The checks of the
-/// configuration know each field up to level 4, and refuse those that the server lacks.
-pub fn is_stream_level_supported(value: &[u8]) -> bool {
-    is_at_most(value, 4)
 }
 
 /// Works like [`is_level_supported`] for the consumer of a mirror or source. Level 4 makes it

@@ -47,10 +47,7 @@ pub(crate) use epochs::{CopiedEnd, Epochs, Span};
 pub use error::ApiError;
 pub use gnatsd_core::accounts::SubjectTransform;
 pub use json::{REQUEST_BYTES_MAX, parse};
-pub use level::{
-    API_LEVEL, Metadata, VERSION, is_level_supported, is_sourcing_level_supported,
-    is_stream_level_supported,
-};
+pub use level::{API_LEVEL, Metadata, VERSION, is_level_supported, is_sourcing_level_supported};
 pub(crate) use names::short_hash;
 pub use names::{
     covers, is_reserved_destination, is_valid_literal, is_valid_name, is_valid_pattern, overlaps,

@@ -110,12 +110,15 @@ impl<'a> PublishHeaders<'a> {
         self.schedule_next == b"purge" && !self.scheduler.is_empty()
     }
 
-    /// Returns the schedule of a stored message, if the server can run it. An imported one may have
-    /// a time zone or a source.
+    /// Returns the schedule of a stored message, unless it cannot run.
     pub(crate) fn runnable_schedule(&self) -> Option<Schedule> {
-        let is_plain = self.schedule_source.is_empty() && self.schedule_time_zone.is_empty();
-        Schedule::parse(self.schedule)
-            .filter(|it| is_valid_literal(self.schedule_target) && (is_plain || !it.repeats()))
+        // An import can have a zone beside `@at`, which nats-server 2.12 ignores.
+        let zone = match self.schedule.starts_with(b"@at ") {
+            true => b"",
+            false => self.schedule_time_zone,
+        };
+        let schedule = Schedule::parse(self.schedule, zone).ok();
+        schedule.filter(|_| is_valid_literal(self.schedule_target))
     }
 
     /// Returns when the schedule on the subject in `scheduler` runs again, if the message is one of

@@ -336,9 +336,7 @@ impl Body<'_> {
         if let Value::Object(fields) = &mut value {
             fields.retain(|key, _| !key.eq_ignore_ascii_case("pedantic"));
         }
-        let mut config: StreamConfig = json::convert(&value, self.is_strict)?;
-        // `nats bench` asks for fast batches, but does not use them. The answer shows them as off.
-        config.allow_batched = false;
+        let config: StreamConfig = json::convert(&value, self.is_strict)?;
         refuse!(config.name != name => ApiError::STREAM_MISMATCH);
         Ok(Box::new(StreamRequest { config, pedantic }))
     }

@@ -1,5 +1,8 @@
 //! The times at which a scheduled message is stored.
 
+use jiff::tz::TimeZone;
+
+use super::ApiError;
 use super::cron::Cron;
 use super::time::{SECOND, Time, parse_duration};
 use crate::interface::Nanos;
@@ -15,16 +18,31 @@ pub enum Schedule {
     Cron(Box<Cron>),
 }
 
+/// Looks a zone up in the data of the system, or in the built-in data if the system has none.
+fn find_zone(name: &[u8]) -> Option<TimeZone> {
+    let name = str::from_utf8(name).ok()?;
+    TimeZone::get(name).ok().filter(|it| !it.is_unknown())
+}
+
 impl Schedule {
-    /// Parses `@at <time>`, `@every <duration>` or a cron pattern.
-    pub fn parse(value: &[u8]) -> Option<Self> {
+    /// Parses `@at <time>`, `@every <duration>` or a cron pattern. Only the last can have a `zone`,
+    /// which is a name such as `Europe/Rome`.
+    pub fn parse(value: &[u8], zone: &[u8]) -> Result<Self, ApiError> {
+        let zone = match zone {
+            b"" => None,
+            name => Some(find_zone(name).ok_or(ApiError::SCHEDULE_TIME_ZONE_INVALID)?),
+        };
+        Self::parse_in(value, zone).ok_or(ApiError::SCHEDULE_PATTERN_INVALID)
+    }
+
+    fn parse_in(value: &[u8], zone: Option<TimeZone>) -> Option<Self> {
         let text = str::from_utf8(value).ok()?;
-        match text.split_once(' ') {
+        match text.split_once(' ').filter(|_| zone.is_none()) {
             Some(("@at", time)) => Some(Self::At(Time::parse(time)?.0)),
             Some(("@every", period)) => parse_duration(period.as_bytes())
                 .filter(|period| *period >= SECOND)
                 .map(Self::Every),
-            _ => Some(Self::Cron(Box::new(Cron::parse(text)?))),
+            _ => Cron::parse(text, zone.unwrap_or(TimeZone::UTC)).map(|it| Self::Cron(it.into())),
         }
     }
 
@@ -52,7 +70,9 @@ mod tests {
 
     fn next(pattern: &str) -> Option<String> {
         let friday = Time::parse("2027-01-15T08:30:10.7Z")?;
-        let time = Schedule::parse(pattern.as_bytes())?.after(friday.0)?;
+        let time = Schedule::parse(pattern.as_bytes(), b"")
+            .ok()?
+            .after(friday.0)?;
         Some(Time(time).to_string())
     }
 
@@ -75,6 +95,23 @@ mod tests {
         ] {
             assert_eq!(next(pattern).as_deref(), Some(expected), "{pattern}");
         }
+    }
+
+    #[test]
+    fn patterns_follow_the_summer_time_of_their_zone() {
+        let nightly = Schedule::parse(b"0 30 2 * * *", b"Europe/Rome").unwrap();
+        for (from, expected) in [
+            ("2027-01-15T08:00:00Z", "2027-01-16T01:30:00Z"),
+            ("2027-03-27T01:30:00Z", "2027-03-29T00:30:00Z"),
+            ("2027-10-30T00:30:00Z", "2027-10-31T00:30:00Z"),
+            ("2027-10-31T00:30:00Z", "2027-10-31T01:30:00Z"),
+        ] {
+            let next = nightly.after(Time::parse(from).unwrap().0).unwrap();
+            assert_eq!(Time(next).to_string(), expected);
+        }
+        let code = |pattern, zone| Schedule::parse(pattern, zone).unwrap_err().err_code;
+        assert_eq!(code(&b"@daily"[..], &b"../../etc/passwd"[..]), 10223);
+        assert_eq!(code(b"@every 1m", b"Europe/Rome"), 10189);
     }
 
     #[test]

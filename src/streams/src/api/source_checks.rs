@@ -132,6 +132,7 @@ impl StreamConfig {
             !self.sources.is_empty() => ApiError::MIRROR_WITH_SOURCES,
             self.allow_msg_counter => ApiError::MIRROR_WITH_COUNTERS,
             self.allow_atomic => ApiError::MIRROR_WITH_ATOMIC,
+            self.allow_batched => ApiError::MIRROR_WITH_FAST_BATCHES,
             self.allow_msg_schedules => ApiError::MIRROR_WITH_SCHEDULES,
             mirror.has_invalid_consumer() => ApiError::MIRROR_CONSUMER_INVALID,
             mirror.has_both_filters() => ApiError::MIRROR_BOTH_FILTERS,

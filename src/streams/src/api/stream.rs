@@ -61,7 +61,7 @@ objects! {
         metadata: Metadata,
         allow_msg_counter: bool,
         allow_atomic: bool,
-        /// Whether fast batches are allowed. The server lacks them, and turns this off.
+        /// Whether fast batches are allowed.
         allow_batched: bool,
         /// The server lacks templates, and refuses a request that names one.
         template_owner: String,

@@ -73,17 +73,14 @@ impl StreamConfig {
         let mut keys = BTreeSet::new();
         self.sources.retain(|it| keys.insert(source_key(it)));
         self.placement.preferred.clear();
-        let warnings = [
-            take(&mut self.allow_batched)
-                .then_some("allow_batched is turned off, so clients cannot publish fast batches"),
-            (!take(&mut self.template_owner).is_empty())
-                .then_some("template_owner is removed, because templates create no more streams"),
-        ];
-        warnings.into_iter().flatten().collect()
+        let warning = "template_owner is removed, because templates create no more streams";
+        Vec::from_iter((!take(&mut self.template_owner).is_empty()).then_some(warning))
     }
 
     fn check_basics(&mut self, is_pedantic: bool) -> Result<(), ApiError> {
-        let required_level = if self.allow_msg_schedules
+        let required_level = if self.allow_batched {
+            4
+        } else if self.allow_msg_schedules
             || self.allow_atomic
             || self.allow_msg_counter
             || self.persist_mode == PersistMode::Async
@@ -178,7 +175,6 @@ impl StreamConfig {
                 invalid("counter stream cannot use message schedules"),
             self.allow_msg_counter && self.retention != Retention::Limits =>
                 invalid("counter stream can only use limits retention"),
-            self.allow_batched => invalid("allow_batched is not supported"),
             !self.template_owner.is_empty() => invalid("template_owner is not supported"),
             self.discard_new_per_subject && self.discard != Discard::New =>
                 invalid("discard new per subject requires discard new policy to be set"),
@@ -272,7 +268,6 @@ impl StreamConfig {
         let is_queue = |config: &Self| config.retention == Retention::WorkQueue;
         refuse! {
             self.name != old.name => invalid("stream configuration name must match original"),
-            self.max_consumers != old.max_consumers => cannot("change MaxConsumers"),
             self.storage != old.storage => cannot("change storage type"),
             is_queue(self) != is_queue(old) => cannot("change retention policy to/from workqueue"),
             old.sealed && !self.sealed => cannot("unseal a sealed stream"),

@@ -55,7 +55,7 @@ fn errors_name_the_field() {
         (r#""subjects":[1]"#, "subjects"),
         (r#""sources":[{"colour":1}]"#, "colour"),
         (r#""mirror":{"opt_start_time":"x"}"#, "opt_start_time"),
-        (r#""allow_batched":true"#, "allow_batched"),
+        (r#""template_owner":"T""#, "template_owner"),
     ] {
         let error = stream(fields, &[]).unwrap_err();
         assert!(error.description.contains(name), "{error}");

@@ -5,8 +5,9 @@ use std::io;
 use super::entry::{Entry, Stage};
 use super::messages::Consent;
 use crate::files::{self, CATALOGUE_ACCOUNT, Directory, Trust};
+use crate::go_format::GoStream;
 use crate::go_format::{GoStore, Takings};
-use crate::interface::{Disk, Member};
+use crate::interface::{Disk, LACKS_KEY, Member};
 
 /// The directories of a member. None is loaded before the catalogue assigns it.
 #[derive(Default)]
@@ -57,6 +58,12 @@ impl Inventory {
                  streams of gnatsd, move the files of nats-server out of the store. To import \
                  those, stop all members, and move \"streams-gnatsd\" out of each store"
             )));
+        }
+        let is_locked = |it: &GoStream| it.is_locked(disk);
+        // The cluster would be founded without these streams, and a later key could not undo that.
+        if cluster == 0 && !go_store.streams.is_empty() && go_store.streams.iter().all(is_locked) {
+            let text = "nats-server has encrypted this store, and jetstream has no key";
+            return Err(io::Error::new(LACKS_KEY, text));
         }
         // Of two directories with one id, the later one counts.
         directories.splice(..0, streams);

@@ -251,10 +251,10 @@ impl Gate {
         out.extend_from_slice(b"}\r\n");
     }
 
-    /// Tells a publisher that its message is part of an open atomic batch.
-    pub(crate) fn acknowledge_staged(&mut self, reply: &[u8]) {
+    /// Tells a publisher how its open batch stands. `answer` has no line break.
+    pub(crate) fn tell_publisher(&mut self, reply: &[u8], answer: &[u8]) {
         if !reply.is_empty() {
-            protocol::publish(&mut self.next.acknowledgements, reply, b"");
+            protocol::publish(&mut self.next.acknowledgements, reply, answer);
         }
     }
 

@@ -6,6 +6,7 @@ use super::schedules::Schedules;
 use super::{Cause, Contents};
 use crate::api::{
     Discard, GoDuration, MILLISECOND, PublishHeaders, SECOND, StreamConfig, Time, Ttl,
+    is_valid_literal,
 };
 use crate::format::{Entry, Flags, Record};
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
@@ -427,6 +428,7 @@ impl Contents {
             "Nats-TTL:",
             "Nats-Rollup:",
         ];
+        let sample = self.read_sample(entry).await?;
         let record = self.store.read(entry).await?;
         let now = self.runtime.time_of_day();
         let next = self
@@ -440,7 +442,9 @@ impl Contents {
         let next = next.map_or("purge".to_owned(), |time| Time(time).to_string());
         let fields = PublishHeaders::parse(record.headers);
         let mut buffer = Vec::new();
-        let headers = Headers::copy(&mut buffer, record.headers, &DROPPED)
+        let (headers, payload) =
+            sample.unwrap_or_else(|| (record.headers.to_vec(), record.payload.to_vec()));
+        let headers = Headers::copy(&mut buffer, &headers, &DROPPED)
             .text("Scheduler", record.subject)
             .text("Schedule-Next", next)
             .text("TTL", fields.schedule_ttl)
@@ -448,7 +452,25 @@ impl Contents {
         Ok(Successor {
             subject: fields.schedule_target.to_vec(),
             headers: headers.end().to_vec(),
-            payload: record.payload.to_vec(),
+            payload,
         })
+    }
+
+    /// Returns the headers and the payload of the last message on the source of a schedule.
+    async fn read_sample(&mut self, schedule: &Entry) -> Result<Option<(Vec<u8>, Vec<u8>)>, Fault> {
+        let record = self.store.read(schedule).await?;
+        let source = PublishHeaders::parse(record.headers)
+            .schedule_source
+            .to_vec();
+        if !is_valid_literal(&source) {
+            return Ok(None);
+        }
+        let Some(last) = self.search().last_by_subject(&source).await? else {
+            return Ok(None);
+        };
+        let record = self.store.read(&last).await?;
+        // A marker says that its subject has no message.
+        let has_message = !PublishHeaders::is_marker(record.headers);
+        Ok(has_message.then(|| (record.headers.to_vec(), record.payload.to_vec())))
     }
 }

@@ -92,7 +92,7 @@ fn scan_repeated(
             file[place].copy_from_slice(append.data);
         }
     }
-    scan_content(&file, &unreadable, directory.salt())
+    scan_content(disk, &file, &unreadable, directory.salt())
 }
 
 impl Check {

@@ -35,8 +35,7 @@ pub(crate) use definition::{
 pub(crate) use directory::{CATALOGUE_ACCOUNT, Directory, ROOT, SegmentName};
 pub(crate) use probe::Probe;
 pub(crate) use read::{
-    Found, FoundSegment, LACKS_KEY, Trust, covering, find_streams, list_segment, open, open_until,
-    unlock,
+    Found, FoundSegment, Trust, covering, find_streams, list_segment, open, open_until,
 };
 pub use rename::rename_account;
 pub(crate) use reserve::{RESERVE_BYTES, exercise_disk, restore_reserve};

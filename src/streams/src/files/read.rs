@@ -13,10 +13,7 @@ use crate::format::{
     Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, Runs, Salt,
     SegmentIndex, Version,
 };
-use crate::interface::{Disk, KEY_FILES};
-
-/// Kind of the errors that say why an encrypted store does not open. No call on files returns it.
-pub(crate) const LACKS_KEY: ErrorKind = ErrorKind::NotConnected;
+use crate::interface::{Disk, KEY_FILES, LACKS_KEY};
 
 /// Whether the content of files is known to be on the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,12 +48,6 @@ pub(crate) struct FoundSegment {
 /// Adds the name of a file to an error.
 pub(super) fn about(path: &str) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{path}: {error}"))
-}
-
-/// Works like [`Disk::unlock`]. An error has the kind [`LACKS_KEY`].
-pub(crate) fn unlock(disk: &dyn Disk) -> io::Result<()> {
-    disk.unlock()
-        .map_err(|error| io::Error::new(LACKS_KEY, error))
 }
 
 /// Returns the directories of all streams.
@@ -263,16 +254,17 @@ pub(super) fn scan_segment(
     name: SegmentName,
 ) -> io::Result<(SegmentIndex, bool)> {
     let (file, unreadable) = read_file(disk, directory, &directory.segment(name))?;
-    scan_content(&file, &unreadable, directory.salt())
+    scan_content(disk, &file, &unreadable, directory.salt())
 }
 
 /// Works like [`scan_segment`] on a file that has been read, with its `unreadable` pages.
 pub(super) fn scan_content(
+    disk: &dyn Disk,
     file: &[u8],
     unreadable: &[u64],
     salt: Salt,
 ) -> io::Result<(SegmentIndex, bool)> {
-    let mut listing = SegmentIndex::scan(file, salt)?;
+    let mut listing = SegmentIndex::scan_in_sectors(file, salt, disk.sector_bytes())?;
     // The zeros for an unreadable page must not pass for the free space behind the records.
     let end = u64::from(listing.end);
     let mut pages = unreadable

@@ -13,10 +13,7 @@ use super::record::{
     FILE_HEAD_BYTES, FileKind, Flags, HEAD_BYTES, MESSAGE_BYTES_MAX, Record, Records, SEQUENCE_MAX,
     Salt, Version, checked_head, stored_length,
 };
-use crate::interface::Nanos;
-
-/// Smallest unit that a disk writes completely or not at all.
-const SECTOR_BYTES: usize = 512;
+use crate::interface::{Nanos, SECTOR_BYTES};
 
 /// Place and properties of one stored message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -164,10 +161,19 @@ impl SegmentIndex {
 
     /// Lists the valid records of a segment.
     pub(crate) fn scan(file: &[u8], salt: Salt) -> io::Result<Self> {
+        Self::scan_in_sectors(file, salt, SECTOR_BYTES)
+    }
+
+    /// Works like [`scan`](Self::scan). A write can have been torn after each `sector_bytes`.
+    pub(crate) fn scan_in_sectors(
+        file: &[u8],
+        salt: Salt,
+        sector_bytes: usize,
+    ) -> io::Result<Self> {
         let Some(unpacked) = Unpacked::new(file, salt)? else {
-            return Self::scan_plain(file, salt);
+            return Self::scan_plain(file, salt, sector_bytes);
         };
-        let mut listing = Self::scan_plain(&unpacked.plain, salt)?;
+        let mut listing = Self::scan_plain(&unpacked.plain, salt, sector_bytes)?;
         let mut offsets = unpacked.offsets.into_iter();
         for entry in &mut listing.entries {
             let found = offsets.find(|(plain, _)| *plain == entry.offset);
@@ -184,7 +190,7 @@ impl SegmentIndex {
         })
     }
 
-    fn scan_plain(file: &[u8], salt: Salt) -> io::Result<Self> {
+    fn scan_plain(file: &[u8], salt: Salt, sector_bytes: usize) -> io::Result<Self> {
         let has_head = FileKind::Segment.check(file)?.is_some();
         let mut listing = Self::default();
         let mut numbers = AHashMap::new();
@@ -217,7 +223,7 @@ impl SegmentIndex {
         listing.end = end as u32;
         let rest = file.get(end..).unwrap_or_default();
         if !is_zero(rest) {
-            listing.ending = ending(rest, end, salt);
+            listing.ending = ending(rest, sector_bytes - end % sector_bytes, salt);
             let heads = (0..rest.len()).filter_map(|start| checked_head(&rest[start..], salt));
             listing.broken = heads.map(|(_, sequence)| sequence).collect();
         } else if !has_head {
@@ -321,14 +327,14 @@ fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
 }
 
-/// Classifies the invalid bytes at the end of a file, which begin at the offset `start`.
-fn ending(rest: &[u8], start: usize, salt: Salt) -> Ending {
+/// Classifies the invalid bytes at the end of a file, of which the first sector has `room`.
+fn ending(rest: &[u8], room: usize, salt: Salt) -> Ending {
     let length = stored_length(rest, salt);
     let Some(record) = rest.get(..length.unwrap_or(HEAD_BYTES)) else {
         return Ending::Torn;
     };
     // Zeros behind a valid head prove no torn write: they may be the payload, or a lost sector.
-    let (first, second) = record.split_at((SECTOR_BYTES - start % SECTOR_BYTES).min(record.len()));
+    let (first, second) = record.split_at(room.min(record.len()));
     let lacks_sector = is_zero(first) || (!second.is_empty() && is_zero(second));
     if length.is_none() && lacks_sector {
         Ending::Torn

@@ -60,6 +60,19 @@ fn torn_end_differs_from_damage() {
 }
 
 #[test]
+fn head_is_torn_only_at_the_end_of_a_sector() {
+    let start = segment().len();
+    let file = [&segment()[..], &[7; 10], &[0; 700]].concat();
+    let ending = |bytes| {
+        SegmentIndex::scan_in_sectors(&file, SALT, bytes)
+            .unwrap()
+            .ending
+    };
+    assert_eq!(ending(start + 10), Ending::Torn);
+    assert_eq!(ending(start + 5), Ending::Damaged);
+}
+
+#[test]
 fn index_has_the_listing_with_plain_lengths() {
     let listing = SegmentIndex::scan(&segment(), SALT).unwrap();
     let lengths: Vec<u32> = listing.entries.iter().map(|entry| entry.length).collect();

@@ -34,7 +34,7 @@ pub(super) fn build(
     }
     if schedules.unsupported() > 0 {
         content.warnings.push(format!(
-            "{} schedule(s) with a time zone or a source are kept as messages, but no longer run",
+            "{} schedule(s) with an unknown pattern or time zone are kept as messages, but no longer run",
             schedules.unsupported()
         ));
     }

@@ -464,7 +464,7 @@ fn refused_stream_is_named_with_its_reason() {
 #[test]
 fn harmless_settings_cost_neither_the_stream_nor_its_consumer() {
     let mut files = sample();
-    let stream = r#"{"name":"S","allow_batched":true}"#;
+    let stream = r#"{"name":"S","template_owner":"T"}"#;
     let config = r#"{"durable_name":"c","ack_policy":"all","sample_freq":"-0",
         "deliver_subject":"d","deliver_group":"a b\u0001"}"#;
     files.insert("meta.inf".into(), stream.into());

@@ -12,6 +12,12 @@ pub const STORE_DIRECTORY: &str = "streams-gnatsd";
 /// Names of the files in [`STORE_DIRECTORY`] that an encrypted store has.
 pub const KEY_FILES: [&str; 2] = ["key", "key-copy"];
 
+/// Kind of the errors that say why no key opens a store. No call on files returns it.
+pub const LACKS_KEY: io::ErrorKind = io::ErrorKind::NotConnected;
+
+/// Smallest unit that a device writes completely or not at all.
+pub const SECTOR_BYTES: usize = 512;
+
 /// Files below the store directory.
 ///
 /// A path is relative to that directory, with `/` between its parts. The empty path is the
@@ -25,6 +31,11 @@ pub trait Disk: Send + Sync {
     /// A disk that can read an encrypted store does not list its [`KEY_FILES`].
     fn unlock(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Returns how many bytes of a file each sector of the device has.
+    fn sector_bytes(&self) -> usize {
+        SECTOR_BYTES
     }
 
     /// Returns the offset in a file at which the device's next page starts, after the byte at

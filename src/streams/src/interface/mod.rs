@@ -6,7 +6,10 @@ mod options;
 mod report;
 mod rules;
 
-pub use disk::{DISK_THREADS_MAX, Disk, DiskJob, DiskResult, KEY_FILES, STORE_DIRECTORY};
+pub use disk::{
+    DISK_THREADS_MAX, Disk, DiskJob, DiskResult, KEY_FILES, LACKS_KEY, SECTOR_BYTES,
+    STORE_DIRECTORY,
+};
 pub(crate) use disk::{JobOutput, JobValue};
 pub use gnatsd_core::accounts::Narrowing;
 pub use gnatsd_core::link::members::{

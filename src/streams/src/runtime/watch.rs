@@ -133,6 +133,14 @@ impl WatchedDisk<'_> {
 }
 
 impl Disk for WatchedDisk<'_> {
+    fn unlock(&self) -> io::Result<()> {
+        self.disk.unlock()
+    }
+
+    fn sector_bytes(&self) -> usize {
+        self.disk.sector_bytes()
+    }
+
     fn page_end(&self, offset: u64) -> u64 {
         self.disk.page_end(offset)
     }

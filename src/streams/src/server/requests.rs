@@ -140,9 +140,6 @@ impl Streams {
         self.deferred
             .charge(account.name(), work.saturating_add(parsing));
         let is_level_supported = match &request {
-            Ok(Request::StreamCreate(_) | Request::StreamUpdate(_) | Request::StreamRestore(_)) => {
-                api::is_stream_level_supported(&level)
-            }
             Ok(Request::Stream(_, StreamCall::ConsumerCreate(it))) if it.config.has_flow_acks() => {
                 api::is_sourcing_level_supported(&level)
             }

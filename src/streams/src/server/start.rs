@@ -11,7 +11,7 @@ use crate::api::{SECOND, StreamConfig};
 use crate::catalogue;
 use crate::files::{self, Directory, RESERVE_BYTES, Trust};
 use crate::go_format::{self, GoStream};
-use crate::interface::{Disk, Mutant, Nanos, Phase, Usage};
+use crate::interface::{Disk, LACKS_KEY, Mutant, Nanos, Phase, Usage};
 use crate::member::Agent;
 use crate::runtime::Job;
 use crate::services::Services;
@@ -58,7 +58,8 @@ impl Start {
             }));
         }
         Self::Finding(services.runtime().spawn(move |disk| {
-            let found = files::unlock(disk)
+            let found = disk
+                .unlock()
                 .and_then(|()| files::replica::check_single(disk))
                 .and_then(|()| files::find_streams(disk, Trust::AfterSync))
                 .map(|mut directories| {
@@ -83,7 +84,7 @@ impl Start {
 }
 
 fn find_as_member(disk: &dyn Disk, member: &str, system: &str) -> io::Result<catalogue::Inventory> {
-    files::unlock(disk)?;
+    disk.unlock()?;
     let mut streams = files::find_streams(disk, Trust::AfterSync)?;
     // Once there is a catalogue, it tells which directory is the right one.
     if files::replica::check_single(disk).is_ok() {
@@ -169,10 +170,7 @@ impl Streams {
     }
 
     fn note_lock<T>(&mut self, listed: &io::Result<T>) {
-        let error = listed
-            .as_ref()
-            .err()
-            .filter(|it| it.kind() == files::LACKS_KEY);
+        let error = listed.as_ref().err().filter(|it| it.kind() == LACKS_KEY);
         self.locked = error.map(ToString::to_string);
     }
 

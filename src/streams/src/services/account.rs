@@ -87,6 +87,7 @@ pub(crate) struct Account {
     /// Bytes of removed messages that the streams free only late, for each kind of storage.
     waste_bytes: [Rc<Cell<u64>>; 2],
     open_batches: Rc<Cell<u64>>,
+    fast_batches: Rc<Cell<u64>>,
     batch_bytes: Rc<Cell<u64>>,
     api_requests: Cell<u64>,
     api_errors: Cell<u64>,
@@ -114,6 +115,7 @@ impl Account {
             state_bytes: Default::default(),
             waste_bytes: Default::default(),
             open_batches: Rc::default(),
+            fast_batches: Rc::default(),
             batch_bytes: Rc::default(),
             api_requests: Cell::new(0),
             api_errors: Cell::new(0),
@@ -254,6 +256,14 @@ impl Account {
         Scopes {
             server: Share::new(&self.services.open_batches),
             account: Share::new(&self.open_batches),
+        }
+    }
+
+    /// Returns empty parts of the numbers of open fast batches of the server and the account.
+    pub(crate) fn fast_batch_shares(&self) -> Scopes<Share> {
+        Scopes {
+            server: Share::new(&self.services.fast_batches),
+            account: Share::new(&self.fast_batches),
         }
     }
 

@@ -127,28 +127,26 @@ async fn check_schedule(
     if !fields.schedule.is_empty() {
         refuse_if(!config.allow_msg_schedules, ApiError::SCHEDULES_DISABLED)?;
         contents.runtime().charge(200 + 4 * fields.schedule.len());
-        Schedule::parse(fields.schedule)
-            .and_then(|schedule| schedule.after(contents.runtime().time_of_day()))
+        Schedule::parse(fields.schedule, fields.schedule_time_zone)?
+            .after(contents.runtime().time_of_day())
             .ok_or(ApiError::SCHEDULE_PATTERN_INVALID)?;
         let ttl = Ttl::parse(fields.schedule_ttl).map_err(|_| ApiError::SCHEDULE_TTL_INVALID)?;
         refuse_if(
             ttl != Ttl::Unset && !config.allow_msg_ttl,
             ApiError::TTL_DISABLED,
         )?;
-        contents.runtime().charge(2 * config.subjects.len());
-        let mut subjects = config.subjects.iter();
-        let is_own = subjects.any(|own| matches(own.as_bytes(), target));
+        let is_other_own = |other: &[u8]| {
+            contents.runtime().charge(2 * config.subjects.len());
+            let mut subjects = config.subjects.iter();
+            other != subject
+                && api::is_valid_literal(other)
+                && subjects.any(|own| matches(own.as_bytes(), other))
+        };
+        refuse_if(!is_other_own(target), ApiError::SCHEDULE_TARGET_INVALID)?;
+        let source = fields.schedule_source;
         refuse_if(
-            !is_own || !api::is_valid_literal(target) || target == subject,
-            ApiError::SCHEDULE_TARGET_INVALID,
-        )?;
-        refuse_if(
-            !fields.schedule_source.is_empty(),
+            !source.is_empty() && (source == target || !is_other_own(source)),
             ApiError::SCHEDULE_SOURCE_INVALID,
-        )?;
-        refuse_if(
-            !fields.schedule_time_zone.is_empty(),
-            ApiError::SCHEDULE_TIME_ZONE_INVALID,
         )?;
         let has_other_rollup = !fields.rollup.is_empty() && !fields.rolls_up_subject();
         refuse_if(

@@ -9,7 +9,7 @@
 //! | `stage.rs` | where the stream is in its life, and the timers of the turn |
 //! | `mailbox.rs`, `subscriptions.rs`, `relay.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
-//! | `open_batches.rs`, `batch_checks.rs`, `counters.rs` | atomic batches and counters |
+//! | `open_batches.rs`, `batch_checks.rs`, `fast_batches.rs`, `counters.rs` | batches, counters |
 //! | `dead_letters.rs` | dead letters of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs`, `deposit.rs`, `backup.rs` | requests and backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
@@ -23,6 +23,7 @@ mod counters;
 mod dead_letters;
 mod deposit;
 mod failure;
+mod fast_batches;
 mod get;
 mod mailbox;
 mod open_batches;
@@ -868,7 +869,6 @@ impl Stream {
         self.writer.replicator_mut().end_reign(fault);
         self.backups.abort(&self.contents, self.committer.gate());
         self.consumers().resign();
-
         std::mem::replace(&mut self.sources, Sources::new(self.account.clone())).stop();
         self.intake = Intake::new(self.account.clone(), self.contents.config());
         self.unsubscribe();
@@ -935,6 +935,7 @@ impl Stream {
     ) {
         self.backups.abort(&self.contents, self.committer.gate());
         self.sources.stop();
+        self.intake.forget_fast_batches();
         // The consumers that have clients must not see the removals that recovery repeats.
         let (clients, attempts) = match self.outage.take() {
             Some(outage) => outage.end(),
@@ -954,7 +955,6 @@ impl Stream {
             }
         }
         self.apply_config();
-
         let (fault, clients) = match result {
             Ok(_) => match self.consumers().take_over(clients).await {
                 Ok(()) => return,

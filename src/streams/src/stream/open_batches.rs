@@ -12,7 +12,7 @@ use crate::runtime::{NEVER, Share};
 use crate::services::{Account, Scopes};
 
 /// Most bytes in the id of a batch.
-const ID_BYTES_MAX: usize = 64;
+pub(super) const ID_BYTES_MAX: usize = 64;
 
 /// Most bytes in the open batches of the server, and in those of one account.
 const BYTES_MAX: Scopes<u64> = Scopes {

@@ -10,6 +10,7 @@ use super::batch_checks::CheckedBatch;
 use super::checks::{check_discard_new, check_headers, check_size};
 use super::counters::{self, Counter};
 use super::failure::{Failure, refuse_if};
+use super::fast_batches::{self, FastBatches, Label, Outcome, Publisher};
 use super::get::describe;
 use super::open_batches::{OpenBatch, OpenBatches, Staged};
 use crate::api::{self, ApiError, Discard, PublishHeaders, StreamConfig, SubjectTransform};
@@ -21,9 +22,6 @@ use crate::links::protocol::{Headers, Message};
 use crate::runtime::Share;
 use crate::services::{Account, Demand, Scopes};
 use crate::store::Fault;
-
-/// End of the reply subject of a message in a fast batch.
-const FAST_BATCH_END: &[u8] = b".$FI";
 
 /// Bytes of markers and scheduled messages after which the expiry waits for the disk.
 const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
@@ -56,6 +54,7 @@ pub(super) struct Intake {
     /// See [`set_credit`](Self::set_credit).
     credit: Cell<u64>,
     batches: OpenBatches,
+    fast_batches: FastBatches,
 }
 
 /// Returns the subject for the answer to a publisher, which is empty if it gets none.
@@ -73,6 +72,7 @@ impl Intake {
             republish: None,
             credit: Cell::new(0),
             batches: OpenBatches::default(),
+            fast_batches: FastBatches::default(),
         }
     }
 
@@ -88,19 +88,30 @@ impl Intake {
         if !config.allow_atomic {
             self.batches = OpenBatches::default();
         }
+        if !config.allow_batched {
+            self.forget_fast_batches();
+        }
+    }
+
+    /// Ends the open fast batches, so that no later answer confirms a message that may be gone.
+    pub(super) fn forget_fast_batches(&mut self) {
+        self.fast_batches = FastBatches::default();
     }
 
     /// Returns when [`run_timers`](Self::run_timers) has work.
     #[inline]
     pub(super) fn next_timer(&self) -> Nanos {
-        self.batches.next_timer()
+        self.batches
+            .next_timer()
+            .min(self.fast_batches.next_timer())
     }
 
-    /// Abandons the atomic batches of silent publishers.
+    /// Abandons the batches of silent publishers.
     #[inline]
     pub(super) fn run_timers(&mut self, gate: &mut Gate) {
-        self.batches
-            .abandon_silent(self.account.runtime().now(), gate);
+        let now = self.account.runtime().now();
+        self.batches.abandon_silent(now, gate);
+        self.fast_batches.abandon_silent(now);
     }
 
     /// Sets the bytes that the stream adds to the totals of the server and the account.
@@ -122,7 +133,17 @@ impl Intake {
         }
         let subject = self.transformed(message.subject, &mut buffers.subject);
         let record = contents.next_record(subject, message.headers, message.payload);
-        let result = if message.reply.ends_with(FAST_BATCH_END) {
+        let result = if contents.config().allow_batched
+            && let Some(label) = fast_batches::find_label(message)
+        {
+            let reply = reply_subject(contents.config(), message);
+            let buffer = &mut buffers.headers;
+            let work = self.accept_fast(contents, committer, record, [&label, reply], buffer);
+            match Box::pin(work).await {
+                Ok(()) => return Ok(()),
+                Err(failure) => Err(failure),
+            }
+        } else if message.reply.ends_with(fast_batches::LABEL_END) {
             Err(ApiError::FAST_BATCH_DISABLED.into())
         } else if contents.config().allow_atomic
             && let Some(id) = PublishHeaders::find_batch_id(record.headers)
@@ -146,7 +167,7 @@ impl Intake {
                 gate.acknowledge(reply, sequence, br#","duplicate": true"#)
             }
             Ok(Accepted::Described(sequence, fields)) => gate.acknowledge(reply, sequence, &fields),
-            Ok(Accepted::Staged) => gate.acknowledge_staged(reply),
+            Ok(Accepted::Staged) => gate.tell_publisher(reply, b""),
             Err(failure) => {
                 let (error, result) = failure.split();
                 gate.refuse(reply, &error);
@@ -187,6 +208,36 @@ impl Intake {
         }
         self.store(contents, committer, record).await?;
         Ok(Accepted::Stored(record.sequence))
+    }
+
+    /// Stores the message of a fast batch. The caller answers only if this fails.
+    async fn accept_fast<'a>(
+        &mut self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        record: Record<'a>,
+        [label, reply]: [&[u8]; 2],
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        let label = Label::parse(label).ok_or(ApiError::FAST_BATCH_PATTERN_INVALID)?;
+        let gate = committer.gate();
+        if !(self.fast_batches).admit(&label, &self.account, &mut Publisher { gate, reply })? {
+            return Ok(());
+        }
+        let result = match self.accept(contents, committer, record, buffer).await {
+            Err(Failure::Fault(fault)) => return Err(fault.into()),
+            result => result.map_err(|it| it.split().0),
+        };
+        let outcome = match &result {
+            Ok(Accepted::Stored(sequence)) => Outcome::Stored(*sequence, b""),
+            Ok(Accepted::Described(sequence, fields)) => Outcome::Stored(*sequence, fields),
+            Ok(Accepted::Duplicate(sequence)) => Outcome::Duplicate(*sequence),
+            Ok(Accepted::Staged) => unreachable!("only an atomic batch waits"),
+            Err(error) => Outcome::Refused(error),
+        };
+        let gate = committer.gate();
+        (self.fast_batches).conclude(&label, outcome, &mut Publisher { gate, reply });
+        Ok(())
     }
 
     /// Adds a checked message to the counter of its subject, and stores the total.

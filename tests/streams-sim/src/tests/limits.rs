@@ -103,8 +103,15 @@ fn subjects_are_free_after_an_update_or_a_deletion() {
 }
 
 #[test]
-fn update_cannot_change_the_limit_for_consumers() {
+fn changed_limit_for_consumers_applies_only_to_new_ones() {
     let mut server = with_stream(json!({"max_consumers": 1}));
-    let config = stream_config("S", json!({"max_consumers": 2}));
-    assert_eq!(server.code(Message::api("STREAM.UPDATE.S", &config)), 10052);
+    assert_eq!(server.consumer_code("C", json!({})), 0);
+    assert_eq!(server.consumer_code("D", json!({})), 10026);
+    server.update(json!({"max_consumers": 2}));
+    assert_eq!(server.consumer_code("D", json!({})), 0);
+    server.update(json!({"max_consumers": 1}));
+    server.restart();
+    assert_eq!(server.state("S")["consumer_count"], 2);
+    assert_eq!(server.consumer_code("D", json!({})), 0);
+    assert_eq!(server.consumer_code("E", json!({})), 10026);
 }

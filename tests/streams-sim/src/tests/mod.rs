@@ -17,6 +17,7 @@ mod dead_letters;
 mod direct_gets;
 mod disk;
 mod fairness;
+mod fast_batches;
 mod format;
 mod format_of_clusters;
 mod format_of_sources;

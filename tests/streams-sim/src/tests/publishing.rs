@@ -140,15 +140,14 @@ fn accounts_have_their_own_streams() {
 }
 
 #[test]
-fn stream_may_ask_for_fast_batches_but_refuses_their_messages() {
+fn stream_refuses_batches_that_it_does_not_allow() {
     let mut server = Server::default();
-    let config = stream_config("S", json!({"allow_batched": true}));
+    let config = stream_config("S", json!({}));
     let create =
         |level| Message::api("STREAM.CREATE.S", &config).with("Nats-Required-Api-Level", level);
     assert_eq!(server.code(create(5)), 10185);
     assert_eq!(server.code(create(4)), 0);
     let info = server.api("STREAM.INFO.S", Value::Null);
-    assert_eq!(info["config"]["allow_batched"], Value::Null);
     assert_eq!(info["cluster"], json!({"leader": "simulated"}));
     assert_eq!(
         server.code(Message::new("s.a", "").with("Nats-Batch-Id", "x")),

@@ -48,7 +48,7 @@ fn only_the_consumer_of_a_source_may_require_level_5() {
         (request("to", 1), 6, 10185),
         (request("to", 1), 5, 0),
         (request("to", 1), 4, 0),
-        (ordinary, 4, 10185),
+        (ordinary, 5, 10185),
     ] {
         assert_eq!(
             server.code(request.with("Nats-Required-Api-Level", level)),

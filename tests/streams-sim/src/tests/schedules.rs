@@ -94,6 +94,43 @@ fn run_can_replace_the_earlier_ones() {
 }
 
 #[test]
+fn run_copies_the_last_message_of_its_source() {
+    let mut server = with_stream(json!({"allow_msg_schedules": true}));
+    let schedule = |source| {
+        Message::new("s.plan", "none")
+            .with("Nats-Schedule", "@every 1m")
+            .with("Nats-Schedule-Target", "s.run")
+            .with("Nats-Schedule-Source", source)
+    };
+    for wrong in ["s.plan", "s.run", "s.*", "t.sensor"] {
+        assert_eq!(server.code(schedule(wrong)), 10203, "{wrong}");
+    }
+    server.store(schedule("s.sensor"));
+    server.advance(MINUTE + SECOND);
+    server.put("s.sensor", "20");
+    let reading = Message::new("s.sensor", "21").with("Unit", "C");
+    server.store(reading.with("Nats-Msg-Id", "x"));
+    server.restart();
+    server.advance(MINUTE);
+    assert_eq!(server.payloads("S"), ["none", "none", "20", "21", "21"]);
+    let run = server.read_all("S").remove(4);
+    let headers = ["Unit", "Nats-Msg-Id", "Nats-Scheduler"].map(|it| run.header(it));
+    assert_eq!(headers, [Some("C"), None, Some("s.plan")]);
+}
+
+#[test]
+fn run_follows_its_time_zone_after_a_restart() {
+    let mut server = with_stream(json!({"allow_msg_schedules": true}));
+    // This zone is 5:45 hours ahead of UTC all year.
+    let plan = Message::new("s.plan", "").with("Nats-Schedule", "@hourly");
+    let plan = plan.with("Nats-Schedule-Target", "s.run");
+    server.store(plan.with("Nats-Schedule-Time-Zone", "Asia/Kathmandu"));
+    server.crash();
+    assert_eq!(server.runs_after(14 * MINUTE), 0);
+    assert_eq!(server.runs_after(2 * MINUTE), 1);
+}
+
+#[test]
 fn stream_answers_although_its_runs_take_longer_than_their_period() {
     let mut server = with_stream(
         json!({"allow_msg_schedules": true, "storage": "memory", "max_msgs_per_subject": 1}),

@@ -365,6 +365,7 @@ impl Imports {
             .then(|| permitted_letters(parts, key, payload));
         let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
         info.may_publish = letters.as_ref().and_then(Option::as_deref);
+        info.note_reply(publish.reply.unwrap_or_default());
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);

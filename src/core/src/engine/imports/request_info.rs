@@ -14,6 +14,8 @@ use crate::interest::ConnKey;
 use crate::link::dead_letter;
 
 const NAME: &[u8] = b"Nats-Request-Info";
+/// End of the reply subject of a message in a fast batch.
+const FAST_BATCH_END: &[u8] = b".$FI";
 const FIRST_LINE: &[u8] = b"NATS/1.0";
 
 /// Value of the header, with the fields of nats-server.
@@ -34,6 +36,9 @@ pub(super) struct RequestInfo<'a> {
     /// Subject in `acc` that the client may publish to. See [`dead_letter`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) may_publish: Option<&'a str>,
+    /// The reply subject of the client, if it has the place of the message in a fast batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reply: Option<&'a str>,
     #[serde(flatten)]
     client: Option<ClientDetails<'a>>,
 }
@@ -84,6 +89,7 @@ impl<'a> RequestInfo<'a> {
             },
             cluster: &config.info.cluster,
             may_publish: None,
+            reply: None,
             client: shares.then(|| ClientDetails {
                 start: edge.timestamp(parts.cx.now.since(connection.start)),
                 host: connection.peer.ip,
@@ -102,6 +108,14 @@ impl<'a> RequestInfo<'a> {
                 kind: connection.peer.kind.peer_name(),
                 client_type: connection.peer.kind.client_type(),
             }),
+        }
+    }
+
+    /// Passes on the reply subject of a fast batch, because the import replaces it.
+    #[inline]
+    pub(super) fn note_reply(&mut self, reply: &'a [u8]) {
+        if reply.ends_with(FAST_BATCH_END) {
+            self.reply = str::from_utf8(reply).ok();
         }
     }
 }

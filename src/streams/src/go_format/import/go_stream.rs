@@ -177,6 +177,12 @@ impl GoStream {
         }
     }
 
+    /// Returns whether the stream is encrypted with a key that the disk lacks.
+    pub(crate) fn is_locked(&self, disk: &dyn Disk) -> bool {
+        let names = disk.list(&self.path());
+        names.is_ok_and(|names| names.iter().any(|it| it == "meta.key"))
+    }
+
     pub(in crate::go_format) fn path(&self) -> String {
         format!("{GO_ROOT}/{}/streams/{}", self.account, self.name)
     }
@@ -360,7 +366,7 @@ mod tests {
     fn harmless_settings_are_turned_off_with_a_warning() {
         let json = r#"{"name": "S", "allow_batched": true, "template_owner": "T"}"#;
         let mut config = serde_json::from_str(json).unwrap();
-        assert_eq!(check_stored(&mut config).unwrap().len(), 2);
-        assert!(!config.allow_batched && config.template_owner.is_empty());
+        assert_eq!(check_stored(&mut config).unwrap().len(), 1);
+        assert!(config.allow_batched && config.template_owner.is_empty());
     }
 }
