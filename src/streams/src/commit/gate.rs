@@ -127,6 +127,18 @@ impl Gate {
         self.visible_end = sequence + 1;
     }
 
+    /// Lets all further deliveries wait for the next commit, which has a removal. A consumer would
+    /// otherwise pass a message that a failure of that commit brings back.
+    pub(super) fn hide_removal(&mut self) {
+        // A stream without files has no commit that could end the wait.
+        if self.visible_end < u64::MAX {
+            self.visible_end = self.visible_end.min(1);
+            if let Some((end, _)) = &mut self.in_flight {
+                *end = self.visible_end;
+            }
+        }
+    }
+
     /// Lets all further output wait for a round that begins after it.
     pub(super) fn demand_rounds(&mut self) {
         self.visible_end = 0;

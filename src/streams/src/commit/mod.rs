@@ -305,6 +305,14 @@ impl Committer {
         self.journal.is_all_demanded = self.journal.is_demanded;
     }
 
+    /// Works like [`demand_journal`](Self::demand_journal) after a client has removed messages.
+    pub(crate) fn demand_removal(&mut self) {
+        self.demand_journal();
+        if self.journal.is_demanded {
+            self.gate.hide_removal();
+        }
+    }
+
     /// Makes the changes of consumers so far a promise, with the removals that they have caused.
     #[inline]
     pub(crate) fn demand_consumers(&mut self) {

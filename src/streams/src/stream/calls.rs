@@ -184,7 +184,7 @@ async fn purge(
     )?;
     committer.health().check_changeable()?;
     let count = contents.purge(request).await?;
-    committer.demand_journal();
+    committer.demand_removal();
     Ok(count)
 }
 
@@ -221,6 +221,6 @@ async fn delete_message(
         ApiError::delete_failed("its compressed segment cannot be rewritten now"),
     )?;
     contents.delete(&entry, !request.no_erase).await;
-    committer.demand_journal();
+    committer.demand_removal();
     Ok(())
 }

@@ -11,7 +11,9 @@ fn histories_keep_all_promises() {
     // In 704, a purged mirror skips messages of an interest stream. In 1646, it starts behind the
     // end of one. In 7356, both copies of a dictionary are damaged in turn. In 19076, a
     // source copies a run of a schedule that its origin loses. In 29774, an origin fails to purge.
-    let rare = [704, 1646, 5218, 6292, 7356, 15230, 19076, 29774];
+    let rare = [
+        704, 1646, 5218, 6292, 7356, 15230, 19076, 29774, 911_156, 915_504,
+    ];
     let seeds = (1..=gnatsd_tiers::seeds(50, 1000)).chain(rare);
     let Summary {
         tally, failures, ..

@@ -237,7 +237,7 @@ impl SourceReader {
         // The status that nobody answers can come from this server.
         if answer.is_object() {
             let now = account.runtime().now();
-            let round_trip = self.phase.request().map_or(0, |it| now - it.active_at);
+            let round_trip = self.phase.request_mut().map_or(0, |it| it.note_answer(now));
             self.origin.note_round_trip(round_trip);
             // The streams of a cluster start together, so the origin may still change its leader.
             self.backoff

@@ -18,6 +18,8 @@ pub(super) struct Request {
     deliver_subject: String,
     /// Time of the request, or of the last sign of its consumer.
     pub(super) active_at: Nanos,
+    /// Time of the request, until its first answer.
+    unanswered_since: Option<Nanos>,
 }
 
 impl Request {
@@ -29,9 +31,16 @@ impl Request {
             reply: subjects::server_reply(&runtime.random_name(12)),
             deliver_subject,
             active_at: runtime.now(),
+            unanswered_since: Some(runtime.now()),
         };
         request.subscribe(Purpose::SourceAnswer, &request.reply, account);
         request
+    }
+
+    /// Returns the round trip of an answer that arrives `now`.
+    pub(super) fn note_answer(&mut self, now: Nanos) -> Nanos {
+        // A heartbeat can overtake the first answer. The clock of the origin would then seem late.
+        now - self.unanswered_since.take().unwrap_or(self.active_at)
     }
 
     #[inline]
