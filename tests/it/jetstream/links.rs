@@ -131,3 +131,32 @@ fn source_and_client_use_an_api_that_is_imported_beside_the_own_one() {
         assert_eq!(unknown["error"]["err_code"], 10003);
     });
 }
+
+#[test]
+fn fast_batch_through_an_import_displaces_no_open_request() {
+    const CONF: &str = "accounts {
+        A { users: [{user: a, password: p}]
+            imports: [{service: {account: B, subject: S}}, {service: {account: B, subject: slow}}] }
+        B { jetstream: enabled, users: [{user: b, password: p}]
+            exports: [{service: S}, {service: slow}] }
+    }";
+    let store = Store::new();
+    let server = store.server(Driver::Epoll).cores(1).conf(CONF).start();
+    let [mut client, mut service] = ["a", "b"].map(|it| login(&server, it));
+    let config = r#"{"name": "S", "allow_batched": true}"#;
+    request(&mut service, "$JS.API.STREAM.CREATE.S", config);
+    service.subscribe("slow", 90);
+    client.send("SUB end.> 90\r\nPUB slow end.slow 0\r\n\r\n");
+    let waiting = service.message().reply.unwrap();
+    // These reply subjects exceed the memory for the requests of an account.
+    let prefix = "x".repeat(3000);
+    client.send_numbered(1..4000, |it| {
+        let operation = u8::from(it > 1);
+        format!("PUB S {prefix}.id.500.fail.{it}.{operation}.$FI 0\r\n\r\n")
+    });
+    client.send("PUB S end.id.500.fail.4000.2.$FI 0\r\n\r\n");
+    let end: Value = serde_json::from_slice(&client.message().payload).unwrap();
+    assert_eq!(end["count"], 4000, "{end}");
+    service.send(format!("PUB {waiting} 2\r\nok\r\n"));
+    assert_eq!(client.message().payload, b"ok");
+}

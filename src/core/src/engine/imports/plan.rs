@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::latency::{Status, Tracking};
 use super::measurements::{asks_for_measurement, push_mark};
@@ -27,6 +28,10 @@ use crate::proto::route::split_stream_reply;
 use crate::shard_set::ShardSet;
 use crate::subject::{is_jetstream_command, is_reserved_subject, is_service_reply};
 use crate::time::Time;
+
+/// Longest wait for the answer to a message of a fast batch. Most get none, and their early
+/// deadline lets them make room before the open requests of other clients do.
+const FAST_BATCH_REPLY_TIME: Duration = Duration::from_secs(10);
 
 /// State of a PUB that needs more than a delivery in its own account: it is mapped or imported,
 /// answers an imported request, or must reach nobody. Each further step is a [`Step`].
@@ -365,7 +370,7 @@ impl Imports {
             .then(|| permitted_letters(parts, key, payload));
         let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
         info.may_publish = letters.as_ref().and_then(Option::as_deref);
-        info.note_reply(publish.reply.unwrap_or_default());
+        let is_in_fast_batch = info.note_reply(publish.reply.unwrap_or_default());
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);
@@ -373,7 +378,8 @@ impl Imports {
             parts.connections.measure_rtt(&mut parts.cx, key);
         }
         let may_be_answered = is_received || goes_on;
-        let reply = self.remember(parts, edge, plan, (key, hop), tracking, may_be_answered);
+        let origin = (key, hop, is_in_fast_batch);
+        let reply = self.remember(parts, edge, plan, origin, tracking, may_be_answered);
         if goes_on {
             let subjects = [subject.clone(), reply.clone()];
             plan.add_requests(parts, &exporter, subjects, (hop.depth + 1, hop.shares));
@@ -443,7 +449,7 @@ impl Imports {
         parts: &mut Parts,
         edge: &impl Edge,
         plan: &mut ImportPlan,
-        (requester, hop): (ConnKey, &Hop),
+        (requester, hop, is_in_fast_batch): (ConnKey, &Hop, bool),
         tracking: Option<Box<Tracking>>,
         may_be_answered: bool,
     ) -> Range<usize> {
@@ -460,13 +466,17 @@ impl Imports {
             return start..start;
         }
         let is_measured = tracking.as_ref().is_some_and(|it| it.lacks_responder());
+        let lifetime = match is_in_fast_batch {
+            true => hop.import.threshold.min(FAST_BATCH_REPLY_TIME),
+            false => hop.import.threshold,
+        };
         let request = Request {
             import: Arc::clone(&hop.import),
             checked: self.replies.generation().into(),
             responder: hop.import.exporter,
             requester: Some(requester),
             reply: plan.text[hop.reply.clone()].into(),
-            expires: parts.cx.now + hop.import.threshold,
+            expires: parts.cx.now + lifetime,
             tracking,
         };
         self.add_request(parts, hop.importer.id(), request, &mut plan.text);

@@ -111,12 +111,14 @@ impl<'a> RequestInfo<'a> {
         }
     }
 
-    /// Passes on the reply subject of a fast batch, because the import replaces it.
+    /// Passes on the reply subject of a fast batch, because the import replaces it. Returns whether
+    /// it is one.
     #[inline]
-    pub(super) fn note_reply(&mut self, reply: &'a [u8]) {
+    pub(super) fn note_reply(&mut self, reply: &'a [u8]) -> bool {
         if reply.ends_with(FAST_BATCH_END) {
             self.reply = str::from_utf8(reply).ok();
         }
+        self.reply.is_some()
     }
 }
 
