@@ -144,9 +144,11 @@ JOBS = [
     suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     # crash.py skips the modes that need to mount a disk, if the machine does not allow that.
     suite("crashes", *(f"scenarios/jetstream/crash.py --rounds 6 -- {extra}" for extra in BOTH)),
-    Job("encrypted-stores", WAITS, "source target/tools/peers\n" + "\n".join(
-        f"python3 -B {SUITES}/review/parity7/{name}.py {SERVER} {extra}"
-        for name in ("encrypted_store", "encrypted_volume_is_imported") for extra in BOTH),
+    # OCSP checks of clients are left out on purpose. `resolver_cache` fails if the answers of both members to its push
+    # arrive together, so the job `jwt` tests that resolver.
+    Job("parity", WAITS, "source target/tools/peers\n" + "\n".join(
+        f"for script in $(ls {SUITES}/review/parity7/*.py | grep -Ev '/(lib|ocsp_peer|resolver_cache).py'); do "
+        f'python3 -B "$script" {SERVER} {extra}; done' for extra in BOTH),
         ("release", "tools"), only_with=f"{SUITES}/review/parity7/lib.py"),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
           before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
@@ -158,8 +160,7 @@ JOBS = [
     # That suite has nats-server 2.9 and 2.15 as leaf and as hub. Here 2.12 takes the place of 2.15.
     suite("leaves-2.12", "scenarios/leafnodes/run.py --jobs 4 --only '^(messages|queues)/.*@(leaf|hub)' -- --cores 1",
           before='export NATS_NEWEST="$NATS_2_12"'),
-    # The other scenarios need resolvers that this server refuses.
-    suite("jwt", *(f"scenarios/jwt/run.py --only '^(?!.*/(cache|url)-)' --jobs 4 -- {extra}" for extra in BOTH)),
+    suite("jwt", *(f"scenarios/jwt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",
           "scenarios/accounts/run.py --only ^callout/ --jobs 4 -- --cores 1"),
     suite("websocket", f"scenarios/websocket/run.py -- {BOTH[0]}"),

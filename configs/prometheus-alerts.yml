@@ -355,7 +355,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: The resolver cannot take new JWTs{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Repair its directory, or preload the system account."
+          description: "Repair its directory or its account server, or preload the system account."
 
       - alert: GnatsdJwtNotApplied
         expr: gnatsd_health_cause{cause="jwt_not_applied"} == 1

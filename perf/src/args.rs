@@ -77,7 +77,7 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
                (500 in flight), chunks (100 large ones in flight), flooded (single requests
                beside publish), sync1, sync16 or sync64 (publishers that wait), pull, replay,
                queue, put or get (key-value), start or recover (a million subjects, after a
-               stop or a kill), atomic (batches of 100), compressed (log lines), encrypted
+               stop or a kill), atomic (batches of 100), fast (of 1000), compressed (log lines), encrypted
                (publish with a key), or many (100 streams).
                With js3 in place of js, three servers replicate the streams
 

@@ -161,6 +161,8 @@ const SETS: [Set; 6] = [
             "js-memory-2m:120",
             "js-compressed-2m:160",
             "js-encrypted-always:120",
+            "js-fast-always:120",
+            "js-fast-2m:120",
             "js-sync1-always:120",
             "js-sync1-2m:120",
             "js-sync64-always:120",

@@ -12,6 +12,7 @@ use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::route::{ChannelOffer, RouteInfo};
+use gnatsd_core::proto::trace::PROTO_WITH_TRACES;
 use gnatsd_core::route::{Address, ClientUrls, MeshConfig, RouteUrl};
 use gnatsd_edge::listen::ConnectionIds;
 use gnatsd_edge::shard::control::{ClusterChange, Control, RouteServices};
@@ -25,9 +26,6 @@ use super::interfaces::interface_addresses;
 
 /// Longest wait for the shards to send the INFO about lame duck mode.
 const LAME_DUCK_INFO_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Route protocol version that this server announces to other servers. See [`RouteInfo::proto`].
-const ROUTE_PROTO: i64 = 2;
 
 /// What the server tells its clients about the cluster.
 #[derive(Debug)]
@@ -217,7 +215,7 @@ pub(super) fn cluster_config(
             server_id: client.server_id.clone(),
             server_name: client.server_name.clone(),
             version: client.version.clone(),
-            proto: ROUTE_PROTO,
+            proto: PROTO_WITH_TRACES,
             go: client.go.clone(),
             host: host.to_owned(),
             port,

@@ -2,6 +2,7 @@
 //! `src/access/src/auth/tests/chains.rs` has the checks.
 
 mod ends;
+mod fetching;
 mod logins;
 mod names;
 mod resolver;

@@ -35,6 +35,8 @@ pub(crate) enum Job {
     Many,
     /// Four publishers send atomic batches of 100 messages, and wait for the answer to each.
     Atomic,
+    /// Two publishers send fast batches of 1000 messages, and wait for the last answer to each.
+    Fast,
     /// A durable consumer reads and acknowledges all messages.
     Pull,
     /// An ordered consumer reads all messages.
@@ -51,7 +53,7 @@ pub(crate) enum Job {
     Recover,
 }
 
-const JOBS: [(&str, Job); 18] = [
+const JOBS: [(&str, Job); 19] = [
     ("publish", Job::Publish),
     ("memory", Job::Memory),
     ("compressed", Job::Compressed),
@@ -63,6 +65,7 @@ const JOBS: [(&str, Job); 18] = [
     ("sync64", Job::Waiting(64)),
     ("many", Job::Many),
     ("atomic", Job::Atomic),
+    ("fast", Job::Fast),
     ("pull", Job::Pull),
     ("replay", Job::Replay),
     ("queue", Job::Queue),

@@ -256,6 +256,8 @@ impl Changes {
         let system = |it: &AccountsSpec| it.system.clone().filter(|_| !it.is_system_hidden);
         self.refuse("system_account", &set(&system(old)), &set(&system(new)));
         self.secret("accounts", &old.accounts, &new.accounts);
+        let domains = |accounts: &AccountsSpec| format!("{:?}", accounts.default_domains);
+        self.refuse("default_js_domain", &domains(old), &domains(new));
         let domain = |accounts: &AccountsSpec| set(&accounts.jetstream_domain);
         self.value("jetstream domain", &domain(old), &domain(new));
     }
@@ -263,6 +265,11 @@ impl Changes {
     fn compare_resolvers(&mut self, old: Option<&ResolverOptions>, new: Option<&ResolverOptions>) {
         let [old_dir, dir] = [old, new].map(|it| Some(it?.directory.as_ref()?.display()));
         self.refuse("resolver dir", &set(&old_dir), &set(&dir));
+        let [old_source, source] = [old, new].map(|it| it?.source.as_ref());
+        if old_source != source {
+            let text = "Config reload not supported for the type or the URL of the resolver";
+            self.errors.push(text.to_owned());
+        }
         self.secret("resolver", &old, &new);
     }
 

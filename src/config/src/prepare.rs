@@ -163,11 +163,15 @@ fn check_remotes(options: &Options, errors: &mut Vec<String>, warnings: &mut Vec
             )),
             result => errors.extend(result.err()),
         }
-        if let Some(tls) = &remote.tls {
-            match check_for_hub(tls) {
-                Ok(texts) => warnings.extend(texts.iter().map(|it| tls.located(it))),
-                Err(text) => errors.push(tls.located(&text)),
-            }
+    }
+    let of_remotes = options.remotes().iter().map(|it| &it.tls);
+    for tls in of_remotes
+        .chain(options.resolver.iter().map(|it| &it.tls))
+        .flatten()
+    {
+        match check_for_hub(tls) {
+            Ok(texts) => warnings.extend(texts.iter().map(|it| tls.located(it))),
+            Err(text) => errors.push(tls.located(&text)),
         }
     }
 }

@@ -29,7 +29,7 @@ pub use cluster::ClusterOptions;
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
 pub use leaves::{LeafOptions, ProxyOptions, RemoteOptions};
 pub use monitoring::MonitoringOptions;
-pub use resolver::ResolverOptions;
+pub use resolver::{JwtSource, ResolverOptions};
 pub use websocket::WebSocketOptions;
 
 /// Version of the server, as sent in INFO.

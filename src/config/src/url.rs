@@ -1,7 +1,8 @@
-//! Parser for the URLs of cluster routes and of hubs.
+//! Parser for the URLs of cluster routes, of hubs and of the resolver.
 
 use std::fmt;
 
+use gnatsd_access::http::HttpUrl;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::leaf::HubUrl;
 use gnatsd_core::route::Address;
@@ -97,19 +98,50 @@ pub(super) fn parse_hub(text: &str) -> Result<HubUrl, &'static str> {
     {
         return Err("special characters need percent-encoding");
     }
-    let url = match Url::parse(&format!("//{authority}")) {
-        Err(UrlError::MissingPort) => Url::parse(&format!("//{authority}:{HUB_PORT_DEFAULT}")),
-        result => result,
-    };
-    let is_host = |host: &str| !host.is_empty() && host.bytes().all(|it| it.is_ascii_graphic());
-    let url = url.ok().filter(|url| url.port != 0 && is_host(&url.host));
-    let Url { user, host, port } = url.ok_or("invalid host or port")?;
+    let Url { user, host, port } = parse_authority(authority, HUB_PORT_DEFAULT)?;
     Ok(HubUrl {
         address: Address { host, port },
         requires_tls,
         websocket_path: is_websocket.then(|| path.to_owned()),
         credentials: user.map(|(name, password)| (Secret::new(name), password)),
     })
+}
+
+/// Parses the URL of the resolver. The error contains no part of it.
+pub(super) fn parse_http(text: &str) -> Result<HttpUrl, &'static str> {
+    let (scheme, rest) = text.split_once("://").ok_or("missing scheme")?;
+    let (has_tls, port) = match &*scheme.to_ascii_lowercase() {
+        "http" => (false, 80),
+        "https" => (true, 443),
+        _ => return Err("the scheme is neither http nor https"),
+    };
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    if path.contains(|c: char| !c.is_ascii_graphic() || c == '#') || authority.contains(['?', '#'])
+    {
+        return Err("special characters need percent-encoding");
+    }
+    let Url { user, host, port } = parse_authority(authority, port)?;
+    let login = |(name, password): (String, Option<Secret>)| {
+        Secret::new(format!("{name}:{}", password.unwrap_or_default().reveal()))
+    };
+    Ok(HttpUrl {
+        address: Address { host, port },
+        has_tls,
+        // As in nats-server, the key of an account follows a slash.
+        path: format!("{}/", path.strip_suffix('/').unwrap_or(path)),
+        login: user.map(login),
+    })
+}
+
+/// Parses `user:password@host:port`, of which only the host is needed.
+fn parse_authority(authority: &str, default_port: u16) -> Result<Url, &'static str> {
+    let url = match Url::parse(&format!("//{authority}")) {
+        Err(UrlError::MissingPort) => Url::parse(&format!("//{authority}:{default_port}")),
+        result => result,
+    };
+    let is_host = |host: &str| !host.is_empty() && host.bytes().all(|it| it.is_ascii_graphic());
+    let url = url.ok().filter(|url| url.port != 0 && is_host(&url.host));
+    url.ok_or("invalid host or port")
 }
 
 /// Returns a URL's authority (the part between `//` and the path), or `None` if it has none. The

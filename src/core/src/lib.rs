@@ -8,7 +8,7 @@
 //! ```text
 //!   link_table, placement > engine > leaf > route > client, interest, link > proto > accounts >
 //!   auth > permissions, position > allocation, close_reason, duration, meter, port, quote, rng,
-//!   shard_set, stream_limits, subject, time > bytes
+//!   s2, shard_set, stream_limits, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
@@ -33,6 +33,7 @@ pub mod proto;
 pub mod quote;
 mod rng;
 pub mod route;
+pub mod s2;
 mod shard_set;
 pub mod stream_limits;
 pub mod subject;

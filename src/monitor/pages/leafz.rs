@@ -22,6 +22,8 @@ struct LeafInfo {
     id: u64,
     name: Box<str>,
     is_spoke: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_isolated: bool,
     account: String,
     ip: String,
     port: u16,
@@ -34,7 +36,7 @@ struct LeafInfo {
     subscriptions: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subscriptions_list: Vec<String>,
-    /// Always `off`, because this server has no S2.
+
     compression: &'static str,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     websocket: bool,
@@ -59,7 +61,8 @@ impl From<LeafSnapshot> for LeafInfo {
             out_bytes: conn.out_bytes,
             subscriptions: conn.subscriptions,
             subscriptions_list: subjects.collect(),
-            compression: "off",
+            compression: leaf.compression,
+            is_isolated: leaf.is_isolated,
             websocket: leaf.is_websocket,
         }
     }

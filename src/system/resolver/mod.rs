@@ -5,9 +5,10 @@
 //!               directory <──────┘ └──> main thread ──> all shards, and then streams
 //! ```
 //!
-//! `directory` has a thread of its own, so a hanging disk stops nothing else. A login to a loaded
-//! account waits for neither thread.
+//! `directory` and `account_server` have threads of their own, so they stop nothing else if they
+//! hang. A login to a loaded account waits for none of these threads.
 
+mod account_server;
 mod directory;
 mod worker;
 

@@ -17,12 +17,14 @@ use gnatsd_host::logging::LimitedLog;
 use gnatsd_host::published::Published;
 use gnatsd_host::text::error_text;
 use gnatsd_logins::resolver::{
-    DiskJob, DiskResult, Input, Key, Message, Moment, Network, Resolver, Settings, Setup, Update,
+    DiskJob, DiskResult, File, Input, Key, Message, Moment, Network, Resolver, Settings, Setup,
+    State, Update, is_account_key,
 };
 use gnatsd_shards::Handle;
 use jiff::Timestamp;
 use log::warn;
 
+use super::account_server::{self, AccountServer};
 use super::directory::Directory;
 use crate::jetstream::StreamsHandle;
 use crate::monitor::Pages;
@@ -71,6 +73,8 @@ pub(super) struct Worker {
     unserved: HashSet<Key>,
     /// The ways to the thread of the directory and back.
     disk: (Sender<DiskJob>, Receiver<DiskResult>),
+    /// `None` except for the resolver `URL`.
+    account_server: Option<AccountServer>,
     /// `None` if the server has no system account.
     link: Option<(Arc<Link>, LinkReader, Receiver<HandOver>)>,
     /// The unhandled messages of one hand-over. Further ones stay on shard 0, which bounds them.
@@ -135,6 +139,28 @@ fn answering_servers(pages: &Pages) -> usize {
     }
 }
 
+/// Checks that the account server of the resolver `URL` answers, and fetches the system account.
+fn first_fetches(settings: &Settings) -> Result<DiskResult, String> {
+    let mut result = DiskResult::default();
+    if settings.options.url().is_none() {
+        return Ok(result);
+    }
+    account_server::fetch(&settings.options, "")?;
+    if let Some(system) = settings
+        .table
+        .system()
+        .filter(|it| is_account_key(it.name()))
+    {
+        let jwt = account_server::fetch(&settings.options, system.name())?;
+        let file = (!jwt.is_empty()).then(|| File {
+            state: State::Current,
+            jwt: jwt.into(),
+        });
+        result.files.push((Arc::clone(system.name()), Ok(file)));
+    }
+    Ok(result)
+}
+
 /// Stores the preloaded JWTs, and starts the thread for all later jobs of the directory.
 fn start_directory(
     directory: Directory,
@@ -187,7 +213,7 @@ impl Worker {
                 reads: directory.list()?,
                 ..DiskJob::default()
             }),
-            None => DiskResult::default(),
+            None => first_fetches(&settings)?,
         };
         let setup = Setup {
             trust: config
@@ -222,6 +248,11 @@ impl Worker {
             in_effect: Arc::clone(in_effect),
             unserved,
             disk,
+            account_server: settings
+                .options
+                .url()
+                .map(|_| AccountServer::start())
+                .transpose()?,
             link,
             received: VecDeque::new(),
             reload: None,
@@ -247,6 +278,7 @@ impl Worker {
                     poll(&self.disk.1)?.map(Input::Disk),
                     poll(commands)?.map(|it| self.input_of(it)),
                     poll(hints)?,
+                    self.next_fetched(),
                     self.next_message()?.map(Input::Message),
                 ];
                 if inputs.iter().all(Option::is_none) {
@@ -266,6 +298,9 @@ impl Worker {
         select.recv(commands);
         select.recv(hints);
         select.recv(&self.disk.1);
+        if let Some(server) = &self.account_server {
+            select.recv(&server.answers);
+        }
         if let Some((_, _, hand_overs)) = &self.link {
             select.recv(hand_overs);
         }
@@ -290,6 +325,11 @@ impl Worker {
                 Input::Reload(Box::new(settings(&self.pages, &table)))
             }
         }
+    }
+
+    fn next_fetched(&self) -> Option<Input<Waiter>> {
+        let (account, result) = self.account_server.as_ref()?.answers.try_recv().ok()?;
+        Some(Input::Fetched(account, result))
     }
 
     /// Returns the next message if one has arrived, or `None` if shard 0 has ended.
@@ -330,6 +370,14 @@ impl Worker {
         let effects = self.resolver.step(now, &network);
         if let Some(job) = effects.job {
             self.disk.0.send(job).ok()?;
+        }
+        if let Some(server) = &self.account_server
+            && let Some(options) = &self.pages.config().options.resolver
+        {
+            effects
+                .fetches
+                .into_iter()
+                .for_each(|it| server.ask(it, options));
         }
         for line in effects
             .errors

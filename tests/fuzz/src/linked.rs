@@ -167,6 +167,7 @@ impl LinkedServer {
                 Some(LinkEvent::Answer(question.id, answer))
             }
             LinkCommand::Pace(..)
+            | LinkCommand::NameStream(..)
             | LinkCommand::Pause(..)
             | LinkCommand::Hold(..)
             | LinkCommand::AwaitInterestChange(_) => None,

@@ -88,6 +88,8 @@ impl Server {
         opening.dial = Some(sockets.hub_dials.pop().expect("a remote").id);
         let greeting = HubGreeting {
             expires: None,
+            compression: Default::default(),
+            round_trip: Default::default(),
             info: HubInfo {
                 client_id: 1,
                 info_on_connect: true,

@@ -167,7 +167,7 @@ impl Broker {
             LinkCommand::Close(id) => self.link(id).is_closing = true,
             LinkCommand::Pace(id, pacing) => self.link(id).pacing = pacing,
             // The clients of this broker never wait.
-            LinkCommand::Hold(..) => {}
+            LinkCommand::Hold(..) | LinkCommand::NameStream(..) => {}
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
         }

@@ -109,6 +109,27 @@ impl Client {
         }
     }
 
+    /// Queues the subscription for the last answer to each fast batch.
+    pub(super) fn await_fast_batches(&mut self) {
+        let _ = write!(self.outgoing, "SUB {}.*.*.*.*.3.$FI 99\r\n", self.inbox);
+    }
+
+    /// Queues a fast batch with the `id`, and a further message that ends it.
+    pub(super) fn push_fast(&mut self, id: u64, count: u64, size: usize) {
+        for number in 1..=count + 1 {
+            let operation = if number > count {
+                3
+            } else {
+                u8::from(number > 1)
+            };
+            let _ = write!(
+                self.outgoing,
+                "PUB s.{}.device.{number}.temperature {}.{id}.100.fail.{number}.{operation}.$FI {size}\r\n{number:x<size$}\r\n",
+                self.index, self.inbox
+            );
+        }
+    }
+
     fn push_json(&mut self, call: &str, body: &Value) -> Result<()> {
         let body = if body.is_null() {
             String::new()

@@ -37,6 +37,8 @@ const REQUEST_BYTES: usize = 16;
 const MANY_STREAMS: usize = 100;
 /// Number of messages in an atomic batch.
 const ATOMIC_MESSAGES: u64 = 100;
+/// Number of messages in a fast batch.
+const FAST_MESSAGES: u64 = 1000;
 /// A second in the unit of the API.
 const SECOND: u64 = 1_000_000_000;
 
@@ -51,7 +53,8 @@ fn backlog(job: Job) -> u64 {
         | Job::Flooded
         | Job::Waiting(_)
         | Job::Many
-        | Job::Atomic => 0,
+        | Job::Atomic
+        | Job::Fast => 0,
         Job::Queue | Job::Put | Job::Get => 20_000,
         Job::Pull | Job::Replay => 200_000,
         Job::Start | Job::Recover => 1_000_000,
@@ -78,6 +81,8 @@ fn create(job: Job, load: &Load) -> Result<()> {
     });
     if job == Job::Atomic {
         config["allow_atomic"] = true.into();
+    } else if job == Job::Fast {
+        config["allow_batched"] = true.into();
     } else if job == Job::Compressed {
         config["compression"] = "s2".into();
     }
@@ -130,6 +135,7 @@ fn clients(job: Job) -> (usize, u64) {
         Job::Chunks => (1, 100),
         Job::Waiting(count) => (count, 1),
         Job::Atomic => (4, 1),
+        Job::Fast => (2, 1),
         Job::Many => (MANY_STREAMS, 4),
         Job::Put | Job::Get => (4, 16),
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => (1, BATCH),
@@ -162,6 +168,7 @@ pub(crate) fn run(
         | Job::Waiting(_)
         | Job::Put => requesters.publish(load.warm_up())?,
         Job::Atomic => requesters.publish_atomic(load.warm_up())?,
+        Job::Fast => requesters.publish_fast(load.warm_up())?,
         Job::Many => requesters.publish_apart(load.warm_up(), &mut sequences)?,
         Job::Get => requesters.get(load.warm_up())?,
         Job::Queue | Job::Pull | Job::Replay | Job::Start | Job::Recover => 0,
@@ -179,6 +186,7 @@ pub(crate) fn run(
         | Job::Put => requesters.publish(load.stop)?,
         Job::Flooded => requesters.publish_beside_requests(load, &mut times)?,
         Job::Atomic => requesters.publish_atomic(load.stop)?,
+        Job::Fast => requesters.publish_fast(load.stop)?,
         Job::Many => requesters.publish_apart(load.stop, &mut sequences)?,
         Job::Get => requesters.get(load.stop)?,
         Job::Queue => work(&mut requesters, load)?,
@@ -366,6 +374,27 @@ impl Requesters {
             expect("messages outside of whole batches", surplus, 0)
         })?;
         Ok(batches * ATOMIC_MESSAGES)
+    }
+
+    /// Publishes fast batches, and returns the number of their messages.
+    fn publish_fast(&mut self, mut stop: Stop) -> Result<u64> {
+        if let Stop::Messages(count) = &mut stop {
+            *count = count.div_ceil(FAST_MESSAGES);
+        }
+        self.clients.iter_mut().for_each(Client::await_fast_batches);
+        let push = |client: &mut Client| {
+            self.last_sequence += FAST_MESSAGES;
+            client.push_fast(self.last_sequence, FAST_MESSAGES, self.payload_bytes);
+        };
+        let batches = exchange(&mut self.clients, self.window, stop, push, |answer| {
+            let answer: Value = serde_json::from_slice(answer.payload)?;
+            expect(
+                "stored messages",
+                answer["count"].as_u64(),
+                Some(FAST_MESSAGES),
+            )
+        })?;
+        Ok(batches * FAST_MESSAGES)
     }
 
     /// Gets the values of random keys, and returns their number.

@@ -36,6 +36,8 @@ pub(crate) struct AccountsDraft {
     pub(crate) has_resolver: bool,
     /// Value and position of the JetStream domain.
     pub(crate) domain: Option<(String, Position)>,
+    /// Account, domain and position of each entry of `default_js_domain`.
+    pub(crate) default_domains: Vec<(Arc<str>, String, Position)>,
 }
 
 /// Content of the block of one account.
@@ -128,7 +130,27 @@ impl AccountsDraft {
         let has_default_system = !self.omits_system || is_listed(DEFAULT_SYSTEM_ACCOUNT);
         let (system, system_position) = self.system.unzip();
         let (jetstream_domain, domain_position) = self.domain.unzip();
+        let mut default_domains = BTreeMap::new();
+        for (name, domain, position) in self.default_domains {
+            let spec = self.specs.iter().find(|it| it.name == name);
+            let flaw = match spec {
+                _ if *name == *system.as_deref().unwrap_or(DEFAULT_SYSTEM_ACCOUNT) => {
+                    "the system account"
+                }
+                None if !self.has_resolver && *name != *DEFAULT_ACCOUNT => "an unknown account",
+                Some(it) if it.uses_jetstream && !domain.is_empty() => "an account with JetStream",
+                _ => {
+                    default_domains.insert(name, domain);
+                    continue;
+                }
+            };
+            findings.ignore(
+                &position,
+                &format!("default_js_domain has no effect on {name:?}, which is {flaw}"),
+            );
+        }
         let spec = AccountsSpec {
+            default_domains,
             accounts: self.specs,
             system: system.or_else(|| has_default_system.then(|| DEFAULT_SYSTEM_ACCOUNT.into())),
             is_system_hidden: false,

@@ -4,8 +4,6 @@ use gnatsd_core::position::Position;
 
 use crate::settings::LeafOptions;
 
-/// Warning text for the options that compress leaf connections.
-pub(crate) const NOT_COMPRESSED: &str = "leaf connections are not compressed";
 /// Warning text for the timeouts of leaf connections.
 pub(crate) const NO_TIMEOUTS: &str = "the general timeouts apply";
 

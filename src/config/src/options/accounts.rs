@@ -47,7 +47,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
   BILLING: {
     users: [{user: "billing", password: "x"}]
     imports: [
-      {stream: {account: SHOP, subject: "orders.>"}, prefix: "shop"}
+      {stream: {account: SHOP, subject: "orders.>"}, prefix: "shop", allow_trace: false}
       {service: {account: SHOP, subject: "stock.*"}, to: "shop.stock.*", share: false}
     ]
   }

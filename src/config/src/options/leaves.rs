@@ -1,5 +1,6 @@
 //! Options for leaf nodes: the block `leafnodes`, and its checks against the rest of the file.
 
+mod compression;
 mod login;
 pub(crate) mod proxy;
 pub(crate) mod remotes;
@@ -8,12 +9,13 @@ use std::time::Duration;
 
 use gnatsd_access::auth::nkey::{self, KeyKind};
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
+use gnatsd_core::leaf::Version;
 
 use super::tls;
 use crate::block::{self, Change, Effect, Opt};
 use crate::conf::Entry;
 use crate::draft::Draft;
-use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS, NOT_COMPRESSED};
+use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS};
 use crate::entries::{self, STRICT};
 use crate::error::{LoginError, Reason};
 use crate::findings::Findings;
@@ -24,6 +26,9 @@ use crate::values::{self, bool, int, listen, port, text};
 
 /// Default time between two attempts to reach a hub. Source: nats-server 2.x.
 const RECONNECT_DEFAULT: Duration = Duration::from_secs(1);
+
+/// First version of nats-server that names itself in the CONNECT of a leaf.
+const VERSION_IN_CONNECT: Version = Version([2, 8, 0]);
 
 /// Top-level option for leaf nodes.
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
@@ -244,27 +249,64 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
     },
     Opt {
         keys: &["compression"],
-        effect: Effect::Missing(NOT_COMPRESSED),
+        about: "When this hub compresses what it sends to leaves: `s2_auto` above a round-trip time \
+                of 10 ms, `s2_fast` always, `accept` if the leaf wants it, and `off` never. A block \
+                such as `{mode: s2_auto, rtt_thresholds: [\"50ms\"]}` sets another time.",
+        default: "\"s2_auto\"",
+        change: Change::NewConnections,
+        effect: Effect::Read(|draft, entry, findings| {
+            draft.options.compression = compression::read(entry, findings);
+        }),
         #[cfg(test)]
-        tests: &[warns("leaf { port: 1, compression: 1 }", NOT_COMPRESSED)],
+        tests: &[
+            reads("leaf { port: 1, compression: s2_best }", |o| {
+                o.leaves.iter().any(|it| it.compression.name() == "s2_fast")
+            }),
+            reads("leaf { port: 1, compression { rtt: ['1ms'] } }", |o| {
+                o.leaves
+                    .iter()
+                    .any(|it| it.compression.compresses(Duration::from_millis(2)))
+            }),
+            warns(
+                "leaf { port: 1, compression: zip }",
+                "compression is none of",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
         keys: &["min_version", "minimum_version"],
+        about: "Oldest version of a leaf that this hub accepts.",
+        example: "\"2.10.0\"",
+        is_unset: values::is_zero_value,
+        change: Change::NewConnections,
+        effect: Effect::Set(|draft, value| {
+            let version = Version::parse(text(value)?).filter(|it| *it >= VERSION_IN_CONNECT);
+            let mistake = || format!("min_version must be a version from {VERSION_IN_CONNECT} on");
+            draft.options.version_min = Some(version.ok_or_else(|| Reason::Leaf(mistake()))?);
+            Ok(())
+        }),
         #[cfg(test)]
         tests: &[fails(
-            "leaf { port: 1, min_version: true }",
-            "1:17: \"min_version\" is not supported: remove it, or use nats-server",
+            "leaf { port: 1, min_version: '2.7.4' }",
+            "1:30: min_version must be a version from 2.8.0 on",
         )],
         ..Opt::NEW
     },
     Opt {
-        keys: &["isolate", "isolate_leafnode_interest"],
+        keys: &["isolate_leafnode_interest", "isolate"],
+        about: "Whether no leaf connection of this server learns the subscriptions behind another \
+                one. This saves traffic and memory with many leaves, and is no permission.",
+        default: "false",
+        change: Change::NewConnections,
+        effect: Effect::Set(|draft, value| {
+            draft.options.isolates = bool(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[fails(
-            "leaf { port: 1, isolate: true }",
-            "1:17: \"isolate\" is not supported: remove it, or use nats-server",
-        )],
+        tests: &[reads("leaf { port: 1, isolate: true }", |o| {
+            o.leaves.iter().any(|it| it.isolates)
+        })],
         ..Opt::NEW
     },
 ];
@@ -275,6 +317,7 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     };
     let mut block = LeafDraft::default();
     block.options.reconnect_delay = RECONNECT_DEFAULT;
+    block.options.compression = compression::DEFAULT;
     let errors = findings.errors.len();
     let positions = entries::apply(&[BLOCK], STRICT, map, &mut block, findings);
     // After an error, an option may still have its default value.

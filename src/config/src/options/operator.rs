@@ -11,15 +11,17 @@ use gnatsd_access::auth::jwt::{Operator, Outline, TOKEN_BYTES_MAX, check_sentine
 use gnatsd_core::auth::Secret;
 use gnatsd_host::files;
 
-use crate::block::{Change, Effect, Opt};
+use super::tls;
+use crate::block::{self, Change, Effect, Opt};
 use crate::conf::{Entry, Value};
 use crate::draft::Draft;
 use crate::entries::{self, Unknown};
 use crate::error::Reason;
 use crate::findings::Findings;
-use crate::settings::{ResolverOptions, VERSION};
+use crate::settings::{JwtSource, ResolverOptions, VERSION};
 #[cfg(test)]
 use crate::test_support::fails;
+use crate::url::parse_http;
 use crate::values::{self, text};
 
 /// Start of each JWT.
@@ -51,12 +53,37 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["resolver", "account_resolver", "accounts_resolver"],
         about: "Place for the JWTs of the accounts. A block with `type: full` and a `dir` \
-                stores those that you push. With `MEMORY`, the server has only those in \
-                `resolver_preload`.",
+                stores those that you push, and one with `type: cache` gets them from members that \
+                have `full`. `URL(https://host/path/)` fetches them from an account server. With \
+                `MEMORY`, the server has only those in `resolver_preload`.",
         is_unset: values::is_zero_value,
         effect: Effect::Read(read_resolver),
         #[cfg(test)]
-        tests: &[fails("resolver MEMORY", "1:10: resolver needs an operator")],
+        tests: &[
+            fails("resolver MEMORY", "1:10: resolver needs an operator"),
+            fails(
+                "resolver URL(ftp://h)",
+                "1:10: invalid URL of the resolver: the scheme is neither http nor https",
+            ),
+        ],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["resolver_tls"],
+        about: "Block for the requests of the resolver `URL`. `ca_file` names the authority of the \
+                account server, in place of those of the system. `cert_file` and `key_file` are \
+                for one that verifies its clients.",
+        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
+        is_unset: values::is_zero_value,
+        change: Change::Live,
+        effect: Effect::Read(|draft, entry, findings| {
+            draft.operator.tls = tls::read_block(entry, tls::Port::Remote, findings);
+        }),
+        #[cfg(test)]
+        tests: &[fails(
+            "resolver_tls { ca_file: f }",
+            "1:14: resolver_tls needs an operator",
+        )],
         ..Opt::NEW
     },
     Opt {
@@ -99,12 +126,13 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     Opt {
         keys: &["type"],
         about: "Kind of the resolver: `full` stores pushed JWTs in `dir` and shares them with \
-                the other members, and `memory` has only the preloaded ones.",
-        effect: Effect::Set(|_, value| is_memory(text(value)?).map(drop)),
+                the other members, `cache` asks those members, and `memory` has only the preloaded \
+                ones.",
+        effect: Effect::Set(|_, value| kind(text(value)?).map(drop)),
         #[cfg(test)]
         tests: &[fails(
-            "resolver { type: cache }",
-            "1:18: the resolver cache is not supported: use full, or nats-server",
+            "resolver { type: half }",
+            "1:18: the resolver must be MEMORY, URL(...), or a block with the type full or cache",
         )],
         ..Opt::NEW
     },
@@ -174,9 +202,10 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["interval"],
+        keys: &["interval", "ttl"],
         about: "Time between two comparisons of the stored JWTs with other members and hubs. A \
-                server that has missed a push catches up in this way.",
+                server that has missed a push catches up in this way. The resolver `cache` then asks \
+                again for each account that it has.",
         default: "\"1m\"",
         is_duration: true,
         change: Change::Live,
@@ -260,20 +289,27 @@ fn operator(value: &Value) -> Result<Operator, Reason> {
     Ok(operator)
 }
 
-/// Returns whether the resolver with this name is `MEMORY`, as opposed to `full`.
-fn is_memory(name: &str) -> Result<bool, Reason> {
-    let unsupported = |name| {
-        mistake(format!(
-            "the resolver {name} is not supported: use full, or nats-server"
-        ))
-    };
-    match name.trim().to_lowercase().as_str() {
-        "mem" | "memory" => Ok(true),
-        "full" => Ok(false),
-        "cache" => Err(unsupported("cache")),
-        name if name.starts_with("url") => Err(unsupported("URL")),
+/// Kind of a resolver.
+enum Kind {
+    Memory,
+    Full,
+    Fetching(JwtSource),
+}
+
+fn kind(name: &str) -> Result<Kind, Reason> {
+    let name = name.trim();
+    match name.to_ascii_lowercase().as_str() {
+        "mem" | "memory" => Ok(Kind::Memory),
+        "full" => Ok(Kind::Full),
+        "cache" => Ok(Kind::Fetching(JwtSource::Members)),
+        lower if lower.starts_with("url") => {
+            let url = name[3..].trim_matches(|c: char| c.is_whitespace() || "()\"".contains(c));
+            let url = parse_http(url)
+                .map_err(|why| mistake(format!("invalid URL of the resolver: {why}")))?;
+            Ok(Kind::Fetching(JwtSource::Service(url)))
+        }
         _ => Err(mistake(
-            "the resolver must be MEMORY, or a block with the type full",
+            "the resolver must be MEMORY, URL(...), or a block with the type full or cache",
         )),
     }
 }
@@ -296,13 +332,25 @@ fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
         Value::String(name) => Ok(name.as_str()),
         other => Err(values::wrong_type(other, "a string or a block")),
     };
-    let result = name
-        .and_then(is_memory)
-        .and_then(|is_memory| match &options.directory {
-            None if !is_memory => Err(mistake("the resolver full needs a dir")),
-            Some(_) if is_memory => Err(mistake("the resolver MEMORY has no dir")),
-            _ => Ok(options),
-        });
+    let result = name.and_then(kind).and_then(|kind| match (kind, &options.directory) {
+        (Kind::Full, None) => Err(mistake("the resolver full needs a dir")),
+        (Kind::Memory, Some(_)) => Err(mistake("the resolver MEMORY has no dir")),
+        (Kind::Full | Kind::Memory, _) => Ok(options),
+        (Kind::Fetching(source), directory) => {
+            if directory.is_some() || options.limit != usize::MAX {
+                let text = "dir and limit have no effect: this resolver keeps the JWTs in use in memory";
+                findings.ignore(&entry.value.position, text);
+            }
+            Ok(ResolverOptions {
+                directory: None,
+                limit: usize::MAX,
+                // As in nats-server, a cache follows the deletions of the operator.
+                allows_deletion: true,
+                source: Some(source),
+                ..options
+            })
+        }
+    });
     if findings.errors.len() == errors {
         draft.operator.resolver = findings.take(&entry.value.position, result);
     }

@@ -1,5 +1,7 @@
 //! Options of services that this server does not have.
 
+use gnatsd_core::accounts::check_domain;
+
 use crate::block::{Effect, Opt};
 use crate::conf::Entry;
 use crate::draft::Draft;
@@ -30,16 +32,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["resolver_tls"],
-        effect: Effect::Unsupported,
-        #[cfg(test)]
-        tests: &[fails(
-            "resolver_tls { a: 1 }",
-            "1:1: \"resolver_tls\" is not supported: remove it, or use nats-server",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["resolver_pinned_accounts"],
         effect: Effect::Unsupported,
         #[cfg(test)]
@@ -61,12 +53,22 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["default_js_domain"],
-        effect: Effect::Missing("clients must name the domain of the hub"),
+        about: "Block that gives accounts without JetStream the domain of another server, so that \
+                their clients need not name it. With an empty domain on both servers, the requests \
+                cross a leaf connection as they are.",
+        example: "{\"$G\": hub}",
+        effect: Effect::Read(read_default_domains),
         #[cfg(test)]
-        tests: &[warns(
-            "default_js_domain { A: b }",
-            "\"default_js_domain\" is not supported: ",
-        )],
+        tests: &[
+            reads("default_js_domain { '$G': hub }", |o| {
+                o.accounts.default_domains["$G"] == "hub"
+            }),
+            warns("default_js_domain { A: b }", "which is an unknown account"),
+            warns(
+                "default_js_domain { '$G': 'a.b' }",
+                "default_js_domain needs",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -165,3 +167,21 @@ const FEATURE_FLAGS: &str = "of the feature_flags, only js_ack_fc_v2 is supporte
 
 /// Warning text for the unsupported OCSP options.
 const OCSP: &str = "the server sends no OCSP responses with its certificate";
+
+/// Earlier releases have ignored the option, so a mistake in it only causes a warning.
+fn read_default_domains(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
+    let text = "default_js_domain needs a block with the name of a domain for each account";
+    let Ok(map) = values::map(&entry.value.value) else {
+        return findings.ignore(&entry.value.position, text);
+    };
+    for item in map.iter() {
+        let at = &item.value.position;
+        match values::text(&item.value.value) {
+            Ok(domain) if domain.is_empty() || check_domain(domain).is_ok() => {
+                let named = (item.key.as_str().into(), domain.to_owned(), at.clone());
+                draft.accounts.default_domains.push(named);
+            }
+            _ => findings.ignore(at, text),
+        }
+    }
+}

@@ -58,7 +58,6 @@ const REFUSED_HEAD: &str = "
 ## Options that are refused
 
 The server does not start with these options. Without them, it would admit other clients or use other certificates than the file intends.
-The values `URL` and `cache` of `resolver` are refused, too.
 
 ";
 

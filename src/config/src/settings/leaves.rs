@@ -7,7 +7,7 @@ use std::time::Duration;
 use gnatsd_access::auth::{Authorization, Signer};
 use gnatsd_access::tls::TlsOptions;
 use gnatsd_core::auth::Secret;
-use gnatsd_core::leaf::{Remote, RemoteLogin};
+use gnatsd_core::leaf::{Compression, Remote, RemoteLogin, Version};
 use gnatsd_core::route::Address;
 use gnatsd_host::files;
 
@@ -39,6 +39,12 @@ pub struct LeafOptions {
     pub remotes: Vec<RemoteOptions>,
     /// Name in a `cluster` block without a port, or empty.
     pub cluster_name: String,
+    /// Mode for the connections of accepted leaves.
+    pub compression: Compression,
+    /// Whether no leaf connection learns the interest of another one.
+    pub isolates: bool,
+    /// Oldest version of a leaf that is accepted.
+    pub version_min: Option<Version>,
 }
 
 impl LeafOptions {

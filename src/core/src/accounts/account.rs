@@ -21,6 +21,7 @@ pub struct Account {
     pub(super) role: Role,
     pub(super) answers_imports: bool,
     pub(super) measures_latency: bool,
+    pub(super) shares_jetstream: bool,
     pub(super) exports: Exports,
     pub(super) streams: Box<[Arc<StreamImport>]>,
     pub(super) services: PatternIndex<Arc<ServiceImport>>,
@@ -94,6 +95,11 @@ impl Account {
     /// Returns whether the account may have JetStream streams.
     pub fn has_jetstream(&self) -> bool {
         self.role == Role::JetStream
+    }
+
+    /// Returns whether the requests to JetStream cross the leaf connections of the account.
+    pub(crate) fn shares_jetstream(&self) -> bool {
+        self.shares_jetstream
     }
 
     /// Returns the stream imports of the account.

@@ -107,29 +107,44 @@ pub fn check_domain(domain: &str) -> Result<(), String> {
     }
 }
 
+fn mapping(source: String, destination: &str) -> Result<(String, Arc<Mapping>), String> {
+    let spec = AccountSpec::default().mapping(&source, destination);
+    Ok((source, Arc::new(Mapping::new(&spec.mappings[0], None)?)))
+}
+
+/// Returns the subjects of JetStream, each with the name of a `domain` and without it.
+fn subjects_in(domain: &str) -> impl Iterator<Item = (String, String)> {
+    let requests = [
+        "INFO",
+        "STREAM.>",
+        "CONSUMER.>",
+        "DIRECT.>",
+        "META.>",
+        "SERVER.>",
+        "ACCOUNT.>",
+    ];
+    let requests = requests.map(|rest| (JETSTREAM_API, rest));
+    let all = requests.into_iter().chain([("", "$KV.>"), ("", "$OBJ.>")]);
+    all.map(move |(prefix, rest)| {
+        (
+            format!("$JS.{domain}.API.{rest}"),
+            format!("{prefix}{rest}"),
+        )
+    })
+}
+
+/// Returns the mappings that send the requests of an account to a valid `domain`.
+pub(super) fn mappings_to(domain: &str) -> impl Iterator<Item = (String, Arc<Mapping>)> {
+    subjects_in(domain).filter_map(|(named, plain)| mapping(plain, &named).ok())
+}
+
 impl DomainMappings {
     pub(super) fn new(domain: &str) -> Result<Self, String> {
         check_domain(domain)?;
-        let mapping = |prefix: &str, rest: &str| {
-            let source = format!("$JS.{domain}.API.{rest}");
-            let spec = AccountSpec::default().mapping(&source, &format!("{prefix}{rest}"));
-            Ok((source, Arc::new(Mapping::new(&spec.mappings[0], None)?)))
-        };
-        let requests = [
-            "INFO",
-            "STREAM.>",
-            "CONSUMER.>",
-            "DIRECT.>",
-            "META.>",
-            "SERVER.>",
-            "ACCOUNT.>",
-        ];
-        let requests = requests.map(|rest| mapping(JETSTREAM_API, rest));
-        let stores = ["$KV.>", "$OBJ.>"].map(|rest| mapping("", rest));
-        let jetstream: Result<_, String> = requests.into_iter().chain(stores).collect();
+        let jetstream = subjects_in(domain).map(|(named, plain)| mapping(named, &plain));
         Ok(DomainMappings {
-            system: vec![mapping(JETSTREAM_API, ">")?],
-            jetstream: jetstream?,
+            system: vec![mapping(format!("$JS.{domain}.API.>"), "$JS.API.>")?],
+            jetstream: jetstream.collect::<Result<_, _>>()?,
         })
     }
 

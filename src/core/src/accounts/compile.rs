@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::account::Account;
-use super::built_in::{DomainMappings, Role};
+use super::built_in::{DomainMappings, Role, mappings_to};
 use super::chains::{Chains, Link};
 use super::error::{AccountError, Part};
 use super::exports::{self, Exports};
@@ -289,6 +289,12 @@ impl<'a> Compiler<'a> {
             Some(_) if settings.spec.stores_streams => Role::Refused,
             _ => Role::Plain,
         };
+        // An account keeps the streams that this server stores for it.
+        let is_served =
+            role == Role::System || role == Role::JetStream && settings.spec.stores_streams;
+        let default_domain = settings.spec.default_domains.get(&spec.name);
+        let to_domain = default_domain.filter(|it| !it.is_empty() && !is_served);
+        let to_domain = to_domain.into_iter().flat_map(|it| mappings_to(it));
         let of_domain = settings.domain.iter().flat_map(|it| it.of(role)).cloned();
         let account = Account {
             id,
@@ -304,7 +310,10 @@ impl<'a> Compiler<'a> {
                 .map(|(_, import)| import)
                 .collect(),
             services: links(id, &parts.services),
-            mappings: PatternIndex::new(parts.mappings.into_iter().chain(of_domain)),
+            mappings: PatternIndex::new(
+                parts.mappings.into_iter().chain(of_domain).chain(to_domain),
+            ),
+            shares_jetstream: default_domain.is_some_and(String::is_empty),
         };
         self.slots.set(id, Some(account));
     }

@@ -20,13 +20,19 @@ const ALL_MEMBERS_THRESHOLD: Duration = Duration::from_secs(10);
 pub struct StreamImport {
     /// Account in which the messages are published.
     pub exporter: AccountId,
+    /// Whether the trace of a message shows its way in the importing account.
+    pub allows_trace: bool,
     renaming: Renaming,
 }
 
 impl StreamImport {
     pub(super) fn new(spec: &ImportSpec, exporter: AccountId) -> Result<Self, String> {
         let renaming = renaming(spec)?;
-        Ok(StreamImport { exporter, renaming })
+        Ok(StreamImport {
+            exporter,
+            allows_trace: spec.allows_trace,
+            renaming,
+        })
     }
 
     /// Returns the pattern of the imported subjects in the importing account.
@@ -69,6 +75,8 @@ pub struct ServiceImport {
     pub threshold: Duration,
     /// Reports about the response times.
     pub latency: Option<Latency>,
+    /// Whether the trace of a request shows its way in the exporter's account.
+    pub allows_trace: bool,
     local: Box<[u8]>,
     target: Target,
     /// Pattern in the exporter's account. `None` for a built-in import, which needs no export.
@@ -97,6 +105,7 @@ impl ServiceImport {
             response: export.response,
             threshold: export.threshold.unwrap_or(DEFAULT_RESPONSE_THRESHOLD),
             latency: export.latency.clone(),
+            allows_trace: export.allows_trace,
             local: renaming.local,
             target: Target::Renamed(renaming.to_exporter),
             exported: Some(spec.subject.as_str().into()),
@@ -111,6 +120,7 @@ impl ServiceImport {
             response: ResponseType::Singleton,
             threshold: DEFAULT_RESPONSE_THRESHOLD,
             latency: None,
+            allows_trace: false,
             local: local.as_bytes().into(),
             target,
             exported: None,
@@ -129,7 +139,7 @@ impl ServiceImport {
     }
 
     /// Lets every member of the cluster respond to a request.
-    pub(super) fn answered_by_all(self) -> Self {
+    pub(crate) fn answered_by_all(self) -> Self {
         ServiceImport {
             response: ResponseType::Streamed,
             threshold: ALL_MEMBERS_THRESHOLD,

@@ -1,5 +1,6 @@
 //! Accounts as the configuration describes them, before any check.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,9 @@ pub struct AccountsSpec {
     pub stores_streams: bool,
     /// JetStream domain of this server, or of the other members of the cluster.
     pub jetstream_domain: Option<String>,
+    /// Domain that gets the JetStream requests of an account, by its name. An empty one lets these
+    /// requests cross leaf connections as they are.
+    pub default_domains: BTreeMap<Arc<str>, String>,
     /// Whether a resolver [updates](super::Accounts::update) the accounts while the server runs.
     pub has_resolver: bool,
 }
@@ -143,6 +147,8 @@ pub struct ExportSpec {
     pub threshold: Option<Duration>,
     /// Reports about the response times of a service.
     pub latency: Option<Latency>,
+    /// Whether the trace of a request to a service shows its way in the exporting account.
+    pub allows_trace: bool,
 }
 
 impl ExportSpec {
@@ -206,6 +212,8 @@ pub struct ImportSpec {
     pub local: LocalSubject,
     /// Whether a service learns the details of the client that sends a request.
     pub share: bool,
+    /// Whether the trace of a message in a stream shows its way in the importing account.
+    pub allows_trace: bool,
     /// Whether the import has no effect. Only one from a JWT can be off.
     pub is_off: bool,
 }

@@ -197,6 +197,7 @@ fn only_accounts_with_jetstream_import_its_api() {
             cluster: cluster.map(str::to_owned),
             stores_streams: false,
             jetstream_domain: Some("hub".into()),
+            default_domains: Default::default(),
         })
     };
     let imports = |accounts: &Accounts, name| !requests(accounts, name, "$JS.API.INFO").is_empty();

@@ -91,6 +91,11 @@ impl Engine {
         }
     }
 
+    /// Sets or removes the name that traces show for the subscription of a stream.
+    pub fn name_stream(&mut self, sid: &[u8], name: Option<Box<str>>) {
+        self.deliveries.traces().name_stream(sid, name);
+    }
+
     /// Holds or releases the publishers that send a subject to a link of the streams.
     pub fn hold_publishers(&mut self, key: ConnKey, hold: &Hold, now: Time) {
         if self
@@ -300,7 +305,7 @@ impl Engine {
             routes.finish_connect(&mut self.parts, key);
         }
         if let Some(leaves) = self.leaves.as_mut().filter(|_| peer.is_leaf()) {
-            leaves.follow_login(&mut self.parts, key);
+            leaves.follow_login(&mut self.parts, edge, key);
         }
         self.finish_ends(edge);
     }

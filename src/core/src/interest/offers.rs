@@ -17,6 +17,10 @@ pub(crate) struct Holder {
     pub(super) origin: Option<u64>,
     /// Whether the holder is this server or one of its leaves. Hubs learn only such interest.
     pub(super) is_below: bool,
+    /// Whether the holder is a leaf connection of any member, or is behind one.
+    pub(super) is_distant: bool,
+    /// Whether the holder learns no distant interest.
+    pub(super) is_isolated: bool,
 }
 
 impl Holder {
@@ -24,7 +28,17 @@ impl Holder {
     pub(crate) const SERVER: Holder = Holder {
         origin: None,
         is_below: true,
+        is_distant: false,
+        is_isolated: false,
     };
+
+    /// Returns the holder for a leaf connection that may be isolated.
+    pub(crate) fn isolated_if(self, is_isolated: bool) -> Holder {
+        Holder {
+            is_isolated,
+            ..self
+        }
+    }
 }
 
 /// Number of the subscriptions that hubs learn, and of those that leaves learn.
@@ -34,6 +48,8 @@ type Counts = [i32; 2];
 #[derive(Debug, Default)]
 struct Tally {
     total: Counts,
+    /// Part of `total` that is not distant.
+    near: Counts,
     /// Parts of `total`, sorted by their origins.
     by_origin: Vec<(u64, Counts)>,
 }
@@ -47,6 +63,9 @@ impl Tally {
             counts[1] += delta;
         };
         add(&mut self.total);
+        if !holder.is_distant {
+            add(&mut self.near);
+        }
         let Some(origin) = holder.origin else {
             return;
         };
@@ -73,6 +92,9 @@ impl Tally {
     /// Logarithmic in the number of origins.
     fn count_for(&self, learner: Holder) -> i32 {
         let side = usize::from(learner.is_below);
+        if learner.is_isolated {
+            return self.near[side];
+        }
         let own = learner.origin.and_then(|origin| self.position(origin).ok());
         self.total[side] - own.map_or(0, |at| self.by_origin[at].1[side])
     }
@@ -226,18 +248,23 @@ mod tests {
     const EAST: Holder = Holder {
         origin: Some(1),
         is_below: true,
+        is_distant: true,
+        is_isolated: false,
     };
     const WEST: Holder = Holder {
         origin: Some(2),
         is_below: true,
+        is_distant: true,
+        is_isolated: false,
     };
     const HUB: Holder = Holder {
         origin: Some(3),
         is_below: false,
+        ..EAST
     };
     const ROUTE: Holder = Holder {
-        origin: None,
         is_below: false,
+        ..Holder::SERVER
     };
 
     /// Applies one change, and returns what `EAST`, `WEST` and `HUB` learn.
@@ -258,6 +285,19 @@ mod tests {
         assert_eq!(change(offers, b"", WEST, -1), [Some(0), None, Some(0)]);
         offers.set_learners(ID, 0);
         assert!(offers.accounts.is_empty());
+    }
+
+    #[test]
+    fn isolated_leaf_learns_nothing_of_other_leaves() {
+        let offers = &mut Offers::default();
+        for (holder, weight) in [(WEST, 0), (HUB, 0), (ROUTE, 1), (Holder::SERVER, 2)] {
+            offers.count((ID, b"a", b"q"), holder, 1);
+            let offer = offers.after(ID, b"").next().unwrap();
+            assert_eq!(
+                offer.new_weight(EAST.isolated_if(true)).unwrap_or(0),
+                weight
+            );
+        }
     }
 
     #[test]

@@ -117,6 +117,8 @@ impl Interest {
                 false => self.hashes.text(origin),
             }),
             is_below: !is_hub,
+            is_distant: true,
+            is_isolated: false,
         };
         if let Some(leaves) = &mut self.leaves {
             let at = key.0 as usize;
@@ -163,8 +165,9 @@ impl Interest {
             return;
         }
         let mut holder = Holder {
-            origin: None,
             is_below: false,
+            is_distant,
+            ..Holder::SERVER
         };
         match origin_in(sub.sid()) {
             _ if !is_distant => {}

@@ -43,6 +43,11 @@ pub(super) fn route_sid(id: SubId) -> [u8; 5] {
 }
 
 impl Interest {
+    /// Returns the import of the subscription `id`, if it is a shadow.
+    pub(crate) fn import_of(&self, id: SubId) -> Option<&StreamImport> {
+        self.filters.get(id, &self.subs[id])?.import.as_deref()
+    }
+
     /// Gives the subscription `parent` exactly the shadows for `imports`. With `is_urgent`, new
     /// ones are announced at once, for which the caller must have reserved room.
     ///

@@ -4,44 +4,64 @@
 //! *subscribes* to what goes out.
 
 use super::Remote;
+use crate::accounts::{AccountId, Accounts};
 use crate::permissions::{AccessLists, Entry, Permissions, Rules};
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::SubjectLists;
 use crate::subject::{covers, is_valid_subscription, overlaps};
 
-/// Subjects that never cross. Each server has its own JetStream, and other domains are reached
-/// through their names. The rest belongs to the servers themselves.
-const LOCAL: [&str; 7] = [
-    "$JS.API.>",
-    "$KV.>",
-    "$OBJ.>",
-    "$NRG.>",
-    "$LDS.>",
-    "_SYS.>",
-    "_GR_.>",
-];
+/// Subjects that cross no ordinary border. Each server has its own JetStream, and other domains are
+/// reached through their names.
+const OF_JETSTREAM: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
+/// Subjects that never cross, because they belong to the servers themselves.
+const OF_SERVERS: [&str; 4] = ["$NRG.>", "$LDS.>", "_SYS.>", "_GR_.>"];
 /// Further subjects that never cross in the system account.
-const LOCAL_IN_SYSTEM: [&str; 2] = ["$JSC.>", "$SYS.REQ.USER.*.INFO"];
+const OF_SYSTEM: [&str; 2] = ["$JSC.>", "$SYS.REQ.USER.*.INFO"];
 
-fn local_patterns(is_system: bool) -> impl Iterator<Item = &'static str> {
-    LOCAL
-        .into_iter()
-        .chain(LOCAL_IN_SYSTEM.into_iter().filter(move |_| is_system))
+/// Selection of the subjects that stay local, which depends on the account of a leaf connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Border {
+    Ordinary,
+    System,
+    /// The account has an empty `default_js_domain`, so the requests to JetStream cross.
+    Open,
+}
+
+impl Border {
+    #[inline]
+    pub(crate) fn of(accounts: &Accounts, id: AccountId) -> Self {
+        if accounts.system().is_some_and(|it| it.id() == id) {
+            return Border::System;
+        }
+        match accounts.get(id).is_some_and(|it| it.shares_jetstream()) {
+            true => Border::Open,
+            false => Border::Ordinary,
+        }
+    }
+
+    fn local_patterns(self) -> impl Iterator<Item = &'static str> {
+        let jetstream = OF_JETSTREAM
+            .into_iter()
+            .filter(move |_| self != Border::Open);
+        let system = OF_SYSTEM
+            .into_iter()
+            .filter(move |_| self == Border::System);
+        jetstream.chain(OF_SERVERS).chain(system)
+    }
 }
 
 /// Returns whether a subject, or all subjects of a pattern, never cross a leaf connection.
 #[inline]
-pub(crate) fn stays_local(subject: &[u8], is_system: bool) -> bool {
+pub(crate) fn stays_local(subject: &[u8], border: Border) -> bool {
     matches!(subject, [b'$' | b'_', ..])
-        && local_patterns(is_system)
+        && border
+            .local_patterns()
             .any(|it| subject.starts_with(&it.as_bytes()[..4]) && covers(it, subject))
 }
 
 /// Returns the permissions for what goes out: `lists` without the subjects that stay local.
-pub(crate) fn outbound(mut lists: AccessLists, is_system: bool) -> Permissions {
-    lists
-        .deny
-        .extend(local_patterns(is_system).filter_map(entry));
+pub(crate) fn outbound(mut lists: AccessLists, border: Border) -> Permissions {
+    lists.deny.extend(border.local_patterns().filter_map(entry));
     Permissions::new(Rules {
         subscribe: lists,
         ..Rules::default()

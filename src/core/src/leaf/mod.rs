@@ -4,15 +4,17 @@
 //! dials, and the *hub* accepts. A [`Remote`] describes one such connection at the leaf. This
 //! module does not depend on sockets or a clock.
 
+mod compression;
 mod dialler;
 mod lists;
 mod remote;
 mod wrapped;
 
+pub use compression::{Compression, Packing, ROUND_TRIP_DEFAULT};
 pub(crate) use dialler::Dialler;
 pub(crate) use lists::{
-    entry, is_exempt_in_go, may_be_reply, outbound, rules_of_hub, stays_local, told_lists,
+    Border, entry, is_exempt_in_go, may_be_reply, outbound, rules_of_hub, stays_local, told_lists,
     told_publish_lists,
 };
-pub use remote::{HubDial, HubGreeting, HubUrl, LeafConfig, Remote, RemoteLogin};
+pub use remote::{HubDial, HubGreeting, HubUrl, LeafConfig, Remote, RemoteLogin, Version};
 pub(crate) use wrapped::WrappedReplies;

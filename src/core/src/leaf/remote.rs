@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Compression;
 use crate::auth::{Credentials, Secret};
 use crate::proto::leaf::HubInfo;
 use crate::route::{Address, DialId};
@@ -17,6 +18,33 @@ pub struct LeafConfig {
     pub reconnect_delay: Duration,
     /// Name of a cluster without a port, or empty. A hub keeps the leaves of one name apart.
     pub cluster_name: String,
+    /// Mode for the connections of accepted leaves.
+    pub compression: Compression,
+    /// Whether no leaf connection learns the interest of another one.
+    pub isolates: bool,
+    /// Oldest version of a leaf that is accepted.
+    pub version_min: Option<Version>,
+}
+
+/// The three numbers of the version of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version(pub [u32; 3]);
+
+impl Version {
+    /// Parses a version such as `2.10.0` or `v2.11.0-beta`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let text = text.strip_prefix('v').unwrap_or(text);
+        let mut numbers = text.split(['-', '+']).next()?.split('.');
+        let mut next = || numbers.next()?.parse().ok();
+        Some(Version([next()?, next()?, next()?]))
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [major, minor, patch] = self.0;
+        write!(f, "{major}.{minor}.{patch}")
+    }
 }
 
 /// Options for one connection to a hub. A reload keeps the connection if they stay equal.
@@ -36,6 +64,12 @@ pub struct Remote {
     pub deny_imports: Vec<String>,
     /// Valid patterns of the subjects that must not go out.
     pub deny_exports: Vec<String>,
+    /// Mode that the leaf offers.
+    pub compression: Compression,
+    /// Whether the hub does not learn the interest of other leaf connections.
+    pub is_isolated: bool,
+    /// Whether the leaf asks not to learn the interest of the hub's other leaves.
+    pub requests_isolation: bool,
 }
 
 /// Source of the key with which a leaf logs in.
@@ -94,4 +128,8 @@ pub struct HubGreeting {
     pub signed: Credentials,
     /// Unix time at which that JWT expires.
     pub expires: Option<i64>,
+    /// Mode on which the two servers have agreed.
+    pub compression: Compression,
+    /// Time that the first INFO has taken.
+    pub round_trip: Duration,
 }

@@ -71,6 +71,9 @@ pub enum LinkCommand {
     Hold(LinkId, Box<Hold>),
     /// Changes the pacing of a link, from the next time that a subscriber lags.
     Pace(LinkId, Pacing),
+    /// Tells which stream takes the messages of the subscription with this sid, or that none does
+    /// any longer. Traces show the name.
+    NameStream(String, Option<Box<str>>),
     /// Closes a link after its input has been handled.
     Close(LinkId),
     /// Asks whether a subject has receivers. Each question gets one [`LinkEvent::Answer`].

@@ -186,6 +186,7 @@ impl<P: Port> LinkTable<P> {
                     engine.pace_link(*key, pacing);
                 }
             }
+            LinkCommand::NameStream(sid, name) => engine.name_stream(sid.as_bytes(), name),
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
         }

@@ -6,7 +6,7 @@
 
 use super::op::{Headers, Publish};
 use super::parser::ParseLimits;
-use super::trace::is_trace_only;
+use super::trace::is_traced;
 use crate::bytes::bytes_equal;
 use crate::subject::is_reserved_reply;
 
@@ -74,7 +74,7 @@ fn parse_tail<'a>(
     let is_within = subject.len() + body_at - 1 <= limits.control_line_bytes_max
         && sizes.size as u64 <= limits.payload_bytes_max.cast_unsigned();
     let body = sizes.body().filter(|_| is_within)?;
-    if has_headers && sizes.headers.is_some_and(|it| is_trace_only(body, it.len)) {
+    if has_headers && sizes.headers.is_some_and(|it| is_traced(body, it.len)) {
         return None;
     }
     Some(Publish {

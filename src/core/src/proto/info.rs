@@ -77,6 +77,9 @@ pub struct ServerInfo {
     /// For leaf nodes: whether another INFO follows the login.
     #[serde(skip_serializing_if = "is_false")]
     pub info_on_connect: bool,
+    /// For leaf nodes: the mode of compression.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub compression: &'static str,
     /// Account of the client. It is only sent after the login, and if accounts are configured.
     #[serde(flatten)]
     pub account: Option<AccountInfo>,

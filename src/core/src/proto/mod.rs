@@ -16,7 +16,7 @@ mod parser;
 pub mod route;
 mod run;
 mod server_line;
-mod trace;
+pub mod trace;
 
 pub use canonical::{parse_publish, parse_repeat};
 pub use error::{ParseError, ProtocolError};
@@ -24,7 +24,6 @@ pub use op::{Headers, Op, Publish};
 pub use parser::{ParseLimits, Parsed, parse};
 pub use run::{Run, RunLens, RunShape, count_repeats};
 pub use server_line::{Malformed, MessageLine, ServerLine};
-pub use trace::{is_trace_only, may_be_trace_only};
 
 /// Most digits of a size that the server passes on. nats-server closes a route with a longer one.
 const SIZE_DIGITS_MAX: usize = 9;

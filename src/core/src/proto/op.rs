@@ -78,8 +78,13 @@ impl Publish<'_> {
 
     /// Returns whether the message must reach nobody, because it is only meant to be traced.
     #[inline]
-    pub fn is_trace_only(&self) -> bool {
-        (self.headers).is_some_and(|headers| super::is_trace_only(self.body, headers.len))
+    pub fn is_traced(&self) -> bool {
+        (self.headers).is_some_and(|headers| super::trace::is_traced(self.body, headers.len))
+    }
+
+    /// Returns the headers, which may be empty.
+    pub fn header_bytes(&self) -> &[u8] {
+        &self.body[..self.headers.map_or(0, |it| it.len)]
     }
 
     /// Returns whether the message is delivered with headers. An `HPUB` with an empty header block

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gnatsd_config::{Options, PortSettings, PortTls, Prepared, RemoteOptions};
+use gnatsd_config::{LeafOptions, Options, PortSettings, PortTls, Prepared, RemoteOptions};
 use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::leaf::LeafConfig;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
+use gnatsd_core::proto::trace::PROTO_WITH_TRACES;
 
 use super::sockets::Socket;
 
@@ -42,12 +43,13 @@ impl ShardConfig {
         let mut ports =
             Ports::from_fn(|kind| port_rules(kind, prepared, bound.get(kind)?.port(), &server));
         let client = ports.slot(PortKind::Client).take().expect("a client port");
-        if options.leaves.is_some() {
+        if let Some(block) = &options.leaves {
             // The connections to hubs need the timeouts even without a port.
             adapt_to_leaves(
                 ports
                     .slot(PortKind::Leaf)
                     .get_or_insert_with(|| client.clone()),
+                block,
             );
         }
         ShardConfig {
@@ -66,6 +68,9 @@ impl ShardConfig {
                         .collect(),
                     reconnect_delay: block.reconnect_delay,
                     cluster_name: block.cluster_name.clone(),
+                    compression: block.compression,
+                    isolates: block.isolates,
+                    version_min: block.version_min,
                 }),
                 debug: options.debug,
                 trace: options.trace,
@@ -174,7 +179,9 @@ fn port_rules(
 }
 
 /// Changes the rules of a port for clients into those for leaf connections.
-fn adapt_to_leaves(rules: &mut PortRules) {
+fn adapt_to_leaves(rules: &mut PortRules, block: &LeafOptions) {
+    rules.info.proto = PROTO_WITH_TRACES as u8;
+    rules.info.compression = block.compression.name();
     rules.info.auth_required = true;
     rules.info.info_on_connect = true;
     rules.info.leafnode_urls = Some(Vec::new());

@@ -15,7 +15,7 @@ use gnatsd_core::engine::{
     Transmit,
 };
 use gnatsd_core::interest::ConnKey;
-use gnatsd_core::leaf::HubDial;
+use gnatsd_core::leaf::{HubDial, Packing};
 use gnatsd_core::route::{ClientUrls, Dial, Lookup};
 use gnatsd_host::logging::wait_for_log;
 use gnatsd_shards::{Io, SocketWrite};
@@ -326,6 +326,12 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn dial_hub(&mut self, dial: HubDial) {
         if let Some(routes) = &self.services.routes {
             routes.dial_hub(dial, self.services.config.current());
+        }
+    }
+
+    fn set_packing(&mut self, key: ConnKey, packing: Packing) {
+        if let Some((socket, _)) = self.sockets.find_mut(key) {
+            socket.layers.set_packing(packing);
         }
     }
 

@@ -1,4 +1,5 @@
-//! The layers between a socket and the engine: TLS, WebSocket, or WebSocket over TLS.
+//! The layers between a socket and the engine. From the bottom, these are TLS, WebSocket, and the
+//! compression of a leaf connection. Each may be absent.
 //!
 //! [`Layers`] has the same few operations for each combination of layers. It is plain data that can
 //! move to another thread: the socket and the buffers of the shard are passed with each call. If it
@@ -8,20 +9,26 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::mem;
 use std::net::{SocketAddr, TcpStream};
 
+use gnatsd_access::compression::{self, Compressed};
 use gnatsd_access::tls::{Scratch, Session};
 use gnatsd_access::websocket::{self, Input, Sizes, Violation, WebSocket};
 use gnatsd_core::auth::Credentials;
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{Received, Sent};
+use gnatsd_core::leaf::Packing;
 use gnatsd_shards::SocketWrite;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
+
+/// Work of unpacking one byte of a compressed connection.
+const UNPACKED_BYTE_WORK: usize = 4;
 
 /// Layers of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Layers {
     tls: Option<Box<Session>>,
     websocket: Option<Box<WebSocketLayer>>,
+    compressed: Option<Box<Compressed>>,
     /// Address of the client, if a PROXY header has replaced that of the socket.
     pub(super) source: Option<Box<SocketAddr>>,
 }
@@ -43,6 +50,7 @@ struct WebSocketLayer {
 pub(super) struct Workspace {
     pub(super) tls: Scratch,
     websocket: websocket::Buffers,
+    compression: compression::Buffers,
     /// Sizes of WebSocket frames under the current options.
     pub(super) sizes: Sizes,
     /// Work of reading that the engine has not been told yet. One unit is the time to copy a byte.
@@ -54,6 +62,7 @@ impl Workspace {
         Workspace {
             tls: Scratch::default(),
             websocket: websocket::Buffers::default(),
+            compression: compression::Buffers::default(),
             sizes,
             work: 0,
         }
@@ -95,10 +104,22 @@ impl Layers {
         Layers { websocket, ..self }
     }
 
+    /// Puts compression on top of the stream, or changes it.
+    pub(super) fn set_packing(&mut self, packing: Packing) {
+        self.compressed
+            .get_or_insert_with(|| Box::new(Compressed::new(packing)))
+            .set_packing(packing);
+    }
+
+    /// Returns why the compressed input is invalid.
+    pub(super) fn compression_fault(&self) -> Option<&'static str> {
+        self.compressed.as_ref()?.fault()
+    }
+
     /// Returns whether the connection has no layers.
     #[inline]
     pub(super) fn is_clear(&self) -> bool {
-        self.tls.is_none() && self.websocket.is_none()
+        self.tls.is_none() & self.websocket.is_none() & self.compressed.is_none()
     }
 
     pub(super) fn tls(&self) -> Option<&Session> {
@@ -116,12 +137,66 @@ impl Layers {
     /// Returns the WebSocket layer if its frames go directly to the socket.
     #[inline]
     pub(super) fn clear_websocket(&mut self) -> Option<&mut WebSocket> {
-        let layer = self.websocket.as_mut().filter(|_| self.tls.is_none())?;
+        let is_only = self.tls.is_none() && self.compressed.is_none();
+        let layer = self.websocket.as_mut().filter(|_| is_only)?;
         Some(&mut layer.frames)
     }
 
-    /// Reads data that is not encrypted and has no frames.
+    /// Reads the bytes of the protocol.
+    #[inline]
     pub(super) fn receive(
+        &mut self,
+        socket: &TcpStream,
+        into: &mut [u8],
+        workspace: &mut Workspace,
+    ) -> Arrival {
+        if self.compressed.is_none() {
+            return self.receive_uncompressed(socket, into, workspace);
+        }
+        let mut has_more = false;
+        let result = self.with_compression(workspace, |compressed, buffers, below, workspace| {
+            compressed.receive(into, buffers, |chunks| {
+                let arrival = below.receive_uncompressed(socket, chunks, workspace);
+                let Received::Bytes(len) = arrival.received else {
+                    return Err(arrival);
+                };
+                has_more = arrival.has_more || len == chunks.len();
+                Ok(len)
+            })
+        });
+        let received = match result {
+            Err(arrival) => return arrival,
+            Ok(0) if self.compression_fault().is_some() => Received::Invalid,
+            Ok(0) => Received::Blocked,
+            Ok(len) => {
+                workspace.work += len * UNPACKED_BYTE_WORK;
+                Received::Bytes(len)
+            }
+        };
+        Arrival {
+            received,
+            has_more,
+            violation: None,
+        }
+    }
+
+    /// Calls `work` with the compression, which must be there, and with the layers below it.
+    #[inline(never)]
+    fn with_compression<T>(
+        &mut self,
+        workspace: &mut Workspace,
+        work: impl FnOnce(&mut Compressed, &mut compression::Buffers, &mut Self, &mut Workspace) -> T,
+    ) -> T {
+        let mut compressed = self.compressed.take().expect("a compressed connection");
+        let mut buffers = mem::take(&mut workspace.compression);
+        let result = work(&mut compressed, &mut buffers, self, workspace);
+        self.compressed = Some(compressed);
+        workspace.compression = buffers;
+        result
+    }
+
+    /// Reads data that is not encrypted and has no frames.
+    fn receive_uncompressed(
         &mut self,
         socket: &TcpStream,
         into: &mut [u8],
@@ -164,12 +239,14 @@ impl Layers {
     pub(super) fn has_input(&self) -> bool {
         self.tls().is_some_and(Session::has_plaintext)
             || self.frames().is_some_and(WebSocket::has_input)
+            || self.compressed.as_ref().is_some_and(|it| it.has_input())
     }
 
-    /// Returns the memory in bytes that WebSocket holds for input.
+    /// Returns the memory in bytes that WebSocket and compression hold for input.
     #[inline]
     pub(super) fn input_bytes(&self) -> usize {
         self.frames().map_or(0, WebSocket::input_bytes)
+            + self.compressed.as_ref().map_or(0, |it| it.input_bytes())
     }
 
     /// Sends data. Some of what it accepts may be left in the stream, see
@@ -180,15 +257,33 @@ impl Layers {
         slices: &[IoSlice<'_>],
         workspace: &mut Workspace,
     ) -> Sent {
+        if self.compressed.is_none() {
+            return sent(&self.send_uncompressed(socket, slices, workspace));
+        }
+        sent(
+            &self.with_compression(workspace, |compressed, buffers, below, workspace| {
+                compressed.send(slices, buffers, |chunks| {
+                    below.send_uncompressed(socket, &[IoSlice::new(chunks)], workspace)
+                })
+            }),
+        )
+    }
+
+    fn send_uncompressed(
+        &mut self,
+        socket: &TcpStream,
+        slices: &[IoSlice<'_>],
+        workspace: &mut Workspace,
+    ) -> io::Result<usize> {
         let mut wire = Wire::new(socket, &mut self.tls, &mut workspace.tls);
-        sent(&match &mut self.websocket {
+        match &mut self.websocket {
             Some(layer) => {
                 layer
                     .frames
                     .send(&mut wire, slices, workspace.sizes, &mut workspace.websocket)
             }
             None => wire.write_vectored(slices),
-        })
+        }
     }
 
     /// Returns whether the stream has data that needs a [`flush`](Self::flush) when the socket is
@@ -197,6 +292,7 @@ impl Layers {
     pub(super) fn has_unsent(&self) -> bool {
         self.tls().is_some_and(Session::has_unsent)
             || self.frames().is_some_and(WebSocket::has_unsent)
+            || self.compressed.as_ref().is_some_and(|it| it.has_unsent())
     }
 
     /// Writes the data that is left in the stream. Returns `false` if the socket is full again.
@@ -209,15 +305,24 @@ impl Layers {
         if let (Ok(true), Some(layer)) = (&result, &mut self.websocket) {
             result = layer.frames.flush(&mut wire);
         }
+        if result.is_ok() && self.compressed.is_some() {
+            result = self.with_compression(workspace, |compressed, _, below, workspace| {
+                let write = |chunks: &[u8]| {
+                    below.send_uncompressed(socket, &[IoSlice::new(chunks)], workspace)
+                };
+                compressed.flush(write).map(|()| true)
+            });
+        }
         // The next read or write reports an error of the socket.
         result.is_err() || !self.has_unsent()
     }
 
     /// Returns a number that grows by the bytes that the stream writes from its own buffers.
     pub(super) fn sent_bytes(&self) -> u64 {
+        let flushed = self.compressed.as_ref().map_or(0, |it| it.flushed_bytes());
         match self.tls() {
             Some(session) => session.sent_bytes(),
-            None => self.frames().map_or(0, WebSocket::flushed_bytes),
+            None => flushed + self.frames().map_or(0, WebSocket::flushed_bytes),
         }
     }
 
@@ -228,7 +333,9 @@ impl Layers {
         reason: CloseReason,
         workspace: &mut Workspace,
     ) {
-        if let Some(layer) = &mut self.websocket {
+        // The close frame must not come before the last chunk.
+        let has_chunks = self.compressed.as_ref().is_some_and(|it| it.has_unsent());
+        if let Some(layer) = self.websocket.as_mut().filter(|_| !has_chunks) {
             layer.frames.close(reason);
             self.flush(socket, workspace);
         }

@@ -1,10 +1,12 @@
 //! Connects the engine of a shard to its sockets and its event loop.
 
 mod batch;
+mod blocking;
 pub mod clock;
 mod config;
 pub mod control;
 mod edge;
+pub mod fetch;
 mod handshake;
 mod handshakes;
 mod hub_dial;

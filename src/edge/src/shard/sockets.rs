@@ -257,6 +257,10 @@ impl Sockets {
                     && let Some(name) = it.name()
                 {
                     log::error!("{name} - read error: {violation}");
+                } else if let Some(fault) = it.layers.compression_fault()
+                    && let Some(name) = it.name()
+                {
+                    log::error!("{name} - read error: {fault}");
                 } else if let Some(text) = it.layers.tls().and_then(Session::refusal)
                     && let Some(name) = it.name()
                 {

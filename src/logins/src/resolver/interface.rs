@@ -66,6 +66,8 @@ pub enum Input<L> {
     NewPeer,
     /// A message of the system account has arrived.
     Message(Message),
+    /// The account server has answered with a JWT, which is empty if it has none, or has failed.
+    Fetched(Key, Result<String, String>),
     /// The [`DiskJob`] has ended.
     Disk(DiskResult),
     /// The configuration has been reloaded.
@@ -112,6 +114,8 @@ pub struct Network<'a> {
 pub struct Effects<L> {
     /// Work for the directory. The next job follows only after its result.
     pub job: Option<DiskJob>,
+    /// Accounts to fetch from the account server. An empty key asks only whether that works.
+    pub fetches: Vec<Key>,
     /// Errors for the log, whose rate the caller limits.
     pub errors: Vec<String>,
     /// New accounts. The other effects wait until all shards have them.
@@ -184,6 +188,8 @@ pub struct DiskResult {
 pub struct Facts {
     /// Why a JWT that is in effect is not stored, or a file cannot be read.
     pub disk_error: Option<String>,
+    /// Why the last request to the account server has failed.
+    pub fetch_error: Option<String>,
     /// Start of a piece of work that has not ended yet.
     pub busy_since: Option<Time>,
     /// Whether the system account admits nobody.

@@ -11,6 +11,9 @@
 //! - `store` knows all JWTs and decides which one wins.
 //! - `tenants` has the loaded accounts, and compiles those that a change concerns.
 //! - `requests` answers the system account, and `lookups` waits for other servers.
+//!
+//! The resolvers `cache` and `URL` have no directory. Their lookups go to other servers, or to an
+//! account server.
 
 mod disk_queue;
 mod interface;
@@ -29,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_access::auth::jwt::{AccountJwt, Denial, Outline};
+use gnatsd_config::JwtSource;
 use gnatsd_core::auth::AccountTerms;
 use gnatsd_core::time::Time;
 use log::warn;
@@ -81,8 +85,12 @@ pub struct Resolver<L> {
     outbox: Outbox,
     /// Start of the own reply subjects.
     inbox: String,
-    /// Whether this server exchanges JWTs with others.
+    /// Whether this server can ask other servers or an account server for JWTs.
     shares: bool,
+    /// The accounts that the account server must be asked for.
+    fetches: Vec<Key>,
+    /// Why the last request to the account server has failed.
+    fetch_error: Option<String>,
     synced_at: Time,
     /// Start of the present [`SYSTEM_LOOKUP_PERIOD`].
     system_sought_at: Time,
@@ -106,12 +114,14 @@ impl<L> Resolver<L> {
             outbox: Outbox::default(),
             inbox: setup.inbox,
             shares: false,
+            fetches: Vec::new(),
+            fetch_error: None,
             synced_at: now.time,
             system_sought_at: now.time,
         };
         resolver.handle(Input::Disk(files), now);
         resolver.configure(settings, now);
-        resolver.load_stand_in(!settings.has_peers);
+        resolver.load_stand_in(!settings.has_peers && settings.options.source.is_none());
         resolver
     }
 
@@ -140,17 +150,37 @@ impl<L> Resolver<L> {
     }
 
     /// Returns when to ask for the first JWT of the system account. A new peer can miss a request.
+    /// The same request shows when a failed account server works again.
     fn next_system_lookup(&self) -> Option<Time> {
-        (self.shares && self.has_stand_in()).then(|| self.system_sought_at + SYSTEM_LOOKUP_PERIOD)
+        (self.shares && self.has_stand_in() || self.fetch_error.is_some())
+            .then(|| self.system_sought_at + SYSTEM_LOOKUP_PERIOD)
     }
 
     fn seek_system_account(&mut self) {
         let system = self.store.system_account().clone();
-        self.request(&requests::lookup_subject(&system), &system, Vec::new());
+        self.ask_for(&system);
+    }
+
+    fn ask_for(&mut self, account: &Key) {
+        match self.store.options().url() {
+            Some(_) => self.fetches.push(account.clone()),
+            None => self.request(&requests::lookup_subject(account), account, Vec::new()),
+        }
+    }
+
+    /// Asks again for all accounts of a resolver without a directory, which may have missed a push.
+    fn ask_for_all(&mut self) {
+        if self.shares && self.store.options().source.is_some() {
+            let known = Vec::from_iter(self.store.files("").map(|it| it.0.clone()));
+            known.iter().for_each(|account| self.ask_for(account));
+        }
     }
 
     fn ask_new_peer(&mut self) {
         self.tenants.seek_missing();
+        if self.store.options().source == Some(JwtSource::Members) {
+            return self.ask_for_all();
+        }
         // An administrator whom the peer has revoked must not push until the next sync.
         if self.shares && self.tenants.jwt(self.store.system_account()).is_some() {
             self.seek_system_account();
@@ -159,12 +189,10 @@ impl<L> Resolver<L> {
 
     /// Returns the subscriptions that the resolver needs, some with a queue group.
     pub fn subjects(&self) -> Vec<String> {
-        let mut subjects = requests::subjects(self.store.has_directory());
-        subjects.extend(
-            self.store
-                .has_directory()
-                .then(|| format!("{}*", self.inbox)),
-        );
+        let options = self.store.options();
+        let mut subjects = requests::subjects(options);
+        let asks_members = !options.is_memory() && options.url().is_none();
+        subjects.extend(asks_members.then(|| format!("{}*", self.inbox)));
         subjects
     }
 
@@ -182,6 +210,13 @@ impl<L> Resolver<L> {
             Input::Announced(account) => self.tenants.announce(&account),
             Input::NewPeer => self.ask_new_peer(),
             Input::Message(message) => self.receive(message, now),
+            Input::Fetched(account, result) => {
+                self.fetch_error = result.as_ref().err().cloned();
+                if let Err(reason) = &result {
+                    self.outbox.log(format!("The resolver {reason}"));
+                }
+                self.take_answer(&account, result.unwrap_or_default().trim(), now);
+            }
             Input::Disk(result) => {
                 for error in self.store.end_job(result, now) {
                     self.outbox.log(error);
@@ -197,7 +232,8 @@ impl<L> Resolver<L> {
     /// Applies the inputs since the last step, and the passing of time.
     pub fn step(&mut self, now: Moment, network: &Network<'_>) -> Effects<L> {
         let peers = LazyCell::new(network.count_peers);
-        let peers = || *peers;
+        let has_url = self.store.options().url().is_some();
+        let peers = || if has_url { 1 } else { *peers };
         self.run_timers(now);
         if self.next_system_lookup().is_some_and(|due| due <= now.time) {
             self.system_sought_at = now.time;
@@ -229,6 +265,7 @@ impl<L> Resolver<L> {
         self.requests.step(&self.store, &mut self.outbox, now.time);
         Effects {
             job: self.store.start_job(now.time),
+            fetches: mem::take(&mut self.fetches),
             errors: self.outbox.take_errors(),
             update: self.tenants.compile(now.second()),
             logins: mem::take(&mut self.decided),
@@ -270,6 +307,7 @@ impl<L> Resolver<L> {
                     .tenants
                     .terms(system)
                     .is_none_or(|it| it.jwt.is_empty() && it.signers.is_empty()),
+            fetch_error: self.fetch_error.clone(),
             ..self.store.facts()
         }
     }
@@ -277,7 +315,8 @@ impl<L> Resolver<L> {
     fn configure(&mut self, settings: &Settings, now: Moment) {
         self.tenants.adopt_settings(&settings.table);
         self.store.configure(&settings.options, now);
-        self.shares = settings.has_peers && self.store.has_directory();
+        let options = &settings.options;
+        self.shares = options.url().is_some() || settings.has_peers && !options.is_memory();
         let preloaded = settings.options.preload.keys().map(|it| it.as_str().into());
         let needed = settings
             .needed
@@ -341,6 +380,7 @@ impl<L> Resolver<L> {
                         self.load_stand_in(false);
                     }
                     self.store.revisit_invalid(now);
+                    self.ask_for_all();
                     is_reloaded = true;
                 }
             }
@@ -420,7 +460,7 @@ impl<L> Resolver<L> {
             peers,
             now.time + self.store.options().timeout,
         ) {
-            self.request(&requests::lookup_subject(account), account, Vec::new());
+            self.ask_for(account);
         }
     }
 
@@ -465,12 +505,7 @@ impl<L> Resolver<L> {
                     self.take_offer(account, jwt, now);
                 }
             }
-            Some(account) => {
-                let is_taken = self.take_offer(account, message.text(), now);
-                if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
-                    self.end_lookup(&account.into(), now);
-                }
-            }
+            Some(account) => self.take_answer(account, message.text(), now),
             None => match self
                 .requests
                 .handle(&message, &mut self.store, &mut self.outbox, now)
@@ -488,6 +523,14 @@ impl<L> Resolver<L> {
         }
     }
 
+    /// Handles one answer to the lookup of an account. It is empty if it has no JWT.
+    fn take_answer(&mut self, account: &str, text: &str, now: Moment) {
+        let is_taken = self.take_offer(account, text, now);
+        if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
+            self.end_lookup(&account.into(), now);
+        }
+    }
+
     /// Stores the JWT of another server if it is better than the own. Returns whether it was.
     fn take_offer(&mut self, account: &str, text: &str, now: Moment) -> bool {
         // A loaded account may have lost its file, or have a damaged one.
@@ -502,7 +545,7 @@ impl<L> Resolver<L> {
             .offer(&account.into(), text, now)
             .unwrap_or_else(|denial| {
                 self.outbox.log(format!(
-                    "Another member's JWT of account {account} is not used: {denial}"
+                    "Another server's JWT of account {account} is not used: {denial}"
                 ));
                 false
             })
@@ -522,7 +565,11 @@ impl<L> Resolver<L> {
         }
         if self.next_sync().is_some_and(|due| due <= now.time) {
             self.synced_at = now.time;
-            self.request(requests::PACK, SYNC_TOKEN, self.store.hash().to_vec());
+            match self.store.options().source {
+                None => self.request(requests::PACK, SYNC_TOKEN, self.store.hash().to_vec()),
+                Some(JwtSource::Members) => self.ask_new_peer(),
+                Some(JwtSource::Service(_)) => self.tenants.seek_missing(),
+            }
         }
     }
 }

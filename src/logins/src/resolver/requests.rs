@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use gnatsd_access::auth::jwt::Outline;
+use gnatsd_config::{JwtSource, ResolverOptions};
 use gnatsd_core::time::Time;
 use log::{debug, info};
 use serde_json::json;
@@ -33,15 +34,18 @@ pub(super) fn lookup_subject(account: &str) -> String {
 }
 
 /// Returns the subscriptions for the requests, some with a queue group.
-pub(super) fn subjects(has_directory: bool) -> Vec<String> {
+pub(super) fn subjects(options: &ResolverOptions) -> Vec<String> {
     let updates = [
         "$SYS.REQ.ACCOUNT.*.CLAIMS.UPDATE",
         "$SYS.ACCOUNT.*.CLAIMS.UPDATE",
     ];
     let mut subjects = updates.map(str::to_owned).to_vec();
-    if has_directory {
-        subjects.extend(["UPDATE", "LIST", "DELETE"].map(|it| format!("$SYS.REQ.CLAIMS.{it}")));
-        subjects.extend([lookup_subject("*"), format!("{PACK} responder")]);
+    if options.directory.is_some() || options.source == Some(JwtSource::Members) {
+        subjects.extend(["UPDATE", "DELETE"].map(|it| format!("$SYS.REQ.CLAIMS.{it}")));
+    }
+    if options.directory.is_some() {
+        let list = "$SYS.REQ.CLAIMS.LIST".to_owned();
+        subjects.extend([list, lookup_subject("*"), format!("{PACK} responder")]);
     }
     subjects
 }

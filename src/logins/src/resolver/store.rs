@@ -94,7 +94,7 @@ impl Store {
     pub(super) fn configure(&mut self, options: &Arc<ResolverOptions>, now: Moment) {
         let old = mem::replace(&mut self.options, Arc::clone(options));
         for account in old.preload.keys() {
-            if !self.has_directory() && !options.preload.contains_key(account) {
+            if options.is_memory() && !options.preload.contains_key(account) {
                 self.record(&account.as_str().into(), None);
             }
         }
@@ -104,7 +104,7 @@ impl Store {
             .filter(|it| old.preload.get(it.0) != Some(it.1))
         {
             let account = &account.as_str().into();
-            if !self.has_directory() {
+            if options.is_memory() {
                 self.replace(account, State::Current, jwt);
             } else if self.disk.is_unreadable(account) {
                 warn!(
@@ -245,7 +245,7 @@ impl Store {
         now: Moment,
     ) -> Result<String, Denial> {
         let jwt = self.check_successor(account, text, now)?;
-        if !self.has_directory() && !self.options.preload.contains_key(&**account) {
+        if !self.has_directory() && !self.entries.contains_key(account) {
             return Ok("jwt update skipped".into());
         }
         self.check_room(account)?;
@@ -523,6 +523,7 @@ impl Store {
             disk_error: self.disk.error().cloned(),
             busy_since: self.disk.busy_since(),
             lacks_system_account: false,
+            fetch_error: None,
             expiries: self.expiries.iter().take(NAMED_MAX).cloned().collect(),
             unapplied: unapplied
                 .map(|(key, it)| (key.clone(), it.reason.clone()))

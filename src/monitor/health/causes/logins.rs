@@ -75,11 +75,14 @@ pub(super) const CALLOUT_FAILING: Kind = Kind {
 pub(super) const RESOLVER_FAILING: Kind = Kind {
     name: "resolver_failing",
     title: "the resolver cannot take new JWTs",
-    remedy: "Repair its directory, or preload the system account.",
+    remedy: "Repair its directory or its account server, or preload the system account.",
     alert: Some(("GnatsdResolverFailing", "0m")),
     find: |facts, found| {
         if let Some(reason) = &facts.resolver.disk_error {
             found.add("directory", format!("The resolver {reason}."));
+        }
+        if let Some(reason) = &facts.resolver.fetch_error {
+            found.add("account server", format!("The resolver {reason}."));
         }
         let text = "The system account has no valid JWT, so nobody can push here.";
         found.add_if(facts.resolver.lacks_system_account, text);

@@ -13,7 +13,7 @@ use super::backup::restore::Upload;
 use super::block::{checksum, split};
 use super::import::import_all;
 use super::input::hasher;
-use super::s2::expand;
+
 use crate::api::StreamConfig;
 use crate::files::{self, Directory, ROOT, StreamDefinition, Trust};
 use crate::simulated::SimulatedDisk;
@@ -164,7 +164,7 @@ pub fn backup_archive(input: &[u8]) {
     let _ = restore(input);
     if snap::raw::decompress_len(input).is_ok_and(|length| length < 1 << 20) {
         let mut block = Vec::new();
-        expand(input, &mut block);
+        gnatsd_core::s2::expand(input, 1 << 20, &mut block);
         if let Ok(expected) = snap::raw::Decoder::new().decompress_vec(input) {
             assert_eq!(block, expected);
         }

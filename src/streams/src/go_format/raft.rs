@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::block::Block;
 use super::input::{Input, ensure, hasher, invalid, open};
-use super::s2;
 use super::tree::{list, number_of, walk_directory};
 use crate::api::is_valid_name;
 use crate::format::{LogPosition, NUMBER_MAX};
@@ -75,7 +74,7 @@ pub(super) fn take_sized<'a, const N: usize>(input: &mut &'a [u8]) -> io::Result
 /// Decompresses one block of S2.
 pub(super) fn expand(data: &[u8]) -> io::Result<Vec<u8>> {
     let mut plain = Vec::new();
-    s2::expand_up_to(DATA_BYTES_MAX, data, &mut plain)
+    gnatsd_core::s2::expand(data, DATA_BYTES_MAX as usize, &mut plain)
         .ok_or_else(|| invalid("an entry is damaged"))?;
     Ok(plain)
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 use super::block::{ERASED, TOMBSTONE};
 use super::fuzzing::{Files, compress, restore, seal, store, tar};
-use super::{ArchiveWriter, SavedConsumer, import_all, s2};
+use super::{ArchiveWriter, SavedConsumer, import_all};
 use crate::api::{SECOND, StreamState};
 use crate::files::{self, Directory, ROOT, Trust};
 use crate::format::{Record, Unacknowledged};
@@ -348,14 +348,6 @@ fn empty_import_record_holds_for_any_content() {
     // Without an import record, our stream is just another one of that name.
     disk.remove(&format!("{ROOT}/imported/{name}")).unwrap();
     assert!(start(&disk).is_err());
-}
-
-#[test]
-fn repeats_of_s2_are_expanded() {
-    let mut out = Vec::new();
-    assert!(s2::expand(&[20, 4, b'a', b'b', 1, 2, 1, 0, 21, 0, 2], &mut out).is_some());
-    assert_eq!(out, b"ab".repeat(10));
-    assert!(s2::expand(&[4, 1, 0], &mut Vec::new()).is_none());
 }
 
 #[test]

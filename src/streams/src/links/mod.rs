@@ -364,6 +364,11 @@ impl Links {
         );
     }
 
+    /// Sets or removes the name that traces show for the subscription of a stream.
+    pub(crate) fn name_stream(&self, address: Address, name: Option<&str>) {
+        self.command(LinkCommand::NameStream(address.sid(), name.map(Box::from)));
+    }
+
     fn add_subscriber(&self, task: TaskId, link: LinkId) {
         self.state.change(|state| {
             let own = state.subscribers.entry(task).or_default();

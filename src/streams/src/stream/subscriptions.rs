@@ -55,6 +55,7 @@ impl Subscriptions {
         let mut changed = BTreeSet::new();
         for ((link, ..), address) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
             links.unsubscribe(link, address);
+            links.name_stream(address, None);
             links.set_inlet(address, None);
             changed.insert(link);
         }
@@ -69,6 +70,9 @@ impl Subscriptions {
                 task: account.runtime().task(),
                 id: account.runtime().next_id(),
             };
+            if purpose == Purpose::Publish {
+                links.name_stream(address, config.map(|it| &*it.name));
+            }
             links.subscribe(link, &subject, queue, address);
             if purpose == Purpose::Publish
                 && (gate.has_rounds() || account.services().is_clustered())

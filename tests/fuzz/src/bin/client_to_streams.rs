@@ -50,7 +50,8 @@ impl<'a> Script<'a> {
 
     fn add(&mut self, publish: &Publish<'_>, has_mapping: bool) {
         let reply = publish.reply.unwrap_or_default();
-        self.has_side_effects |= publish.subject.starts_with(b"$") || reply.starts_with(b"a.");
+        self.has_side_effects |=
+            publish.subject.starts_with(b"$") || reply.starts_with(b"a.") || publish.is_traced();
         let mut subject = publish.subject.to_vec();
         if has_mapping
             && subject.starts_with(b"m.")
@@ -60,7 +61,7 @@ impl<'a> Script<'a> {
             subject[0] = b'a';
         }
         let is_refused = publish.has_line_break() || is_reserved_reply(reply);
-        if matches(b"a.>", &subject) && !is_refused && !publish.is_trace_only() {
+        if matches(b"a.>", &subject) && !is_refused && !publish.is_traced() {
             let (headers, payload) = publish
                 .body
                 .split_at(publish.headers.map_or(0, |it| it.len));

@@ -135,6 +135,8 @@ fn start_engine(setup: Setup, mutant: Option<Mutant>, now: Time) -> Box<Engine> 
 fn hub_greeting() -> HubGreeting {
     HubGreeting {
         expires: None,
+        compression: Default::default(),
+        round_trip: Default::default(),
         info: HubInfo {
             client_id: 1,
             info_on_connect: true,

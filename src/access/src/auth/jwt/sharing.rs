@@ -269,6 +269,7 @@ fn export(fields: Fields<'_>) -> Result<Export, Denial> {
         },
         threshold: if_set("response_threshold")?.map(Duration::from_nanos),
         latency: latency(fields.object("service_latency")?)?,
+        allows_trace: fields.flag("allow_trace").unwrap_or(false),
     };
     let responds = !response.is_empty() || spec.threshold.is_some() || spec.latency.is_some();
     demand(
@@ -315,6 +316,7 @@ fn import(fields: Fields<'_>, importer: &str) -> Result<Import, Denial> {
         subject: subject.to_owned(),
         local,
         share: fields.flag("share")?,
+        allows_trace: fields.flag("allow_trace").unwrap_or(false),
         is_off: false,
     };
     demand(

@@ -11,7 +11,7 @@ use crate::findings::Findings;
 use crate::values;
 
 /// Warning text for the options of message tracing.
-pub(super) const NO_TRACING: &str = "the server sends no traces of messages";
+pub(super) const NO_TRACING: &str = "only messages with the header Nats-Trace-Dest are traced";
 
 /// Warning for an import or an export without a subject, which nats-server ignores, too.
 pub(super) const NO_SUBJECT: &str = "an entry without stream or service has no effect";

@@ -4,7 +4,7 @@ use gnatsd_core::accounts::{
     DEFAULT_RESPONSE_THRESHOLD, ExportSpec, Kind, Latency, Part, ResponseType, Sampling,
 };
 
-use super::blocks::{NO_SUBJECT, NO_TRACING, percent, read_block, read_list, set_kind};
+use super::blocks::{NO_SUBJECT, percent, read_block, read_list, set_kind};
 use crate::block::{Change, Effect, Opt};
 use crate::conf::{Entry, Located, Value};
 use crate::draft::accounts::AccountDraft;
@@ -164,11 +164,18 @@ pub(crate) const EXPORT: &[Opt<ExportDraft>] = &[
     },
     Opt {
         keys: &["allow_trace"],
-        effect: Effect::Missing(NO_TRACING),
+        about: "Whether the trace of a request to this service shows the importer its way in this account.",
+        default: "false",
+        ignores_invalid: true,
+        change: Change::Live,
+        effect: Effect::Set(|export, value| {
+            export.spec.allows_trace = values::bool(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
+        tests: &[reads(
             "accounts { P { exports: [{service: x, allow_trace: true}] } }",
-            NO_TRACING,
+            |o| o.accounts.accounts[0].exports[0].allows_trace,
         )],
         ..Opt::NEW
     },

@@ -2,7 +2,7 @@
 
 use gnatsd_core::accounts::{ImportSpec, Kind, LocalSubject, Part};
 
-use super::blocks::{NO_SUBJECT, NO_TRACING, read_block, read_list, set_kind};
+use super::blocks::{NO_SUBJECT, read_block, read_list, set_kind};
 use crate::block::{Change, Effect, Opt};
 use crate::conf::{Entry, Located};
 use crate::draft::accounts::AccountDraft;
@@ -115,11 +115,19 @@ pub(crate) const IMPORT: &[Opt<ImportDraft>] = &[
     },
     Opt {
         keys: &["allow_trace"],
-        effect: Effect::Missing(NO_TRACING),
+        about: "Whether the trace of a message in this stream shows the exporter its way in this account.",
+        default: "false",
+        ignores_invalid: true,
+        change: Change::Live,
+        effect: Effect::Set(|import, value| {
+            import.spec.allows_trace = values::bool(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "accounts { A { imports: [{allow_trace: true}] } }",
-            NO_TRACING,
+        tests: &[reads(
+            "accounts { A { imports: [{stream: {account: P, subject: x}, allow_trace: true}] }\n\
+             P { exports: [{stream: x}] } }",
+            |o| o.accounts.accounts[0].imports[0].allows_trace,
         )],
         ..Opt::NEW
     },

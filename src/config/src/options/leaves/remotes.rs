@@ -8,10 +8,10 @@ use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::leaf::{HubUrl, Remote, RemoteLogin};
 use gnatsd_core::subject::is_valid_subscription;
 
-use super::proxy;
+use super::{compression, proxy};
 use crate::block::{self, Change, Effect, Opt};
 use crate::conf::{Entry, Located, Value};
-use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS, NOT_COMPRESSED};
+use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS};
 use crate::entries::{self, STRICT};
 use crate::error::Reason;
 use crate::findings::Findings;
@@ -26,6 +26,8 @@ use crate::values::{self, bool, text};
 const ANSWER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// What `remotes` takes, in an error message.
 const REMOTES: &str = "a list of blocks such as {url: \"nats://hub\"}";
+/// Warning text for `ws_compression`.
+const NOT_COMPRESSED: &str = "only `compression` compresses a leaf connection";
 /// Warning text for `ws_no_masking`.
 const MASKED: &str = "frames are masked";
 /// Warning text for `jetstream_cluster_migrate`.
@@ -264,11 +266,17 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
     },
     Opt {
         keys: &["compression"],
-        effect: Effect::Missing(NOT_COMPRESSED),
+        about: "When this leaf compresses what it sends to the hub. It takes the values of \
+                `leafnodes.compression`. With `off` at one end, neither direction is compressed.",
+        default: "\"s2_auto\"",
+        change: Change::Live,
+        effect: Effect::Read(|draft, entry, findings| {
+            draft.remote.compression = compression::read(entry, findings);
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "leaf { remotes: [{url: 'nats://h', compression: 1}] }",
-            NOT_COMPRESSED,
+        tests: &[reads(
+            "leaf { remotes: [{url: 'nats://h', compression: off}] }",
+            |o| o.remotes()[0].remote.compression.name() == "off",
         )],
         ..Opt::NEW
     },
@@ -317,20 +325,36 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["isolate", "isolate_leafnode_interest"],
+        keys: &["isolate_leafnode_interest", "isolate"],
+        about: "Whether the hub of this remote does not learn the subscriptions behind the leaves \
+                of this server.",
+        default: "false",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.remote.is_isolated = bool(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[fails(
+        tests: &[reads(
             "leaf { remotes: [{url: 'nats://h', isolate: true}] }",
-            "1:36: \"isolate\" is not supported: remove it, or use nats-server",
+            |o| o.remotes()[0].remote.is_isolated,
         )],
         ..Opt::NEW
     },
     Opt {
         keys: &["request_isolation"],
+        about: "Whether this leaf asks the hub not to tell it the subscriptions behind its other \
+                leaves.",
+        default: "false",
+        change: Change::Live,
+        effect: Effect::Set(|draft, value| {
+            draft.remote.requests_isolation = bool(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[fails(
+        tests: &[reads(
             "leaf { remotes: [{url: 'nats://h', request_isolation: true}] }",
-            "1:36: \"request_isolation\" is not supported: remove it, or use nats-server",
+            |o| o.remotes()[0].remote.requests_isolation,
         )],
         ..Opt::NEW
     },
@@ -386,6 +410,7 @@ fn read_remote(
     let map = values::map(&item.value).map_err(|_| values::wrong_item(&item.value, REMOTES));
     let map = findings.take(&item.position, map)?;
     let mut draft = RemoteDraft::default();
+    draft.remote.compression = compression::DEFAULT;
     let errors = findings.errors.len();
     let positions = entries::apply(&[REMOTE], STRICT, map, &mut draft, findings);
     if findings.errors.len() > errors {

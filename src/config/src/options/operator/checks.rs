@@ -11,7 +11,7 @@ use crate::draft::Draft;
 use crate::draft::operator::OperatorDraft;
 use crate::error::{ConfigError, Reason};
 use crate::findings::Findings;
-use crate::settings::ResolverOptions;
+use crate::settings::{JwtSource, ResolverOptions};
 
 impl Draft {
     /// Turns operator mode on if the file has an operator. The accounts are checked afterwards.
@@ -20,11 +20,17 @@ impl Draft {
             trust,
             resolver,
             preload,
+            tls,
             cookie,
         } = std::mem::take(&mut self.operator);
         let Some(position) = self.positions.get("operator").cloned() else {
-            let keys = ["resolver", "resolver_preload", "default_sentinel"]
-                .map(|key| (key, self.positions.get(key)));
+            let keys = [
+                "resolver",
+                "resolver_tls",
+                "resolver_preload",
+                "default_sentinel",
+            ]
+            .map(|key| (key, self.positions.get(key)));
             for (key, position) in keys.into_iter().chain([("jwt_cookie", cookie.as_ref())]) {
                 if let Some(position) = position.filter(|_| findings.errors.is_empty()) {
                     findings.refuse(
@@ -35,7 +41,23 @@ impl Draft {
             }
             return;
         };
-        let resolver = resolver.map(|options| Arc::new(ResolverOptions { preload, ..options }));
+        let has_https = resolver
+            .as_ref()
+            .and_then(ResolverOptions::url)
+            .is_some_and(|it| it.has_tls);
+        if let Some(at) = self.positions.get("resolver_tls").filter(|_| !has_https) {
+            findings.ignore(
+                at,
+                "resolver_tls has no effect without a resolver URL with https",
+            );
+        }
+        let resolver = resolver.map(|options| {
+            Arc::new(ResolverOptions {
+                preload,
+                tls,
+                ..options
+            })
+        });
         // After an error, a part may be missing that the file does have.
         if findings.errors.is_empty() {
             let result = self.choose_system_account(&trust, resolver.as_deref(), &position);
@@ -74,7 +96,7 @@ impl Draft {
                 .system
                 .as_ref()
                 .is_some_and(|it| *it.0 == **key);
-            match is_system && resolver.directory.is_none() {
+            match is_system && resolver.is_memory() {
                 true => findings.refuse(position, Reason::Account(text)),
                 false => findings.ignore(position, &text),
             }
@@ -97,13 +119,16 @@ impl Draft {
         }
         Err(match system.as_ref().map(|it| &*it.0) {
             None if resolver.directory.is_some() => "the resolver full needs a system_account",
+            None if resolver.source == Some(JwtSource::Members) => {
+                "the resolver cache needs a system_account"
+            }
             Some(key) if nkey::decode(KeyKind::Account, key).is_err() => {
                 "with an operator, system_account must be the public key of an account"
             }
             Some(key) if !claimed.is_empty() && !claimed.contains(&key) => {
                 "system_account differs from that in the JWT of the operator"
             }
-            Some(key) if resolver.directory.is_none() && !resolver.preload.contains_key(key) => {
+            Some(key) if resolver.is_memory() && !resolver.preload.contains_key(key) => {
                 "resolver_preload lacks the system account"
             }
             _ => return Ok(()),

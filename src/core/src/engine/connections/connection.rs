@@ -265,6 +265,11 @@ pub(super) fn ping_interval(cx: &Context, kind: PortKind) -> Duration {
 }
 
 impl Connection {
+    /// Returns the text that the peer signs to log in with an nkey.
+    pub(crate) fn nonce(&self) -> Option<&Nonce> {
+        self.nonce.as_deref()
+    }
+
     pub(crate) fn new(cx: &Context, key: ConnKey, accepted: &NewConnection) -> Self {
         let NewConnection { ip, port, cid, .. } = *accepted;
         let (now, is_traced, kind) = (cx.now, cx.config.trace, accepted.kind);

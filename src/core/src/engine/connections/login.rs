@@ -51,7 +51,9 @@ impl Connections {
         key: ConnKey,
         first: u8,
     ) -> bool {
-        if first.eq_ignore_ascii_case(&b'C') {
+        // With an INFO, a leaf asks for compression.
+        let is_info = first == b'I' && self[key].peer.is_leaf();
+        if is_info || first.eq_ignore_ascii_case(&b'C') {
             return true;
         }
         let anonymous = self[key].auth(cx).anonymous.clone();

@@ -14,6 +14,7 @@ use crate::leaf::WrappedReplies;
 use crate::permissions::Permissions;
 use crate::proto::route::write::{self, LineStart};
 use crate::proto::route::{Dialect, RouteInfo};
+use crate::proto::trace::PROTO_WITH_TRACES;
 use crate::time::Time;
 
 /// What a held leaf connection waits for.
@@ -74,6 +75,10 @@ pub(crate) struct Wire {
     pub(crate) has_imports: bool,
     /// Whether a route understands `LMSG`.
     pub(crate) has_origins: bool,
+    /// Whether the server makes traces of messages.
+    pub(crate) has_traces: bool,
+    /// Name of the server, or empty.
+    pub(crate) name: Box<str>,
     /// Cluster at the other end of a leaf connection, or empty.
     pub(crate) origin: Rc<[u8]>,
     /// Subscribe permissions with the subjects that may leave on a leaf connection.
@@ -130,6 +135,8 @@ impl Wire {
             has_via: info.via,
             has_imports: info.imports,
             has_origins: info.lnoc || info.ln,
+            has_traces: info.proto >= PROTO_WITH_TRACES,
+            name: info.server_name.as_str().into(),
             ..Wire::new(Side::Route, has_headers)
         }
     }
@@ -145,6 +152,8 @@ impl Wire {
             has_via: false,
             has_imports: false,
             has_origins: false,
+            has_traces: false,
+            name: Box::default(),
             origin: Rc::default(),
             outbound: None,
             chosen_for: Cell::new(0),

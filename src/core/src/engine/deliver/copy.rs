@@ -6,6 +6,7 @@
 use super::Reach;
 use super::groups::{Among, Member, choose_member};
 use super::servers::{Chosen, Passing};
+use super::traces::Traces;
 use crate::client::{ChunkPool, Outbox, Screening};
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
@@ -54,6 +55,7 @@ pub(super) struct Scratch {
     pub(super) line: Vec<u8>,
     pub(super) servers: Chosen,
     pub(super) passing: Passing,
+    pub(super) traces: Traces,
 }
 
 /// The lists of [`Scratch`] that a held delivery keeps between its steps.
@@ -81,6 +83,7 @@ impl Scratch {
             line: Vec::new(),
             servers: Chosen::default(),
             passing: Passing::new(),
+            traces: Traces::new(),
         }
     }
 
@@ -405,10 +408,25 @@ impl<'a> Fanout<'a> {
     /// Copies a message to one receiver. Returns `false` if that cannot receive it.
     #[inline(always)]
     fn copy_to(&mut self, target: &Target, message: &Envelope<'_>, is_verbatim: bool) -> bool {
-        let set = self.set;
-        if !is_verbatim && message.is_from_stream && self.is_withheld(target, message) {
-            return false;
+        if !is_verbatim && message.is_from_stream | message.is_special {
+            if message.is_from_stream && self.is_withheld(target, message) {
+                return false;
+            } else if let Some(id) = message.trace() {
+                return self.copy_traced(target, message, id);
+            }
         }
+        self.copy_unchecked(target, message, is_verbatim)
+    }
+
+    /// Works like [`copy_to`](Self::copy_to) after the checks of the message.
+    #[inline(always)]
+    pub(super) fn copy_unchecked(
+        &mut self,
+        target: &Target,
+        message: &Envelope<'_>,
+        is_verbatim: bool,
+    ) -> bool {
+        let set = self.set;
         self.append(
             target,
             1,

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! `direct.rs` has the short way for a message that needs only one copy, or only other shards.
-//! On the shard for servers, `servers/` takes the place of `copy.rs`.
+//! On the shard for servers, `servers/` takes the place of `copy.rs`. `traces/` follows a message
+//! whose publisher asks for that.
 //!
 //! The pipeline does not predict whether a delivery is long. It starts on the stack with borrowed
 //! bytes, and moves to the heap only if its share of the turn ends (`held.rs`).
@@ -22,22 +23,27 @@ mod held;
 mod picks;
 mod pipeline;
 mod relay;
+mod reports;
 mod runs;
 mod servers;
 mod settle;
+mod traces;
 
 use super::Edge;
 use super::parts::Parts;
-use super::peers::Unanswered;
+use super::peers::{TraceId, Unanswered};
 use super::refs::Source;
 use super::schedule::Step;
-use crate::interest::SearchId;
+use crate::interest::{AccountId, ConnKey, SearchId};
+use crate::proto::{Publish, trace};
 use copy::Fanout;
 use copy::Scratch;
 pub(crate) use feed::{Feed, Reach};
 use held::HeldDeliveries;
 pub(crate) use pipeline::{Blocked, Outcome};
 pub(crate) use relay::{Relay, Relayed};
+pub(crate) use reports::{publish_report, server_message};
+pub(crate) use traces::{Step as TraceStep, Traces, may_get_reports};
 
 /// Owner of the deliveries of a shard.
 #[derive(Debug)]
@@ -89,6 +95,26 @@ impl Deliveries {
         report: &Unanswered<'_>,
     ) {
         settle::handle_unanswered(&mut self.scratch.requests, parts, edge, report);
+    }
+
+    pub(crate) fn traces(&mut self) -> &mut Traces {
+        &mut self.scratch.traces
+    }
+
+    /// Begins the trace of a message that the connection `key` has sent in `account`. The caller
+    /// must [end](Traces::end) it.
+    #[cold]
+    pub(crate) fn begin_trace(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        from: (ConnKey, AccountId),
+        publish: &Publish<'_>,
+    ) -> TraceId {
+        let is_only = trace::is_only_traced(publish.header_bytes());
+        let id = self.scratch.requests.next_trace(is_only);
+        self.scratch.traces.begin(parts, edge, id, from, publish);
+        id
     }
 
     /// Returns whether a message has not reached all of its receivers on this shard yet.

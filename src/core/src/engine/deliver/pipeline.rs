@@ -397,6 +397,11 @@ fn spread_with_choices(
         || has_groups && reach == Reach::AllShards && matters_on_return(fanout, peers, message);
     if needs_id && message.request.is_none() {
         message.request = fanout.scratch.requests.next_id(copies);
+    } else if message.trace().is_some() {
+        fanout
+            .scratch
+            .traces
+            .add_copies(message, shards.iter().count(), copies);
     }
     for shard in shards.iter() {
         let chosen = &mut fanout.scratch.chosen[usize::from(shard)];

@@ -5,7 +5,7 @@ use crate::accounts::AccountId;
 use crate::engine::Edge;
 use crate::engine::context::Context;
 use crate::engine::parts::{Parts, send_batches};
-use crate::engine::peers::{Detour, Envelope, GroupList, Groups, RequestId};
+use crate::engine::peers::{Detour, Envelope, GroupList, Groups, RequestId, TraceId};
 use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::interest::{MatchRef, Receivers};
 use crate::meter::{CHOICE_WORK, Meter};
@@ -34,6 +34,8 @@ pub(crate) struct Relayed<'a> {
     pub(crate) late_fence: Option<u32>,
     /// Shard that waits for the message because of an imported request. Its lane has room.
     pub(crate) requester: Option<(u16, Detour)>,
+    /// Trace that the delivery is part of.
+    pub(crate) trace: Option<TraceId>,
 }
 
 /// Feed of one relayed message. It has no [series](Feed), because each line names its own
@@ -120,13 +122,16 @@ impl Relay {
             }
         }
         if let Some(via) = routed.via {
-            message.request = RequestId::decode(via.request);
+            message.request = RequestId::of_server(via.request);
             deliveries.scratch.passing.restore(&mut message, via);
         }
         // A message that a queue group has passed on has no other copy, and needs its publisher.
         if let Some(fence) = relayed.late_fence.filter(|_| message.forwarded.is_none()) {
             message.mark_late(fence);
             parts.connections.wires_mut().late_route = Some(conn.key());
+        }
+        if let Some(trace) = relayed.trace {
+            deliveries.traces().add_delivery(trace, &mut message);
         }
         let mut feed = FromServer {
             conn,

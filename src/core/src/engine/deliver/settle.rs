@@ -42,6 +42,12 @@ pub(super) fn settle(
             .connections
             .send(&mut parts.cx, origin.conn.key(), encode::OK);
     }
+    let trace = message.trace();
+    if let Some(id) = trace {
+        // The subscriptions in the events may be removed below.
+        let is_last = is_finished && scratch.unserved.is_empty();
+        scratch.traces.settle(parts, edge, (id, message), is_last);
+    }
     if !scratch.watched.is_empty() {
         check_permit(&parts.connections, message);
         handle_watched(scratch, parts, message, reply_copy);
@@ -63,7 +69,11 @@ pub(super) fn settle(
             groups: unserved.groups(),
             ..*message
         };
-        forward(parts, edge, &mut scratch.rng, rest, progress.reach, ending)
+        let is_forwarded = forward(parts, edge, &mut scratch.rng, rest, progress.reach, ending);
+        if let Some(id) = trace.filter(|_| !is_forwarded) {
+            scratch.traces.settle(parts, edge, (id, message), true);
+        }
+        is_forwarded
     };
     if message.wants_no_responders
         && !is_forwarded

@@ -18,6 +18,7 @@ use crate::engine::peers::{Detour, Envelope};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::IMPORT_WORK;
 use crate::engine::{Address, Audience, Edge, Mutant};
+use crate::proto::trace::{is_traced, may_be_traced};
 
 /// Start of the reply subject of a message from a JetStream consumer.
 const ACK_PREFIX: &[u8] = b"$JS.ACK.";
@@ -47,6 +48,11 @@ impl Imports {
         source: Source,
         message: &Envelope<'_>,
     ) -> Result<(), Blocked> {
+        if may_be_traced(message.headers_len)
+            && is_traced(message.split_body().0, message.headers_len)
+        {
+            return self.answer_traced(deliveries, parts, edge, source, message);
+        }
         let mut hops = mem::take(&mut self.hops);
         self.find_hops(parts, message, &mut hops);
         let result = self.pass(deliveries, parts, edge, (source, message), &hops);

@@ -16,18 +16,19 @@ mod measurements;
 mod plan;
 mod replies;
 mod request_info;
+mod traces;
 
 use std::collections::BTreeMap;
 
 use super::Edge;
 use super::connections::Connection;
 use super::context::Context;
-use super::deliver::{Blocked, Deliveries, Feed, Reach};
+use super::deliver::{Blocked, Deliveries, Feed, Reach, publish_report, server_message};
 use super::parts::Parts;
 use super::peers::{Detour, Envelope};
-use super::refs::{Origin, Source};
+use super::refs::Source;
 use super::schedule::prices::IMPORT_WORK;
-use crate::accounts::AccountId;
+
 use crate::interest::{ConnKey, Receivers};
 use crate::rng::Rng;
 use crate::time::Time;
@@ -138,11 +139,14 @@ impl Imports {
         match detour {
             Detour::Reply => self.answer(deliveries, parts, edge, source, message)?,
             Detour::Measurement => self.add_measurement(parts, edge, message),
+            Detour::TraceEvents => deliveries.traces().take_events(parts, edge, message),
             // The refusal of a link can answer an imported request.
             Detour::Report if let Some(shard) = reply_shard(parts, message.subject) => {
                 match shard == parts.cx.shard {
                     true => self.answer(deliveries, parts, edge, source, message)?,
-                    false => parts.peers.pass_report(&mut parts.cx, edge, shard, message),
+                    false => parts
+                        .peers
+                        .pass_detour(&mut parts.cx, edge, (shard, detour), message),
                 }
             }
             Detour::Publish | Detour::Report => {
@@ -233,31 +237,4 @@ pub(crate) fn has_receivers(parts: &mut Parts, found: Receivers) -> bool {
         Receivers::One(_) | Receivers::Pattern(..) => true,
         Receivers::Shards(shards) => !shards.is_empty(),
     }
-}
-
-/// Returns a message of the server. Its tail is encoded in `buffer`.
-fn server_message<'a>(
-    cx: &Context,
-    (account, subject): (AccountId, &'a [u8]),
-    body: &[u8],
-    buffer: &'a mut Vec<u8>,
-) -> Envelope<'a> {
-    let size = body.len().to_string();
-    let tail = Envelope::write_tail(buffer, [None, None], size.as_bytes(), Some(body));
-    Envelope::plain(
-        account,
-        Origin::without_publisher(cx.shard),
-        subject,
-        tail,
-        body.len(),
-    )
-}
-
-/// Publishes a message of the server in `account` later in the turn.
-fn publish_report(parts: &mut Parts, account: AccountId, subject: &[u8], body: &[u8]) {
-    let mut buffer = Vec::new();
-    let message = server_message(&parts.cx, (account, subject), body, &mut buffer);
-    parts
-        .peers
-        .postpone(&mut parts.cx, Detour::Report, &message);
 }

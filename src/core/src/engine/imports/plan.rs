@@ -11,12 +11,12 @@ use super::latency::{Status, Tracking};
 use super::measurements::{asks_for_measurement, push_mark};
 use super::replies::Request;
 use super::request_info::{RequestInfo, permitted_letters, write_headers};
-use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard};
+use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard, traces};
 use crate::accounts::{Account, AccountId, Accounts, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
 use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::{Parts, send_batches};
-use crate::engine::peers::{Detour, Envelope};
+use crate::engine::peers::{Detour, Envelope, TraceId};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::IMPORT_WORK;
 use crate::interest::{ConnKey, Receivers};
@@ -34,7 +34,7 @@ use crate::time::Time;
 const FAST_BATCH_REPLY_TIME: Duration = Duration::from_secs(10);
 
 /// State of a PUB that needs more than a delivery in its own account: it is mapped or imported,
-/// answers an imported request, or must reach nobody. Each further step is a [`Step`].
+/// answers an imported request, or is traced. Each further step is a [`Step`].
 #[derive(Debug, Default)]
 pub(crate) struct ImportPlan {
     /// Subjects of the steps. The first is the subject in the publisher's own account.
@@ -43,6 +43,9 @@ pub(crate) struct ImportPlan {
     /// Steps that are left. The last one comes first.
     steps: Vec<Step>,
     is_received: bool,
+    /// Whether a mapping has matched in the publisher's own account.
+    is_mapped: bool,
+    pub(crate) trace: Option<TraceId>,
 }
 
 /// Step of an [`ImportPlan`], which runs completely or not at all.
@@ -58,9 +61,9 @@ enum Step {
 
 /// Request that passes one import.
 #[derive(Clone, Debug)]
-struct Hop {
-    import: Arc<ServiceImport>,
-    importer: Arc<Account>,
+pub(super) struct Hop {
+    pub(super) import: Arc<ServiceImport>,
+    pub(super) importer: Arc<Account>,
     /// Subject and reply subject in the importer's account, as parts of [`ImportPlan::text`].
     subject: Range<usize>,
     reply: Range<usize>,
@@ -68,11 +71,18 @@ struct Hop {
     depth: usize,
     /// Whether all imports so far share the details of the client.
     shares: bool,
+    /// Whether all imports before this one allow traces.
+    pub(super) is_in_sight: bool,
 }
 
 impl ImportPlan {
+    /// Returns whether a mapping has given the message its subject.
+    pub(crate) fn is_mapped(&self) -> bool {
+        self.is_mapped
+    }
+
     /// Returns the subject in the publisher's own account. It is empty if a mapping drops the
-    /// message, or if that is only traced.
+    /// message.
     pub(crate) fn subject(&self) -> &[u8] {
         &self.text[..self.subject_len]
     }
@@ -91,7 +101,7 @@ impl ImportPlan {
         parts: &Parts,
         importer: &Arc<Account>,
         texts: [Range<usize>; 2],
-        (depth, shares): (usize, bool),
+        (depth, shares, is_in_sight): (usize, bool, bool),
     ) {
         let ([subject, reply], before) = (texts, self.steps.len());
         for import in parts
@@ -107,6 +117,7 @@ impl ImportPlan {
                 reply: reply.clone(),
                 depth,
                 shares: shares && import.share,
+                is_in_sight,
             }));
         }
         self.steps[before..].reverse();
@@ -122,6 +133,7 @@ impl ImportPlan {
             reply,
             depth: 0,
             shares: true,
+            is_in_sight: true,
         }));
     }
 
@@ -152,15 +164,21 @@ impl Imports {
         plan.text.clear();
         // Of the messages of a link, only requests to the API are mapped, which may name a domain.
         let has_mappings = !parts.connections[key].is_internal() || is_link_request(publish.reply);
-        let is_mapped = publish.is_trace_only()
-            || has_mappings && account.map(publish.subject, |n| rng.below(n), &mut plan.text);
+        let is_mapped =
+            has_mappings && account.map(publish.subject, |n| rng.below(n), &mut plan.text);
+        plan.is_mapped = is_mapped;
         if !is_mapped {
             plan.text.extend_from_slice(publish.subject);
         }
         (plan.subject_len, plan.is_received) = (plan.text.len(), false);
         if plan.subject_len > 0 {
             let reply = plan.push_text(publish.reply.unwrap_or_default());
-            plan.add_requests(parts, account, [0..reply.start, reply.clone()], (0, true));
+            plan.add_requests(
+                parts,
+                account,
+                [0..reply.start, reply.clone()],
+                (0, true, true),
+            );
             // Only the streams have links, and they pass a request on with its true header.
             if let Some(import) = parts
                 .cx
@@ -179,7 +197,8 @@ impl Imports {
             plan.steps.extend(step);
         }
         let may_be_refused = is_reserved_subject(plan.subject(), false);
-        (is_mapped || may_be_refused || !plan.steps.is_empty()).then(|| std::mem::take(plan))
+        (is_mapped || may_be_refused || !plan.steps.is_empty() || publish.is_traced())
+            .then(|| std::mem::take(plan))
     }
 
     /// Returns the plan that a connection has [interrupted](Self::interrupt).
@@ -213,6 +232,7 @@ impl Imports {
     /// Ends a plan, and keeps its buffers.
     pub(crate) fn finish(&mut self, mut plan: ImportPlan) {
         plan.steps.clear();
+        plan.trace = None;
         if plan.text.capacity() <= BUFFER_BYTES_KEPT {
             self.spare = plan;
         }
@@ -240,6 +260,9 @@ impl Imports {
         let result = match &step {
             Step::Request(hop) => {
                 self.send_request(deliveries, parts, edge, (key, publish), plan, hop)
+            }
+            Step::Reply(_) | Step::Measurement(_) if plan.trace.is_some_and(TraceId::is_only) => {
+                Ok(false)
             }
             Step::Reply(shard) => self.send_reply(
                 deliveries,
@@ -358,6 +381,19 @@ impl Imports {
         let found = deliveries.find_own_receivers(parts, Source::Conn(conn), account, text)?;
         deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
         let is_received = has_receivers(parts, found);
+        let mut trace = None;
+        if let Some(id) = plan.trace {
+            trace = traces::cross(
+                deliveries,
+                parts,
+                edge,
+                (id, hop),
+                &plan.text[hop.subject.clone()],
+            );
+            if id.is_only() && trace.is_none() {
+                return Ok(true);
+            }
+        }
         let accounts = &parts.cx.config.accounts;
         let is_imported = || accounts.services(&exporter, text).next().is_some();
         let goes_on = hop.depth + 1 < SERVICE_CHAIN_MAX && is_imported();
@@ -371,22 +407,35 @@ impl Imports {
         let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
         info.may_publish = letters.as_ref().and_then(Option::as_deref);
         let is_in_fast_batch = info.note_reply(publish.reply.unwrap_or_default());
-        let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now);
+        let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now)
+            .filter(|_| !trace.is_some_and(TraceId::is_only));
         self.headers.clear();
         write_headers(&mut self.headers, headers, &info);
         if tracking.is_some() {
             parts.connections.measure_rtt(&mut parts.cx, key);
+        }
+        if plan.trace.is_some() {
+            let origin = trace.and_then(|id| deliveries.traces().account(id));
+            self.redirect_reports(parts, hop, origin);
         }
         let may_be_answered = is_received || goes_on;
         let origin = (key, hop, is_in_fast_batch);
         let reply = self.remember(parts, edge, plan, origin, tracking, may_be_answered);
         if goes_on {
             let subjects = [subject.clone(), reply.clone()];
-            plan.add_requests(parts, &exporter, subjects, (hop.depth + 1, hop.shares));
+            plan.add_requests(
+                parts,
+                &exporter,
+                subjects,
+                (hop.depth + 1, hop.shares, trace.is_some()),
+            );
         }
         if is_received {
             let subjects = [&plan.text[subject], &plan.text[reply]];
-            let message = self.request(parts, (key, account), subjects, payload);
+            let mut message = self.request(parts, (key, account), subjects, payload);
+            if let Some(id) = trace {
+                deliveries.traces().add_delivery(id, &mut message);
+            }
             parts
                 .cx
                 .quota

@@ -4,22 +4,23 @@
 //! filters with the same lists. It may use most reserved reply subjects, and gets no status 503.
 
 use super::Handled;
-use super::translated::{conclude, run_steps};
+use super::translated::{begin_trace, conclude, run_steps};
 use crate::client::CloseReason;
 use crate::engine::Edge;
 use crate::engine::connections::Farewell;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed, may_get_reports};
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
 use crate::engine::leaves::{fits_with_room, remember_wrapping, words_bytes_max};
 use crate::engine::parts::Parts;
+use crate::engine::peers::TraceId;
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
 use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
-use crate::leaf::{is_exempt_in_go, may_be_reply, stays_local};
+use crate::leaf::{Border, is_exempt_in_go, may_be_reply, stays_local};
 use crate::proto::leaf::parse_leaf_message;
 use crate::proto::route::{Recipients, RouteLimits, RoutedMessage};
-use crate::proto::{Headers, Publish};
+use crate::proto::trace;
 use crate::subject::{
     is_jetstream_api, is_reserved_subject, is_service_reply, unwrap_gateway_reply,
 };
@@ -150,7 +151,24 @@ impl<'a> Arrival<'a> {
             parts.cx.quota.charge(len);
             return Handled::Done(len);
         }
-        let bound = self.bind_requester(parts, &routed);
+        let mut bound = self.bind_requester(parts, &routed);
+        let mut is_traced = routed.as_publish().is_traced();
+        if is_traced && resumed.as_ref().is_none_or(|it| it.trace.is_none()) {
+            let (headers_len, body) = bound
+                .as_ref()
+                .map_or((routed.headers_len.unwrap_or(0), routed.body), |it| {
+                    (it.0, &it.1)
+                });
+            let (headers, payload) = body.split_at(headers_len);
+            // A message that is passed on for a queue group has been traced on its way.
+            is_traced = resumed.is_none() && routed.via.is_none() && self.may_trace(parts, headers);
+            if !is_traced && trace::is_only_traced(headers) {
+                return Handled::Done(len);
+            } else if !is_traced {
+                let headers = trace::rewrite(headers, trace::DISABLED, None);
+                bound = Some((headers.len(), [&headers, payload].concat()));
+            }
+        }
         let (mut routed, op) = match &bound {
             Some((headers_len, body)) => (
                 RoutedMessage {
@@ -177,16 +195,38 @@ impl<'a> Arrival<'a> {
                 false => self.handle_admitted(parts, edge, &routed, (op, len)),
             };
         }
-        let publish = as_publish(&routed);
+        let publish = routed.as_publish();
         let may_need_plan = parts.connections[key].is_translated()
             || imports::is_special(routed.subject)
-            || publish.is_trace_only();
+            || is_traced;
         let begin = || may_need_plan.then(|| self.imports.begin(parts, key, &publish))?;
         let Some(mut plan) = resumed.or_else(begin) else {
             return self.handle_admitted(parts, edge, &routed, (op, len));
         };
+        if is_traced && plan.trace.is_none() {
+            begin_trace(self.deliveries, parts, edge, (key, &publish), &mut plan);
+        }
         let result = self.run_plan(parts, edge, &routed, op, &mut plan);
-        conclude(self.imports, parts, (key, len), plan, result)
+        conclude(
+            (self.imports, self.deliveries),
+            parts,
+            edge,
+            (key, len),
+            plan,
+            result,
+        )
+    }
+
+    /// Returns whether this server reports for a message with these `headers`. If not, the message
+    /// goes on without its trace, because the publisher could not know.
+    #[cold]
+    fn may_trace(&self, parts: &Parts, headers: &[u8]) -> bool {
+        let destination = trace::destination(headers).unwrap_or_default();
+        let account = parts.connections[self.key].account();
+        trace::hop(headers).is_some()
+            && parts.peers.has_own_room()
+            && may_get_reports(parts, self.key, destination)
+            && !stays_local(destination, Border::of(&parts.cx.config.accounts, account))
     }
 
     /// Returns whether a message is within the limits. Its operation has `len` bytes.
@@ -204,7 +244,10 @@ impl<'a> Arrival<'a> {
         } = parts;
         let connection = &mut connections[self.key];
         let subject = routed.subject;
-        if stays_local(subject, self.is_system) {
+        if stays_local(
+            subject,
+            Border::of(&cx.config.accounts, connection.account()),
+        ) {
             return false;
         }
         if !self.fits(routed, len) {
@@ -272,7 +315,7 @@ impl<'a> Arrival<'a> {
             return Ok(true);
         }
         let owners = (&mut *self.imports, &mut *self.deliveries);
-        if !run_steps(owners, parts, edge, (self.key, &as_publish(routed)), plan)? {
+        if !run_steps(owners, parts, edge, (self.key, &routed.as_publish()), plan)? {
             return Ok(false);
         }
         let subject = plan.subject();
@@ -284,7 +327,7 @@ impl<'a> Arrival<'a> {
             edge,
             &RoutedMessage { subject, ..*routed },
             op,
-            is_for_all_groups,
+            (is_for_all_groups, plan.trace),
         )?;
         Ok(true)
     }
@@ -298,7 +341,7 @@ impl<'a> Arrival<'a> {
         routed: &RoutedMessage<'_>,
         (op, len): (&[u8], usize),
     ) -> Handled {
-        match self.deliver(parts, edge, routed, op, false) {
+        match self.deliver(parts, edge, routed, op, (false, None)) {
             Ok(Outcome::Plain) => Handled::Plain(len),
             Ok(Outcome::Settled) => Handled::Done(len),
             Err(blocked) => {
@@ -316,7 +359,7 @@ impl<'a> Arrival<'a> {
         edge: &mut impl Edge,
         routed: &RoutedMessage<'_>,
         op: &[u8],
-        is_for_all_groups: bool,
+        (is_for_all_groups, trace): (bool, Option<TraceId>),
     ) -> Result<Outcome, Blocked> {
         let connection = &parts.connections[self.key];
         let conn = connection.id();
@@ -342,24 +385,10 @@ impl<'a> Arrival<'a> {
             is_imported: false,
             is_for_all_groups,
             requester: None,
+            trace,
         };
         Ok(self
             .relay
             .deliver(self.deliveries, parts, edge, found, relayed))
-    }
-}
-
-/// Returns a message in the form that [`Imports`] take. They do not read the texts of its sizes.
-fn as_publish<'a>(routed: &RoutedMessage<'a>) -> Publish<'a> {
-    Publish {
-        subject: routed.subject,
-        reply: routed.reply,
-        headers: routed.headers_len.map(|len| Headers {
-            size_text: b"",
-            len,
-        }),
-        size_text: b"",
-        body: routed.body,
-        tail: routed.tail,
     }
 }

@@ -73,7 +73,7 @@ fn deliver(
     deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
     let large_bytes = parts.cx.config.limits.large_message_bytes;
     let Some(tail) = small_tail(&publish, large_bytes).filter(|_| !is_throttled) else {
-        deliver_special(deliveries, parts, edge, key, found, (op, true));
+        deliver_special(deliveries, parts, edge, key, found, (op, true, None));
         return Ok(Handled::Done(op.len));
     };
     let origin = Origin {

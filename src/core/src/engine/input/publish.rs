@@ -7,7 +7,7 @@ use crate::engine::connections::Connection;
 use crate::engine::context::Context;
 use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach};
 use crate::engine::parts::Parts;
-use crate::engine::peers::{Envelope, Permit};
+use crate::engine::peers::{Envelope, Permit, TraceId};
 use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, TRACE_WORK};
 use crate::engine::{Edge, Level};
@@ -233,26 +233,26 @@ impl<'a> Publishes<'a> {
     }
 
     /// Counts the operations at the start of `input` whose line is that of the current one, up to a
-    /// trace-only message.
+    /// traced message.
     #[inline]
     fn count_equal(&self, message: &Envelope<'a>, input: &[u8], count_max: usize) -> usize {
         let (op_len, headers_len) = (self.op.len(), message.headers_len);
         let line_len = op_len - message.body_len - 2;
         let count = count_repeats(self.op, line_len, input, count_max);
-        match proto::may_be_trace_only(headers_len) {
+        match proto::trace::may_be_traced(headers_len) {
             true => count_delivered(&input[..count * op_len], [op_len, line_len, headers_len]),
             false => count,
         }
     }
 }
 
-/// Counts the operations in `ops` before the first trace-only message. All have the given lengths.
+/// Counts the operations in `ops` before the first traced message. All have the given lengths.
 ///
 /// # Cost
 /// Linear in the size of the headers, which are charged as received bytes.
 #[inline(never)]
 fn count_delivered(ops: &[u8], [op_len, line_len, headers_len]: [usize; 3]) -> usize {
-    let is_delivered = |op: &&[u8]| !proto::is_trace_only(&op[line_len..], headers_len);
+    let is_delivered = |op: &&[u8]| !proto::trace::is_traced(&op[line_len..], headers_len);
     ops.chunks_exact(op_len).take_while(is_delivered).count()
 }
 
@@ -352,18 +352,18 @@ fn handle_special(
         return refuse(parts, key, &op.publish);
     }
     inspect(parts, key, &op.publish);
-    deliver_special(deliveries, parts, edge, key, found, (op, true));
+    deliver_special(deliveries, parts, edge, key, found, (op, true, None));
 }
 
 /// Delivers one admitted publish. Its client is only told that nobody has received it if that
-/// `may_be_reported`.
+/// `may_be_reported`. The delivery may be part of a `trace`.
 pub(super) fn deliver_special(
     deliveries: &mut Deliveries,
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
     found: Receivers,
-    (op, may_be_reported): (Operation<'_>, bool),
+    (op, may_be_reported, trace): (Operation<'_>, bool, Option<TraceId>),
 ) {
     // No series follows.
     let (publish, input, now) = (&op.publish, &op.input[..op.len], parts.cx.now);
@@ -399,7 +399,7 @@ pub(super) fn deliver_special(
     let (mut feed, message) = Publishes::new(cx, publisher, Operation { input, ..op }, tail);
     // Only a link gets here with such a reply subject.
     let is_from_stream = publish.reply.and_then(split_stream_reply).is_some();
-    let message = Envelope {
+    let mut message = Envelope {
         shared_body: shared_body.as_ref(),
         is_from_stream,
         wants_ok,
@@ -407,6 +407,9 @@ pub(super) fn deliver_special(
         is_special: wants_ok || publisher.is_throttled(now),
         ..message
     };
+    if let Some(trace) = trace {
+        deliveries.traces().add_delivery(trace, &mut message);
+    }
     let unreceived = cx.stats.msgs_without_subscribers;
     deliveries.deliver(parts, edge, found, message, &mut feed);
     if parts.connections[key].is_internal() {

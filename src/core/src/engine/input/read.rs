@@ -416,7 +416,7 @@ impl Engine {
                 let owners = (imports, &mut *deliveries);
                 let may_be_translated = parts.connections[key].is_translated()
                     || imports::is_special(publish.subject)
-                    || publish.is_trace_only();
+                    || publish.is_traced();
                 match may_be_translated.then(|| handle_translated(owners, parts, edge, key, op)) {
                     Some(Some(handled)) => handled,
                     _ => handle_publish(deliveries, parts, edge, key, op),

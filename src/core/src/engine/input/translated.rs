@@ -1,16 +1,17 @@
 //! Admits a PUB that is mapped, goes to another account or answers a request from there, or that
-//! must reach nobody.
+//! is traced.
 
 use super::Handled;
 use super::publish::{Operation, deliver_special, inspect, refuse};
 use crate::engine::Edge;
-use crate::engine::deliver::{Blocked, Deliveries};
+use crate::engine::deliver::{Blocked, Deliveries, TraceStep, may_get_reports};
 use crate::engine::imports::{ImportPlan, Imports, has_receivers};
 use crate::engine::output::flush_large;
 use crate::engine::parts::Parts;
+use crate::engine::peers::TraceId;
 use crate::engine::refs::Source;
 use crate::interest::ConnKey;
-use crate::proto::Publish;
+use crate::proto::{Publish, trace};
 use crate::subject::{is_reserved_reply, is_reserved_subject};
 
 /// Starts or resumes a publish that needs an [`ImportPlan`]. Returns `None` if it needs none.
@@ -25,8 +26,21 @@ pub(super) fn handle_translated(
     let mut plan = match imports.resume(parts, key) {
         Some(plan) => plan,
         None => {
-            let plan = imports.begin(parts, key, &op.publish)?;
-            if !admit(parts, key, &op.publish, plan.subject()) {
+            let mut plan = imports.begin(parts, key, &op.publish)?;
+            let is_admitted = match op.publish.is_traced() && !parts.connections[key].is_internal()
+            {
+                true => {
+                    match admit_traced(deliveries, parts, edge, (key, &op.publish), &mut plan) {
+                        Ok(is_admitted) => is_admitted,
+                        Err(blocked) => {
+                            imports.finish(plan);
+                            return Some(Handled::Blocked(blocked));
+                        }
+                    }
+                }
+                false => admit(parts, key, &op.publish, plan.subject()),
+            };
+            if !is_admitted {
                 imports.finish(plan);
                 return Some(Handled::Done(op.len));
             }
@@ -34,19 +48,32 @@ pub(super) fn handle_translated(
         }
     };
     let result = run_plan((imports, deliveries), parts, edge, key, op, &mut plan);
-    Some(conclude(imports, parts, (key, op.len), plan, result))
+    Some(conclude(
+        (imports, deliveries),
+        parts,
+        edge,
+        (key, op.len),
+        plan,
+        result,
+    ))
 }
 
 /// Ends the plan of an operation with `len` bytes if `result` says that it is finished, and keeps
 /// it otherwise.
 #[inline(always)]
 pub(super) fn conclude(
-    imports: &mut Imports,
+    (imports, deliveries): (&mut Imports, &mut Deliveries),
     parts: &mut Parts,
+    edge: &mut impl Edge,
     (key, len): (ConnKey, usize),
     plan: ImportPlan,
     result: Result<bool, Blocked>,
 ) -> Handled {
+    if let Some(trace) = plan.trace
+        && (result == Ok(true) || !parts.connections[key].is_open())
+    {
+        deliveries.traces().end(parts, edge, trace);
+    }
     match result {
         Ok(true) => imports.finish(plan),
         _ => imports.interrupt(parts, key, plan),
@@ -55,6 +82,62 @@ pub(super) fn conclude(
         Ok(is_finished) => Handled::Done(if is_finished { len } else { 0 }),
         Err(blocked) => Handled::Blocked(blocked),
     }
+}
+
+/// Begins the trace of the message of a `plan`.
+pub(super) fn begin_trace(
+    deliveries: &mut Deliveries,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    (key, publish): (ConnKey, &Publish<'_>),
+    plan: &mut ImportPlan,
+) -> TraceId {
+    let account = parts.connections[key].account();
+    let trace = deliveries.begin_trace(parts, edge, (key, account), publish);
+    if plan.is_mapped() {
+        deliveries
+            .traces()
+            .add_step(edge, trace, &TraceStep::Mapping(plan.subject()));
+    }
+    plan.trace = Some(trace);
+    trace
+}
+
+/// Works like [`admit`] for a message that asks for a trace, and begins that.
+#[cold]
+fn admit_traced(
+    deliveries: &mut Deliveries,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    (key, publish): (ConnKey, &Publish<'_>),
+    plan: &mut ImportPlan,
+) -> Result<bool, Blocked> {
+    parts.peers.reserve_own(&parts.cx)?;
+    let subject = trace::destination(publish.header_bytes()).unwrap_or_default();
+    if !may_get_reports(parts, key, subject) {
+        let subject = &subject[..subject
+            .len()
+            .min(parts.cx.config.limits.control_line_bytes_max)];
+        refuse(
+            parts,
+            key,
+            &Publish {
+                subject,
+                reply: None,
+                ..*publish
+            },
+        );
+        return Ok(false);
+    }
+    let trace = begin_trace(deliveries, parts, edge, (key, publish), plan);
+    let is_admitted = admit(parts, key, publish, plan.subject());
+    if !is_admitted {
+        deliveries
+            .traces()
+            .set_error(trace, "Permissions Violation for Publish");
+        deliveries.traces().end(parts, edge, trace);
+    }
+    Ok(is_admitted)
 }
 
 /// Checks the permissions, which apply to the mapped `subject`. Returns whether the message is
@@ -141,7 +224,7 @@ fn run_plan(
             edge,
             key,
             found,
-            (Operation { publish, ..op }, !plan.is_received()),
+            (Operation { publish, ..op }, !plan.is_received(), plan.trace),
         );
     }
     Ok(true)

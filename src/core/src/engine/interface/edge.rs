@@ -14,7 +14,7 @@ use crate::auth::{Credentials, Login, Nonce, User};
 use crate::client::{Client, CloseReason};
 use crate::engine::MovedConnection;
 use crate::interest::ConnKey;
-use crate::leaf::HubDial;
+use crate::leaf::{HubDial, Packing};
 use crate::route::{ClientUrls, Dial, Lookup};
 use crate::time::Time;
 
@@ -229,6 +229,10 @@ pub trait Edge: Lanes {
     /// `Engine::handle_failed_hub_dial`.
     fn dial_hub(&mut self, dial: HubDial) {
         let _ = dial;
+    }
+    /// Makes both directions of a leaf connection streams of S2, or changes their `packing`.
+    fn set_packing(&mut self, key: ConnKey, packing: Packing) {
+        let _ = (key, packing);
     }
     /// Reports the client URLs of the other servers in the cluster. They must be advertised to
     /// local clients in INFO.

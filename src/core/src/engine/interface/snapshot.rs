@@ -342,6 +342,10 @@ pub struct LeafSnapshot {
     pub is_spoke: bool,
     /// Whether the connection uses WebSocket.
     pub is_websocket: bool,
+    /// Whether the connection does not learn the interest of other leaf connections.
+    pub is_isolated: bool,
+    /// What this server sends, in the words of nats-server.
+    pub compression: &'static str,
 }
 
 /// Why a message has not crossed a connection to another server.

@@ -13,7 +13,7 @@ use crate::engine::parts::Parts;
 use crate::engine::routes::log;
 use crate::engine::{Edge, Level, NewConnection};
 use crate::interest::{ConnKey, NAMELESS_ORIGIN};
-use crate::leaf::{told_lists, told_publish_lists};
+use crate::leaf::{Version, told_lists, told_publish_lists};
 use crate::port::PortKind;
 use crate::proto::ProtocolError;
 use crate::proto::info::{AccountInfo, ServerInfo};
@@ -25,11 +25,16 @@ const ORIGIN_BYTES_MAX: usize = 256;
 /// Error for a leaf that is in the cluster of its hub. nats-server knows it by this text.
 pub(super) const SAME_CLUSTER: &str = "remote leafnode has same cluster name";
 
+/// Start of the error for a leaf below `min_version`. nats-server knows it by this text.
+pub(super) const TOO_OLD: &str = "connection rejected since minimum version required is";
+
 impl Leaves {
     /// Starts the session of an accepted connection.
     pub(crate) fn accept(&mut self, parts: &mut Parts, key: ConnKey, accepted: &NewConnection) {
-        self.sessions
-            .insert(key, Session::new(accepted, Stage::AwaitingConnect));
+        self.sessions.insert(
+            key,
+            Session::new(accepted, Stage::AwaitingConnect { has_info: false }),
+        );
         if !accepted.is_greeted {
             parts.connections.send_info(&mut parts.cx, key);
         }
@@ -54,15 +59,26 @@ impl Leaves {
         if let Some(text) = refusal(&connect).or(is_member.then_some(SAME_CLUSTER)) {
             return self.refuse(parts, key, text, CloseReason::ProtocolViolation);
         }
+        let version_min = parts
+            .cx
+            .config
+            .leaves
+            .as_ref()
+            .and_then(|it| it.version_min);
+        if let Some(min) = version_min.filter(|&min| Version::parse(&connect.version) < Some(min)) {
+            let text = format!("{TOO_OLD} \"{min}\"");
+            return self.refuse(parts, key, &text, CloseReason::ProtocolViolation);
+        }
+        self.session(key).is_isolated = connect.isolate;
         self.session(key).stage = Stage::Checking(Box::new(connect));
         parts
             .connections
             .handle_connect(&mut parts.cx, &mut parts.interest, edge, key, json);
-        self.follow_login(parts, key);
+        self.follow_login(parts, edge, key);
     }
 
     /// Does what the login of an accepted leaf requires now. Call this after each of its checks.
-    pub(crate) fn follow_login(&mut self, parts: &mut Parts, key: ConnKey) {
+    pub(crate) fn follow_login(&mut self, parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) {
         let connection = &mut parts.connections[key];
         if !connection.is_open() || !connection.has_login() || connection.peer.is_dialled() {
             return;
@@ -76,6 +92,7 @@ impl Leaves {
                 let connect = mem::take(&mut **connect);
                 send_info(parts, key, Some(&connect));
                 self.establish(parts, key, &connect);
+                self.session(key).apply_packing(edge, key);
             }
             // A leaf learns its permissions only once, and has held back interest because of them.
             Stage::Established if session.permissions.as_ref() != connection.permissions() => {
@@ -116,10 +133,6 @@ fn refusal(connect: &LeafConnect) -> Option<&'static str> {
         (
             connect.is_hub,
             "the option hub of a remote is not supported",
-        ),
-        (
-            connect.isolate,
-            "the option request_isolation of a remote is not supported",
         ),
         (
             origin.iter().any(|&byte| byte <= b' '),

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
-use super::session::is_system;
 use crate::accounts::{AccountId, Accounts};
 use crate::engine::Edge;
 use crate::engine::connections::Connection;
@@ -14,8 +13,7 @@ use crate::engine::parts::Parts;
 use crate::engine::routes::ANNOUNCED_AHEAD_BYTES;
 use crate::engine::schedule::Share;
 use crate::interest::{ConnKey, Holder, Offer, OfferKey};
-use crate::leaf::may_be_reply;
-use crate::leaf::stays_local;
+use crate::leaf::{Border, may_be_reply, stays_local};
 use crate::meter::RECEIVER_WORK;
 use crate::proto::encode;
 use crate::proto::leaf::write_interest;
@@ -183,12 +181,12 @@ impl Announcer {
     #[inline(never)]
     pub(super) fn announce_changes(&self, parts: &mut Parts) {
         while let Some((id, changes)) = parts.interest.offers().and_then(|it| it.pop_changes()) {
-            let is_system = is_system(parts, id);
+            let border = Border::of(&parts.cx.config.accounts, id);
             let Some((joined, offers)) = self.accounts.get(&id).zip(parts.interest.offers()) else {
                 continue;
             };
             let changed = offers.changed(id, &changes);
-            let changed: Vec<_> = changed.filter(|it| may_cross(it, is_system)).collect();
+            let changed: Vec<_> = changed.filter(|it| may_cross(it, border)).collect();
             let [mut lines, mut ends] = [Vec::new(), Vec::new()];
             for (&key, &holder) in &joined.connections {
                 lines.clear();
@@ -215,7 +213,7 @@ impl Announcer {
     /// All changes must have been announced. A PING follows the end.
     fn announce_older(&mut self, parts: &mut Parts, key: ConnKey, last: &[u8]) {
         let id = parts.connections[key].account();
-        let is_system = is_system(parts, id);
+        let border = Border::of(&parts.cx.config.accounts, id);
         let holder = self.accounts[&id].connections[&key];
         let Some(offers) = parts.interest.offers() else {
             return;
@@ -226,7 +224,7 @@ impl Announcer {
         let mut work = 0;
         let stop = offers.after(id, last).find(|offer| {
             if let Some(weight) =
-                new_weight(offer, connection, holder).filter(|_| may_cross(offer, is_system))
+                new_weight(offer, connection, holder).filter(|_| may_cross(offer, border))
             {
                 write_interest(&mut lines, offer.subject, offer.queue, weight);
             }
@@ -277,8 +275,8 @@ fn has_little_pending(parts: &Parts, key: ConnKey) -> bool {
     parts.connections[key].outbox.pending_bytes() < bytes_max
 }
 
-fn may_cross(offer: &Offer<'_>, is_system: bool) -> bool {
-    !stays_local(offer.subject, is_system) || is_loop_subject(offer.subject)
+fn may_cross(offer: &Offer<'_>, border: Border) -> bool {
+    !stays_local(offer.subject, border) || is_loop_subject(offer.subject)
 }
 
 /// Returns the weight that a connection must learn, if it may send anything for that subject.

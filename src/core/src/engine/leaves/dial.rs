@@ -21,6 +21,7 @@ use crate::interest::ConnKey;
 use crate::leaf::{HubGreeting, rules_of_hub};
 use crate::permissions::{Permissions, Rules};
 use crate::proto::leaf::{HubInfo, LeafConnect};
+use crate::proto::trace::PROTO_WITH_TRACES;
 use crate::route::DialId;
 
 /// Time in which a hub must confirm a login. It allows for a slow connection and an auth callout.
@@ -116,6 +117,8 @@ impl Leaves {
         let HubGreeting {
             info,
             signed: mut credentials,
+            compression,
+            round_trip,
             ..
         } = greeting;
         if info.client_id == 0 || info.leafnode_urls.is_none() && !info.info_on_connect {
@@ -127,6 +130,7 @@ impl Leaves {
             credentials.password.clone_from(password);
             credentials.token = password.is_none().then(|| user.clone());
         }
+        let is_isolated = dial.remote.is_isolated;
         let own = &parts.cx.config.info;
         let connect = LeafConnect {
             version: own.version.clone(),
@@ -138,12 +142,18 @@ impl Leaves {
             jetstream: own.jetstream,
             domain: own.domain.clone(),
             deny_pub: dial.remote.deny_imports.clone(),
+            isolate: dial.remote.requests_isolation,
+            protocol: PROTO_WITH_TRACES,
             remote_account: dial.remote.account.to_string(),
             ..LeafConnect::default()
         };
         parts
             .connections
             .send(&mut parts.cx, key, &connect.line(&credentials));
+        let session = self.session(key);
+        session.is_isolated = is_isolated;
+        session.compression = compression;
+        session.round_trip = round_trip;
         match info.info_on_connect {
             true => parts.connections.schedule_timer(key, until),
             false => self.handle_info(
@@ -224,6 +234,7 @@ impl Leaves {
             cluster: info.cluster.clone(),
             headers: info.headers,
             via: info.via,
+            protocol: info.proto,
             jetstream: info.jetstream,
             domain: info.domain.clone(),
             remote_account: info.remote_account.clone(),

@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `accept.rs` | the login of a leaf at this hub |
 //! | `dial.rs` | the login of this server at a hub |
+//! | `compression.rs` | whether the bytes of a connection are compressed |
 //! | `session.rs` | what both ends do when a connection is established, and when it ends |
 //! | `operations.rs` | the operations other than messages, and loops |
 //! | `announce.rs` | the interest that the other server learns |
@@ -17,6 +18,7 @@
 
 mod accept;
 mod announce;
+mod compression;
 mod dial;
 mod gateways;
 mod operations;
@@ -36,7 +38,7 @@ use super::snapshot::{ConnSnapshot, LeafSnapshot, RemoteSnapshot};
 use super::{Edge, EngineConfig};
 use crate::client::CloseReason;
 use crate::interest::{AccountId, ConnKey};
-use crate::leaf::{Dialler, LeafConfig, outbound};
+use crate::leaf::{Border, Dialler, LeafConfig, outbound};
 use crate::permissions::{AccessLists, Permissions};
 use crate::time::Time;
 use announce::Announcer;
@@ -66,7 +68,7 @@ pub(crate) struct Leaves {
     may_dial: bool,
     /// Name under which hubs know this server or its cluster. It may be empty.
     origin: String,
-    /// What may go out on a connection without lists of its own, outside of the system account.
+    /// What may go out on a connection without lists of its own, at an ordinary border.
     default_outbound: Arc<Permissions>,
     /// Whether a connection has completed the exchange of interest since the last report.
     has_joined: bool,
@@ -90,7 +92,7 @@ impl Leaves {
             dialler,
             may_dial: false,
             origin: String::new(),
-            default_outbound: Arc::new(outbound(AccessLists::default(), false)),
+            default_outbound: Arc::new(outbound(AccessLists::default(), Border::Ordinary)),
             has_joined: false,
             relay: Relay::default(),
             payload_limits: BTreeMap::new(),
@@ -183,7 +185,7 @@ impl Leaves {
             parts
                 .connections
                 .update_client(&mut parts.cx, &mut parts.interest, edge, key);
-            self.follow_login(parts, key);
+            self.follow_login(parts, edge, key);
         }
     }
 
@@ -207,6 +209,8 @@ impl Leaves {
             },
             is_spoke: session.dial.is_some(),
             is_websocket: session.is_websocket,
+            is_isolated: session.is_isolated,
+            compression: session.compression_name(),
         })
     }
 

@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use super::accept::SAME_CLUSTER;
+use super::accept::{SAME_CLUSTER, TOO_OLD};
 use super::session::Stage;
 use super::{Leaves, words_bytes_max};
 use crate::client::CloseReason;
@@ -13,7 +13,7 @@ use crate::engine::peers::FullLane;
 use crate::engine::routes::{Wanted, end, log, set_weight, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, server_sid};
-use crate::leaf::{is_exempt_in_go, stays_local};
+use crate::leaf::{Border, is_exempt_in_go, stays_local};
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::RouteOp;
 use crate::proto::{ProtocolError, encode};
@@ -42,19 +42,30 @@ impl Leaves {
         op: &RouteOp<'_>,
     ) -> Result<(), FullLane> {
         match (op, &self.session(key).stage) {
-            (RouteOp::Connect(json), Stage::AwaitingConnect) => {
+            (RouteOp::Connect(json), Stage::AwaitingConnect { .. }) => {
                 self.handle_connect(parts, edge, key, json)
             }
-            (RouteOp::Info(json), _) => match HubInfo::parse(json) {
-                Ok(info) => self.handle_info(parts, key, &info),
-                Err(error) => parts.connections.refuse_json(&mut parts.cx, key, &error),
-            },
+            (RouteOp::Info(json), Stage::AwaitingConnect { has_info: false }) => {
+                match HubInfo::parse(json) {
+                    Ok(info) => self.start_compression(parts, edge, key, &info.compression),
+                    Err(error) => parts.connections.refuse_json(&mut parts.cx, key, &error),
+                }
+            }
+            (RouteOp::Info(json), Stage::AwaitingInfo(_) | Stage::Established) => {
+                match HubInfo::parse(json) {
+                    Ok(info) => self.handle_info(parts, key, &info),
+                    Err(error) => parts.connections.refuse_json(&mut parts.cx, key, &error),
+                }
+            }
             (RouteOp::Ping, _) => parts.connections.send(&mut parts.cx, key, encode::PONG),
             (RouteOp::Pong, _) if take_mark(parts, key) => note_receipt(parts, key),
             (RouteOp::Pong, _) => {
                 let ping = &mut parts.connections[key].ping;
                 self.has_joined |= ping.rtt().is_none() && ping.is_measuring();
                 ping.handle_pong(parts.cx.now);
+                if let Some(time) = ping.rtt() {
+                    self.session(key).set_round_trip(edge, key, time);
+                }
             }
             (RouteOp::Error(text), _) => self.handle_error(parts, key, text),
             (RouteOp::Okay | RouteOp::SlowSubject { .. }, _) => note_receipt(parts, key),
@@ -92,7 +103,10 @@ impl Leaves {
         if text.contains("Maximum Payload Violation") {
             self.learn_payload_limit(parts, key);
         }
-        if text.contains(LOOP) || text.contains(SAME_CLUSTER) {
+        if [LOOP, SAME_CLUSTER, TOO_OLD]
+            .iter()
+            .any(|it| text.contains(it))
+        {
             self.session(key).pause = LONG_PAUSE;
             end(parts, key, CloseReason::ProtocolViolation);
         }
@@ -114,7 +128,7 @@ impl Leaves {
             .is_some_and(|it| !it.may_receive(subject))
             && !connection.peer.is_dialled()
             && is_valid_literal(subject)
-            && !stays_local(subject, false)
+            && !stays_local(subject, Border::Ordinary)
         {
             parts.cx.stats.denied_subscriptions += 1;
             if is_exempt_in_go(subject) {

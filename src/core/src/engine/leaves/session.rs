@@ -13,9 +13,10 @@ use crate::engine::routes::{log, route_reason, shown};
 use crate::engine::snapshot::DropReason;
 use crate::engine::{Level, NewConnection};
 use crate::interest::ConnKey;
-use crate::leaf::{entry, outbound};
+use crate::leaf::{Border, Compression, entry, outbound};
 use crate::permissions::{AccessLists, Permissions};
 use crate::proto::leaf::LeafConnect;
+use crate::proto::trace::PROTO_WITH_TRACES;
 use crate::route::DialId;
 use crate::time::Time;
 
@@ -25,8 +26,8 @@ pub(super) type Identity = (AccountId, Rc<[u8]>);
 /// How far the login has come.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// An accepted leaf has not sent CONNECT yet.
-    AwaitingConnect,
+    /// An accepted leaf has not sent CONNECT yet. It may send one INFO before that.
+    AwaitingConnect { has_info: bool },
     /// The credentials in this CONNECT are being checked.
     Checking(Box<LeafConnect>),
     /// The hub must confirm the login before this time.
@@ -42,6 +43,12 @@ pub(super) struct Session {
     /// Attempt that has opened the connection. `None` if it was accepted.
     pub(super) dial: Option<DialId>,
     pub(super) is_websocket: bool,
+    /// Whether the other server does not learn the interest of other leaf connections.
+    pub(super) is_isolated: bool,
+    /// Mode on which the two servers have agreed.
+    pub(super) compression: Compression,
+    /// Last known round-trip time.
+    pub(super) round_trip: Duration,
     /// Name of the other server, as the log shows it.
     name: Box<str>,
     /// Start of the id of the other server.
@@ -68,6 +75,9 @@ impl Session {
             stage,
             dial: opened.dial,
             is_websocket: opened.is_websocket_leaf,
+            is_isolated: false,
+            compression: Compression::Off,
+            round_trip: Duration::ZERO,
             name: Box::default(),
             server_id: String::new(),
             identity: None,
@@ -97,7 +107,7 @@ impl Leaves {
     pub(super) fn establish(&mut self, parts: &mut Parts, key: ConnKey, other: &LeafConnect) {
         let is_hub = self.session(key).dial.is_some();
         let account = parts.connections[key].account();
-        let is_system = is_system(parts, account);
+        let border = Border::of(&parts.cx.config.accounts, account);
         let permissions = parts.connections[key].permissions().cloned();
         let mut lists = permissions
             .as_ref()
@@ -112,11 +122,15 @@ impl Leaves {
                 .as_ref()
                 .is_none_or(|it| it.responses().is_none()),
             has_via: other.via,
+            has_traces: other.protocol >= PROTO_WITH_TRACES,
+            name: other.name.as_str().into(),
             origin: other.cluster.as_bytes().into(),
-            outbound: Some(match lists == AccessLists::default() && !is_system {
-                true => Arc::clone(&self.default_outbound),
-                false => Arc::new(outbound(lists, is_system)),
-            }),
+            outbound: Some(
+                match lists == AccessLists::default() && border == Border::Ordinary {
+                    true => Arc::clone(&self.default_outbound),
+                    false => Arc::new(outbound(lists, border)),
+                },
+            ),
             ..Wire::new(side, other.headers && parts.cx.config.info.headers)
         };
         let names = match other.name.as_str() {
@@ -125,19 +139,26 @@ impl Leaves {
             _ if is_hub => [&*other.server_id, &other.remote_account].join("\n"),
             name => [name, &other.cluster, &other.remote_account].join("\n"),
         };
+        let session = self.session(key);
+        session.is_isolated |= parts
+            .cx
+            .config
+            .leaves
+            .as_ref()
+            .is_some_and(|it| it.isolates);
         let holder = parts
             .interest
-            .add_leaf(key, &wire.origin, names.as_bytes(), is_hub);
+            .add_leaf(key, &wire.origin, names.as_bytes(), is_hub)
+            .isolated_if(session.is_isolated);
         parts.connections.wires_mut().insert(key, wire);
         parts.cx.stats.leaves += 1;
-        let session = self.session(key);
         session.stage = Stage::Established;
         session.permissions = permissions;
         session.name = shown(other.name.as_bytes()).to_string().into();
         if !is_hub {
             self.replace_duplicate(parts, key, (account, names.as_bytes().into()));
         }
-        log_start(parts, key, other, is_system);
+        log_start(parts, key, other, border == Border::System);
         self.announcer.add(parts, key, holder);
     }
 

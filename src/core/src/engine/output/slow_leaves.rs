@@ -172,7 +172,7 @@ pub(crate) fn note_slow_subject(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leaf::{entry, outbound};
+    use crate::leaf::{Border, entry, outbound};
     use crate::permissions::AccessLists;
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
                 allow: None,
                 deny: Vec::from_iter(entry("a.local")),
             },
-            false,
+            Border::Ordinary,
         );
         for [pattern, subject, named] in [
             [">", "b.1", "b.>"],

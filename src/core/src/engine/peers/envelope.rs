@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::requests::RequestId;
+use super::requests::{RequestId, TraceId};
 use crate::engine::refs::{ConnRef, Origin};
 use crate::interest::AccountId;
 use crate::proto::encode::push_decimal;
@@ -47,7 +47,8 @@ pub(crate) struct Envelope<'a> {
     pub(crate) wants_no_responders: bool,
     /// Whether the publisher gets `+OK` at the end of the delivery.
     pub(crate) wants_ok: bool,
-    /// Whether the delivery has consequences for the publisher, whoever receives the message.
+    /// Whether the delivery has consequences for the publisher or for a trace, whoever receives the
+    /// message.
     pub(crate) is_special: bool,
     pub(crate) permit: Permit,
     /// Id of the message, if it can have further copies.
@@ -155,6 +156,44 @@ impl<'a> Envelope<'a> {
     /// Returns the fence of a [late](Self::is_late) message.
     pub(crate) fn late_fence(&self) -> u32 {
         self.origin.member().key
+    }
+
+    /// Returns the trace that the message belongs to.
+    #[inline(always)]
+    pub(crate) fn trace(&self) -> Option<TraceId> {
+        self.is_special.then(|| self.request?.trace())?
+    }
+
+    /// Returns the headers and the payload.
+    pub(crate) fn split_body(&self) -> (&'a [u8], &'a [u8]) {
+        let body = self
+            .shared_body
+            .map_or(&self.tail[self.line_len()..], |it| it);
+        body[..self.body_len].split_at(self.headers_len)
+    }
+
+    /// Returns the message with other `headers`. Its tail is encoded in `buffer`.
+    ///
+    /// # Cost
+    /// Linear in the size of the message, which the caller charges.
+    pub(crate) fn with_headers<'b>(&self, headers: &[u8], buffer: &'b mut Vec<u8>) -> Envelope<'b>
+    where
+        'a: 'b,
+    {
+        let body = [headers, self.split_body().1].concat();
+        let sizes = format!("{} {}", headers.len(), body.len());
+        Envelope {
+            tail: Envelope::write_tail(
+                buffer,
+                [self.line().reply, None],
+                sizes.as_bytes(),
+                Some(&body),
+            ),
+            body_len: body.len(),
+            headers_len: headers.len(),
+            shared_body: None,
+            ..*self
+        }
     }
 
     /// Returns whether every receiver gets exactly the bytes of `tail` after the start of its line.

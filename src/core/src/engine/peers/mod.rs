@@ -58,7 +58,7 @@ use inbox::Inbox;
 use notices::Notices;
 use outbound::Outbound;
 pub(crate) use records::{Detour, Notice, Reader, Record, Unanswered};
-pub(crate) use requests::{Recent, RequestId, Requests};
+pub(crate) use requests::{Recent, RequestId, Requests, TraceId};
 pub(crate) use room::{FullLane, Needs};
 pub(crate) use rounds::Report;
 use rounds::Rounds;

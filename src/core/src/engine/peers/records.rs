@@ -88,6 +88,9 @@ pub(crate) enum Detour {
     Report,
     /// The message describes the responder of a request whose latency this shard measures.
     Measurement,
+    /// The message has events for a trace of this shard. With `to_plain`, they are the last ones of
+    /// their copy.
+    TraceEvents,
 }
 
 /// What one shard tells another about its state.
@@ -515,8 +518,9 @@ impl<'a> Reader<'a> {
             return Some(false);
         }
         if self.flags & GROUPS != 0 {
-            take_u64(bytes)?;
-            return Some((take_len(bytes)? == 0) == last.groups.is_empty());
+            let is_traced =
+                RequestId::decode(take_u64(bytes)?).is_some_and(|it| it.trace().is_some());
+            return Some(!is_traced && (take_len(bytes)? == 0) == last.groups.is_empty());
         }
         Some(true)
     }
@@ -603,6 +607,7 @@ impl<'a> Reader<'a> {
         }
         if has(GROUPS) {
             message.request = RequestId::decode(take_u64(bytes)?);
+            message.is_special = message.request.is_some_and(|it| it.trace().is_some());
             let count = take_len(bytes)?;
             message.groups = Groups {
                 bytes: take(bytes, count * HASH_BYTES)?,
@@ -652,6 +657,7 @@ impl<'a> Reader<'a> {
                     Detour::Publish,
                     Detour::Report,
                     Detour::Measurement,
+                    Detour::TraceEvents,
                 ];
                 let detour = detours.get(usize::from(kind))?;
                 Some(Record::Detour(*detour, message))

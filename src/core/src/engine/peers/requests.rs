@@ -18,10 +18,39 @@ use std::num::NonZeroU64;
 /// 1 MiB. A full lane holds about 6000 of the shortest requests.
 const REMEMBERED_MIN: usize = 16 * 1024;
 
+/// Bit in the id of a message that is traced.
+const TRACED: u64 = 1 << 7;
+/// Bit in the id of a traced message that reaches no client and no stream.
+const ONLY_TRACED: u64 = 1 << 15;
+/// Bits of the serial number that tell the deliveries of one trace apart.
+const DELIVERY: u64 = 0xff << 16;
+
+/// Identifies a trace among all shards of a server. The id of each of its deliveries contains it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TraceId(u64);
+
+impl TraceId {
+    /// Returns the shard that gathers the report.
+    pub(crate) fn shard(self) -> u16 {
+        (self.0 >> 8) as u16 & 0x7f
+    }
+
+    /// Returns whether the message reaches no client and no stream.
+    pub(crate) fn is_only(self) -> bool {
+        self.0 & ONLY_TRACED != 0
+    }
+
+    /// Returns the id for one delivery of the trace.
+    pub(crate) fn delivery(self, number: u8) -> Option<RequestId> {
+        RequestId::decode(self.0 | u64::from(number) << 16)
+    }
+}
+
 /// Identifies a message among all shards of a cluster.
 ///
-/// From the lowest bit, it holds the number of shards that got a copy (8 bits), the shard of the
-/// publisher (8 bits), and a serial number of that shard, which starts at a random value.
+/// From the lowest bit, it holds the number of shards that got a copy (7 bits), [`TRACED`], the
+/// shard of the publisher (7 bits), [`ONLY_TRACED`], and a serial number of that shard, which
+/// starts at a random value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RequestId(NonZeroU64);
 
@@ -38,8 +67,26 @@ impl RequestId {
         NonZeroU64::new(number).map(RequestId)
     }
 
+    /// Decodes the id that another server has sent. A trace has a meaning only in its own server.
+    #[inline]
+    pub(crate) fn of_server(number: u64) -> Option<Self> {
+        Self::decode(number & !(TRACED | ONLY_TRACED))
+    }
+
+    /// Returns the trace that the message belongs to.
+    #[inline(always)]
+    pub(crate) fn trace(self) -> Option<TraceId> {
+        let bits = self.0.get();
+        (bits & TRACED != 0).then_some(TraceId(bits & !(DELIVERY | (TRACED - 1))))
+    }
+
+    /// Returns the id of a traced message that is sent to `shards` shards.
+    pub(crate) fn with_shards(self, shards: usize) -> Self {
+        RequestId(self.0 | shards as u64)
+    }
+
     fn shards(self) -> u8 {
-        self.0.get() as u8
+        (self.0.get() & (TRACED - 1)) as u8
     }
 }
 
@@ -102,6 +149,13 @@ impl Requests {
     pub(crate) fn next_id(&mut self, shards: usize) -> Option<RequestId> {
         self.last = self.last.wrapping_add(1 << 16);
         NonZeroU64::new(self.last | shards as u64).map(RequestId)
+    }
+
+    /// Returns the id for a new trace, and reserves those of its deliveries.
+    pub(crate) fn next_trace(&mut self, is_only: bool) -> TraceId {
+        let first = (self.last | DELIVERY).wrapping_add(1 << 16);
+        self.last = first | DELIVERY;
+        TraceId(first | TRACED | if is_only { ONLY_TRACED } else { 0 })
     }
 
     /// Records that the connection `cid` has received a request. Returns whether it is its first

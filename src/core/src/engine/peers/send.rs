@@ -98,18 +98,18 @@ impl Peers {
         cx.stats.crossed_out += 1;
     }
 
-    /// Sends a report that answers an imported request to the shard `to` of that request, now or
-    /// when its lane has room.
-    pub(crate) fn pass_report(
+    /// Works like [`push_detour`](Self::push_detour) without a reservation. The message waits if
+    /// its lane has no room.
+    pub(crate) fn pass_detour(
         &mut self,
         cx: &mut Context,
         edge: &mut impl Edge,
-        to: u16,
+        (to, detour): (u16, Detour),
         message: &Envelope<'_>,
     ) {
         match self.outbound.has_room(edge, to) {
-            true => self.push_detour(cx, to, Detour::Report, message),
-            false => self.delay_detour(cx, (to, Place::ByLane), Detour::Report, message),
+            true => self.push_detour(cx, to, detour, message),
+            false => self.delay_detour(cx, (to, Place::ByLane), detour, message),
         }
     }
 
@@ -128,7 +128,7 @@ impl Peers {
         let (place, detour) = match taken {
             Detour::Reply => (Place::LastReply, Detour::Publish),
             Detour::Publish => (Place::FirstReply, Detour::Publish),
-            Detour::Report | Detour::Measurement => (Place::ByLane, taken),
+            Detour::Report | Detour::Measurement | Detour::TraceEvents => (Place::ByLane, taken),
         };
         // A parked record may be a reply whose delivery is not finished.
         let is_behind =

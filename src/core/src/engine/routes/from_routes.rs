@@ -4,16 +4,16 @@
 use super::Routes;
 use crate::accounts::AccountId;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relayed};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relayed, Traces};
 use crate::engine::imports::{is_special, measured_shard, reply_shard};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, FullLane, Needs};
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
-use crate::interest::ConnKey;
-use crate::proto::is_trace_only;
+use crate::interest::{ConnKey, Receivers};
 use crate::proto::route::{Recipients, RoutedMessage};
+use crate::proto::trace::{is_only_traced, is_traced};
 use crate::quote::Quoted;
 use crate::shard_set::ShardSet;
 use crate::subject::is_service_reply;
@@ -47,9 +47,7 @@ impl Routes {
             route.count_received_in(&mut parts.cx, |_| account, routed.subject, 1, bytes);
         }
         parts.cx.charge_interest(&mut parts.interest);
-        if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject)
-            || is_trace_only(routed.body, routed.headers_len.unwrap_or(0))
-        {
+        if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject) {
             return Ok(Outcome::Plain);
         }
         let relayed = Relayed {
@@ -61,8 +59,37 @@ impl Routes {
             is_for_all_groups: false,
             late_fence,
             requester,
+            trace: None,
         };
+        if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
+            return Ok(self.deliver_traced(deliveries, parts, edge, found, relayed));
+        }
         Ok(self.relay.deliver(deliveries, parts, edge, found, relayed))
+    }
+
+    /// Delivers a message that has the header of a trace.
+    #[cold]
+    #[inline(never)]
+    fn deliver_traced(
+        &mut self,
+        deliveries: &mut Deliveries,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        found: Receivers,
+        relayed: Relayed<'_>,
+    ) -> Outcome {
+        let key = relayed.conn.key();
+        let publish = relayed.routed.as_publish();
+        let trace = Traces::is_asked_by_route(parts, key, publish.header_bytes())
+            .then(|| deliveries.begin_trace(parts, edge, (key, relayed.account), &publish));
+        if trace.is_some() || !is_only_traced(publish.header_bytes()) {
+            self.relay
+                .deliver(deliveries, parts, edge, found, Relayed { trace, ..relayed });
+        }
+        if let Some(trace) = trace {
+            deliveries.traces().end(parts, edge, trace);
+        }
+        Outcome::Settled
     }
 }
 

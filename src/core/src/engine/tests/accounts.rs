@@ -10,6 +10,7 @@ mod privacy;
 mod resolver;
 mod services;
 mod streams;
+mod traces;
 
 use std::sync::Arc;
 

@@ -134,6 +134,8 @@ impl Server {
         opened.dial = Some(shard.sockets.hub_dials.pop().expect("an attempt").id);
         let greeting = HubGreeting {
             expires: None,
+            compression: Default::default(),
+            round_trip: Default::default(),
             info,
             signed: Credentials::default(),
         };

@@ -46,9 +46,18 @@ pub struct HubInfo {
     pub import: Option<SubjectLists>,
     /// Subjects that the leaf may send.
     pub export: Option<SubjectLists>,
+    /// Name of the mode of compression, or empty. A leaf sends it in an INFO, too.
+    pub compression: String,
+    /// Version of the protocol.
+    pub proto: i64,
 }
 
 impl HubInfo {
+    /// Returns the INFO with which a leaf starts the compression in the mode with this name.
+    pub fn line_of_leaf(compression: &str) -> Vec<u8> {
+        line("INFO", &serde_json::json!({"compression": compression}))
+    }
+
     /// Parses the body of an INFO message.
     ///
     /// # Errors
@@ -113,8 +122,10 @@ pub struct LeafConnect {
     #[serde(skip_serializing)]
     pub is_hub: bool,
     /// Whether the leaf should not learn the interest of other leaves.
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub isolate: bool,
+    /// Version of the protocol.
+    pub protocol: i64,
     /// Language of a client library. No server sends it.
     #[serde(skip_serializing)]
     pub lang: String,

@@ -9,6 +9,7 @@ use crate::proto::canonical::{Sizes, split_word};
 use crate::proto::error::ParseError;
 use crate::proto::line::{is_canonical, without_padding};
 use crate::proto::parser::unknown_operation;
+use crate::proto::{Headers, Publish};
 
 /// Message received from another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -381,4 +382,21 @@ fn receivers(mut words: Words<'_>, form: Form) -> Option<(Option<&[u8]>, Queues<
     };
     let queues = Queues(words.rest());
     (!queues.is_empty()).then_some((reply, queues))
+}
+
+impl<'a> RoutedMessage<'a> {
+    /// Returns the message in the form of a client's. It lacks the texts of its sizes.
+    pub(crate) fn as_publish(&self) -> Publish<'a> {
+        Publish {
+            subject: self.subject,
+            reply: self.reply,
+            headers: self.headers_len.map(|len| Headers {
+                size_text: b"",
+                len,
+            }),
+            size_text: b"",
+            body: self.body,
+            tail: self.tail,
+        }
+    }
 }

@@ -9,7 +9,7 @@ use super::passing::via_of;
 use crate::engine::Limits;
 use crate::engine::connections::Side;
 use crate::engine::deliver::Fanout;
-use crate::engine::peers::Envelope;
+use crate::engine::peers::{Envelope, TraceId};
 use crate::interest::ConnKey;
 use crate::proto::Run;
 use crate::proto::leaf::LINE_BYTES_MAX;
@@ -93,7 +93,27 @@ impl Fanout<'_> {
         message: &Envelope<'_>,
         origin: Option<&[u8]>,
     ) {
-        self.send_inlined::<false>(receivers, message, origin);
+        match message.trace() {
+            None => self.send_inlined::<false>(receivers, message, origin),
+            Some(id) => self.send_traced(receivers, (id, message), origin),
+        }
+    }
+
+    #[cold]
+    fn send_traced(
+        &mut self,
+        receivers: &[Receiver],
+        (id, message): (TraceId, &Envelope<'_>),
+        origin: Option<&[u8]>,
+    ) {
+        if let Some(headers) = self.trace_to_server(&receivers[0].target, message, id) {
+            let mut buffer = Vec::new();
+            let copy = Envelope {
+                is_special: false,
+                ..message.with_headers(&headers, &mut buffer)
+            };
+            self.send(receivers, &copy, origin);
+        }
     }
 
     /// Works like [`send`](Self::send) for the usual case, in which the compiler removes the loops.

@@ -78,7 +78,9 @@ impl Fanout<'_> {
         }
         let Some(run) = run else {
             let chosen = &self.scratch.servers;
-            if let (&[only], None) = (&chosen.receivers[..], &chosen.origin) {
+            if let (&[only], None, false) =
+                (&chosen.receivers[..], &chosen.origin, message.is_special)
+            {
                 self.send_to_one(only, message);
                 return true;
             }

@@ -30,29 +30,6 @@ fn importers_of_streams_get_no_imported_request_and_no_reply() {
 }
 
 #[test]
-fn trace_only_message_reaches_nobody() {
-    on_each_server(&accounts(service()), |s| {
-        let readers = ["P", "A"].map(|account| s.connect(account, "SUB > 1\r\n"));
-        let publisher = s.connect("A", "");
-        for (flag, expected) in [("true", [0, 0]), ("nope", [3, 6])] {
-            let headers =
-                format!("NATS/1.0\r\nNats-Trace-Dest: t\r\nNats-Trace-Only: {flag}\r\n\r\n");
-            for subject in ["ask", "plain"] {
-                let len = headers.len();
-                s.send(
-                    publisher,
-                    &format!("HPUB {subject} {len} {len}\r\n{headers}\r\n").repeat(3),
-                );
-            }
-            assert_eq!(
-                readers.map(|it| s.received(it).matches("MSG").count()),
-                expected
-            );
-        }
-    });
-}
-
-#[test]
 fn subjects_of_gateways_and_of_raft_are_refused() {
     on_each_server(&[AccountSpec::named("A")], |s| {
         let (reader, publisher) = (s.connect("A", "SUB > 1\r\n"), s.connect("A", ""));

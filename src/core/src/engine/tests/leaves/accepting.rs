@@ -11,7 +11,6 @@ fn nothing_crosses_without_an_acceptable_connect() {
     let fields = [
         r#""lang":"go""#,
         r#""is_hub":true"#,
-        r#""isolate":true"#,
         r#""cluster":"_""#,
         r#""cluster":"$IMPORT""#,
         r#""cluster":"a\r\nRS+""#,

@@ -1,0 +1,62 @@
+//! The option `compression` of a hub and of a remote.
+
+use std::time::Duration;
+
+use gnatsd_core::leaf::{Compression, ROUND_TRIP_DEFAULT};
+
+use crate::conf::{Entry, Value};
+use crate::findings::Findings;
+use crate::values;
+
+/// Mode without the option. Source: nats-server 2.15.
+pub(super) const DEFAULT: Compression = Compression::Auto(ROUND_TRIP_DEFAULT);
+
+/// Reads the option. Earlier releases have ignored it, so a mistake only causes a warning.
+pub(super) fn read(entry: &Entry, findings: &mut Findings) -> Compression {
+    parse(&entry.value.value).unwrap_or_else(|| {
+        let text = "compression is none of off, accept, s2_auto, s2_fast, or a block with mode and \
+                    rtt_thresholds, so s2_auto applies";
+        findings.ignore(&entry.value.position, text);
+        DEFAULT
+    })
+}
+
+/// Reads a mode, or a block with `mode` and `rtt_thresholds`. Only the first threshold counts,
+/// because there is one level.
+fn parse(value: &Value) -> Option<Compression> {
+    let Value::Map(map) = value else {
+        return mode(value);
+    };
+    let mut read = DEFAULT;
+    let mut threshold = ROUND_TRIP_DEFAULT;
+    for entry in map.iter() {
+        let value = &entry.value.value;
+        match &*entry.key.to_lowercase() {
+            "mode" => read = mode(value)?,
+            "rtt_thresholds" | "thresholds" | "rtts" | "rtt" => {
+                if let Some(first) = values::array(value, "").ok()?.first() {
+                    threshold = values::seconds_or_duration(&first.value, Duration::ZERO).ok()?;
+                }
+            }
+            _ => return None,
+        }
+    }
+    Some(match read {
+        Compression::Auto(_) => Compression::Auto(threshold),
+        other => other,
+    })
+}
+
+fn mode(value: &Value) -> Option<Compression> {
+    if let Ok(is_on) = values::bool(value) {
+        return Some(if is_on { DEFAULT } else { Compression::Off });
+    }
+    let name = values::text(value).ok()?.to_lowercase();
+    match name.strip_prefix("s2_").unwrap_or(&name) {
+        "disabled" | "not supported" | "not_supported" => Some(Compression::Off),
+        "accept" => Some(Compression::Accept),
+        "auto" | "enabled" => Some(DEFAULT),
+        "fast" | "better" | "best" => Some(Compression::Always),
+        _ => None,
+    }
+}
