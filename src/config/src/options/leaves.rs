@@ -269,7 +269,7 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
             }),
             warns(
                 "leaf { port: 1, compression: zip }",
-                "compression is none of",
+                "compression must be off, accept",
             ),
         ],
         ..Opt::NEW

@@ -13,10 +13,11 @@ pub(super) const DEFAULT: Compression = Compression::Auto(ROUND_TRIP_DEFAULT);
 
 /// Reads the option. Earlier releases have ignored it, so a mistake only causes a warning.
 pub(super) fn read(entry: &Entry, findings: &mut Findings) -> Compression {
-    parse(&entry.value.value).unwrap_or_else(|| {
-        let text = "compression is none of off, accept, s2_auto, s2_fast, or a block with mode and \
-                    rtt_thresholds, so s2_auto applies";
-        findings.ignore(&entry.value.position, text);
+    let value = &entry.value.value;
+    parse(value).unwrap_or_else(|| {
+        let wanted = "off, accept, s2_auto or s2_fast, true or false, or a block with mode and rtt_thresholds";
+        let reason = values::wrong_value(value, wanted).of_key(&entry.key);
+        findings.ignore(&entry.value.position, &reason.to_string());
         DEFAULT
     })
 }
