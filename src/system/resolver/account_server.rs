@@ -2,26 +2,25 @@
 
 use std::sync::Arc;
 use std::thread;
-use std::time::Instant;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 use gnatsd_access::auth::jwt::TOKEN_BYTES_MAX;
 use gnatsd_config::ResolverOptions;
 use gnatsd_edge::shard::fetch;
 use gnatsd_host::text::error_text;
 use gnatsd_logins::resolver::Key;
 
-/// Most requests that run at the same time.
-const THREADS: usize = 32;
-/// Most requests that wait for a thread.
-const WAITING_MAX: usize = 32 * 1024;
+/// Most requests that run at the same time. Each needs a socket, so a further one fails at once.
+const RUNNING_MAX: usize = 512;
 
 /// An account with its JWT, which is empty if the account server has none, or with an error.
 pub(super) type Fetched = (Key, Result<String, String>);
 
-/// Handle to the threads.
+/// The running requests.
 pub(super) struct AccountServer {
-    requests: Sender<(Key, Arc<ResolverOptions>, Instant)>,
+    /// Each thread has a reference, so they also count the threads.
+    to_resolver: Arc<Sender<Fetched>>,
+    /// Has one answer for each request.
     pub(super) answers: Receiver<Fetched>,
 }
 
@@ -40,32 +39,28 @@ pub(super) fn fetch(options: &ResolverOptions, account: &str) -> Result<String, 
 }
 
 impl AccountServer {
-    pub(super) fn start() -> Result<Self, String> {
-        let (requests, waiting) = bounded::<(Key, Arc<ResolverOptions>, Instant)>(WAITING_MAX);
-        let (to_resolver, answers) = bounded(THREADS);
-        for _ in 0..THREADS {
-            let waiting = waiting.clone();
-            let to_resolver = to_resolver.clone();
-            let work = move || {
-                waiting.iter().try_for_each(|(account, options, asked_at)| {
-                    // No login waits for such a request, and it would delay those that do.
-                    let result = match asked_at.elapsed() > options.timeout {
-                        true => Err("has more requests than its account server answers".to_owned()),
-                        false => fetch(&options, &account),
-                    };
-                    to_resolver.send((account, result))
-                })
-            };
-            let builder = thread::Builder::new().name("resolver-url".to_owned());
-            builder.spawn(work).map_err(|error| error_text(&error))?;
+    pub(super) fn new() -> Self {
+        let (to_resolver, answers) = unbounded();
+        AccountServer {
+            to_resolver: Arc::new(to_resolver),
+            answers,
         }
-        Ok(AccountServer { requests, answers })
     }
 
-    /// Queues a request. If too many wait, its lookup ends at its deadline.
+    /// Starts a request.
     pub(super) fn ask(&self, account: Key, options: &Arc<ResolverOptions>) {
-        let _ = self
-            .requests
-            .try_send((account, Arc::clone(options), Instant::now()));
+        let (to_resolver, options) = (Arc::clone(&self.to_resolver), Arc::clone(options));
+        let key = Arc::clone(&account);
+        let work = move || to_resolver.send((Arc::clone(&key), fetch(&options, &key)));
+        let builder = thread::Builder::new().name("resolver-url".to_owned());
+        let started = match Arc::strong_count(&self.to_resolver) <= RUNNING_MAX {
+            true => builder.spawn(work).map_err(|error| error_text(&error)),
+            false => Err("too many are open".to_owned()),
+        };
+        if let Err(reason) = started {
+            let _ = self
+                .to_resolver
+                .send((account, Err(format!("cannot start a request: {reason}"))));
+        }
     }
 }

@@ -151,7 +151,8 @@ fn first_fetches(settings: &Settings) -> Result<DiskResult, String> {
         .system()
         .filter(|it| is_account_key(it.name()))
     {
-        let jwt = account_server::fetch(&settings.options, system.name())?;
+        // After a failure the resolver asks again, and reports what is wrong.
+        let jwt = account_server::fetch(&settings.options, system.name()).unwrap_or_default();
         let file = (!jwt.is_empty()).then(|| File {
             state: State::Current,
             jwt: jwt.into(),
@@ -248,11 +249,7 @@ impl Worker {
             in_effect: Arc::clone(in_effect),
             unserved,
             disk,
-            account_server: settings
-                .options
-                .url()
-                .map(|_| AccountServer::start())
-                .transpose()?,
+            account_server: settings.options.url().map(|_| AccountServer::new()),
             link,
             received: VecDeque::new(),
             reload: None,

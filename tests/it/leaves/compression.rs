@@ -40,21 +40,13 @@ fn modes_of_both_ends_decide() {
 #[test]
 fn messages_of_all_sizes_cross_above_each_layer() {
     let authority = Authority::new();
-    let websocket = "websocket { listen: '127.0.0.1:-1', no_tls: true }";
+
     both_drivers(|driver| {
-        for (scheme, keys) in [
-            ("nats://", String::new()),
-            ("tls://", tls("")),
-            ("ws://", String::new()),
-        ] {
+        for (scheme, keys) in [("nats://", String::new()), ("tls://", tls(""))] {
             let keys = format!("compression: s2_fast, {keys}");
             let start = |builder| with_files(builder, &authority.server(), &authority).start();
-            let hub = start(hub(driver, &keys, websocket));
-            let port = hub.wait_address("Listening for websocket clients on ", TIMEOUT);
-            let url = match scheme {
-                "ws://" => format!("ws://127.0.0.1:{}", port.unwrap()),
-                _ => url(scheme, &hub),
-            };
+            let hub = start(hub(driver, &keys, ""));
+            let url = url(scheme, &hub);
             let leaf = start(leaf(driver, &url, &keys));
             let mut clients = [hub.raw_client(), leaf.raw_client()];
             for subject in ["down", "up"] {
@@ -78,6 +70,28 @@ fn messages_of_all_sizes_cross_above_each_layer() {
             }
         }
     });
+}
+
+#[test]
+fn connection_over_websocket_is_not_compressed() {
+    let keys = "compression: s2_fast";
+    let websocket = "websocket { listen: '127.0.0.1:-1', no_tls: true }";
+    let hub = hub(Driver::Epoll, keys, websocket).monitor().start();
+    let port = hub.wait_address("Listening for websocket clients on ", TIMEOUT);
+    let leaf = leaf(
+        Driver::Epoll,
+        &format!("ws://127.0.0.1:{}", port.unwrap()),
+        keys,
+    )
+    .monitor()
+    .start();
+    expect_path(&mut leaf.raw_client(), &mut hub.raw_client());
+    for server in [&hub, &leaf] {
+        assert_eq!(
+            server.http("/leafz").json()["leafs"][0]["compression"],
+            "off"
+        );
+    }
 }
 
 #[test]

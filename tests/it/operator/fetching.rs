@@ -109,3 +109,30 @@ fn cache_asks_again_for_a_push_that_it_has_missed() {
     .unwrap();
     client.expect(REVOKED);
 }
+
+#[test]
+fn cache_serves_its_accounts_after_a_restart_without_the_source() {
+    let [of_full, of_cache] = [(); 2].map(|()| TempDir::new().unwrap());
+    let full_conf = full(of_full.path(), "") + &cluster_conf(&[], "");
+    let source = start(&full_conf);
+    push(&source, &A.jwt(json!({})));
+    let conf_for = |source: &Server| {
+        let block = format!(
+            "{{ type: cache, dir: {:?}, ttl: '200ms' }}",
+            of_cache.path()
+        );
+        let routes = cluster_conf(&[format!("nats://{}", source.route_address())], "");
+        conf(&block, &[]) + &routes
+    };
+    let cache_conf = conf_for(&source);
+    let cache = start(&cache_conf);
+    wait_until(TIMEOUT, "the cache has the account", || {
+        A.knock(&cache).line() == "PONG"
+    });
+    drop((source, cache));
+    A.client(&start(&cache_conf));
+
+    std::fs::remove_file(of_full.path().join(format!("{}.jwt", A.id()))).unwrap();
+    let source = start(&full_conf);
+    start(&conf_for(&source)).wait_log("its source no longer has it", TIMEOUT);
+}

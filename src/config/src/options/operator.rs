@@ -138,7 +138,7 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     },
     Opt {
         keys: &["dir"],
-        about: "Directory in which the resolver `full` keeps one file for each account. Each \
+        about: "Directory in which the resolver `full` or `cache` keeps one file for each account. Each \
                 server needs its own.",
         effect: Effect::Set(|resolver, value| {
             resolver.directory = values::path(text(value)?);
@@ -332,25 +332,29 @@ fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
         Value::String(name) => Ok(name.as_str()),
         other => Err(values::wrong_type(other, "a string or a block")),
     };
-    let result = name.and_then(kind).and_then(|kind| match (kind, &options.directory) {
-        (Kind::Full, None) => Err(mistake("the resolver full needs a dir")),
-        (Kind::Memory, Some(_)) => Err(mistake("the resolver MEMORY has no dir")),
-        (Kind::Full | Kind::Memory, _) => Ok(options),
-        (Kind::Fetching(source), directory) => {
-            if directory.is_some() || options.limit != usize::MAX {
-                let text = "dir and limit have no effect: this resolver keeps the JWTs in use in memory";
-                findings.ignore(&entry.value.position, text);
+    let result = name
+        .and_then(kind)
+        .and_then(|kind| match (kind, &options.directory) {
+            (Kind::Full, None) => Err(mistake("the resolver full needs a dir")),
+            (Kind::Memory, Some(_)) => Err(mistake("the resolver MEMORY has no dir")),
+            (Kind::Full | Kind::Memory, _) => Ok(options),
+            (Kind::Fetching(JwtSource::Service(_)), Some(_)) => {
+                Err(mistake("the resolver URL has no dir"))
             }
-            Ok(ResolverOptions {
-                directory: None,
-                limit: usize::MAX,
-                // As in nats-server, a cache follows the deletions of the operator.
-                allows_deletion: true,
-                source: Some(source),
-                ..options
-            })
-        }
-    });
+            (Kind::Fetching(source), _) => {
+                if options.limit != usize::MAX {
+                    let text = "limit has no effect: this resolver keeps each JWT that it has used";
+                    findings.ignore(&entry.value.position, text);
+                }
+                Ok(ResolverOptions {
+                    limit: usize::MAX,
+                    // As in nats-server, a cache follows the deletions of the operator.
+                    allows_deletion: true,
+                    source: Some(source),
+                    ..options
+                })
+            }
+        });
     if findings.errors.len() == errors {
         draft.operator.resolver = findings.take(&entry.value.position, result);
     }

@@ -172,7 +172,8 @@ const OCSP: &str = "the server sends no OCSP responses with its certificate";
 fn read_default_domains(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     let text = "default_js_domain needs a block with the name of a domain for each account";
     let Ok(map) = values::map(&entry.value.value) else {
-        return findings.ignore(&entry.value.position, text);
+        let reason = values::wrong_type(&entry.value.value, "a block").of_key(&entry.key);
+        return findings.ignore(&entry.value.position, &reason.to_string());
     };
     for item in map.iter() {
         let at = &item.value.position;

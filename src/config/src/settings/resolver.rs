@@ -7,7 +7,7 @@ use std::time::Duration;
 use gnatsd_access::http::HttpUrl;
 use gnatsd_access::tls::TlsOptions;
 
-/// Where a resolver without a directory gets the JWTs that it lacks. It keeps them in memory.
+/// Where a resolver that has only some JWTs gets the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JwtSource {
     /// The resolver `cache` asks the members and hubs that have the resolver `full`.
@@ -19,7 +19,7 @@ pub enum JwtSource {
 /// Options of the resolver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolverOptions {
-    /// Directory of the resolver `full`.
+    /// Directory of the resolver `full` or `cache`.
     pub directory: Option<PathBuf>,
     /// Source of the resolvers `cache` and `URL`. `MEMORY` has neither this nor a directory.
     pub source: Option<JwtSource>,
@@ -43,6 +43,11 @@ impl ResolverOptions {
     /// Returns whether this is the resolver `MEMORY`, which has only the preloaded accounts.
     pub fn is_memory(&self) -> bool {
         self.directory.is_none() && self.source.is_none()
+    }
+
+    /// Returns whether this is the resolver `full`, which has all accounts.
+    pub fn is_full(&self) -> bool {
+        self.directory.is_some() && self.source.is_none()
     }
 
     /// Returns the URL of the resolver `URL`.

@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use super::AccountId;
 use crate::meter::{RECEIVER_WORK, REMOVAL_WORK};
+use crate::subject::is_loop_subject;
 
 /// Whoever has some interest, or learns about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +137,9 @@ impl<'a> Offer<'a> {
     /// Returns the weight that a connection must learn, or `None` if it stays the same.
     pub(crate) fn new_weight(&self, learner: Holder) -> Option<u32> {
         let max = if self.queue.is_empty() { 1 } else { i32::MAX };
+        // A hub must still find a ring. Leaves would each learn one subject of each other leaf.
+        let finds_loops = !learner.is_below && is_loop_subject(self.subject);
+        let learner = learner.isolated_if(learner.is_isolated && !finds_loops);
         let new = self.tally.map_or(0, |tally| tally.count_for(learner));
         let old = new - self.change.count_for(learner);
         (old.min(max) != new.min(max)).then_some(new.min(max).cast_unsigned())
@@ -285,6 +289,17 @@ mod tests {
         assert_eq!(change(offers, b"", WEST, -1), [Some(0), None, Some(0)]);
         offers.set_learners(ID, 0);
         assert!(offers.accounts.is_empty());
+    }
+
+    #[test]
+    fn isolated_hub_still_learns_the_subjects_that_find_a_ring() {
+        let mut offers = Offers::default();
+        offers.set_learners(ID, 3);
+        offers.count((ID, b"$LDS.a", b""), EAST, 1);
+        let (_, changes) = offers.pop_changes().unwrap();
+        let offer = offers.changed(ID, &changes).next().unwrap();
+        let learned = [EAST, WEST, HUB].map(|it| offer.new_weight(it.isolated_if(true)));
+        assert_eq!(learned, [None, None, Some(1)]);
     }
 
     #[test]

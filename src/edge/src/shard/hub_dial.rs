@@ -58,10 +58,14 @@ pub(super) fn open(
     if suite.is_none() && (url.requires_tls || options.tls.is_some()) {
         return Err("the remote demands TLS, but the hub does not offer it".to_owned());
     }
-    let compression = dial
-        .remote
-        .compression
-        .of_leaf(&info.compression, round_trip);
+    let compression = match url.websocket_path {
+        // nats-server would compress the frames too, which no proxy for WebSocket can read.
+        Some(_) => Compression::Off,
+        None => dial
+            .remote
+            .compression
+            .of_leaf(&info.compression, round_trip),
+    };
     if compression != Compression::Off {
         hub.allow(options.answer_timeout);
         hub.send(&HubInfo::line_of_leaf(compression.name()))?;

@@ -1,5 +1,5 @@
-//! The layers between a socket and the engine. From the bottom, these are TLS, WebSocket, and the
-//! compression of a leaf connection. Each may be absent.
+//! The layers between a socket and the engine. At the bottom may be TLS, and above it WebSocket or
+//! the compression of a leaf connection.
 //!
 //! [`Layers`] has the same few operations for each combination of layers. It is plain data that can
 //! move to another thread: the socket and the buffers of the shard are passed with each call. If it

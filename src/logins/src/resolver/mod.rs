@@ -12,10 +12,11 @@
 //! - `tenants` has the loaded accounts, and compiles those that a change concerns.
 //! - `requests` answers the system account, and `lookups` waits for other servers.
 //!
-//! The resolvers `cache` and `URL` have no directory. Their lookups go to other servers, or to an
-//! account server.
+//! The resolvers `cache` and `URL` keep only the accounts that were asked for. The lookups of `URL`
+//! go through `fetches` to an account server.
 
 mod disk_queue;
+mod fetches;
 mod interface;
 mod lookups;
 mod outbox;
@@ -38,6 +39,7 @@ use gnatsd_core::time::Time;
 use log::warn;
 
 pub use disk_queue::DISK_TIMEOUT;
+use fetches::Fetches;
 pub use interface::{
     DiskJob, DiskResult, Effects, Facts, File, Input, Key, Message, Moment, Network, Settings,
     Setup, State, is_account_key,
@@ -87,10 +89,7 @@ pub struct Resolver<L> {
     inbox: String,
     /// Whether this server can ask other servers or an account server for JWTs.
     shares: bool,
-    /// The accounts that the account server must be asked for.
-    fetches: Vec<Key>,
-    /// Why the last request to the account server has failed.
-    fetch_error: Option<String>,
+    fetches: Fetches,
     synced_at: Time,
     /// Start of the present [`SYSTEM_LOOKUP_PERIOD`].
     system_sought_at: Time,
@@ -114,8 +113,7 @@ impl<L> Resolver<L> {
             outbox: Outbox::default(),
             inbox: setup.inbox,
             shares: false,
-            fetches: Vec::new(),
-            fetch_error: None,
+            fetches: Fetches::default(),
             synced_at: now.time,
             system_sought_at: now.time,
         };
@@ -152,27 +150,29 @@ impl<L> Resolver<L> {
     /// Returns when to ask for the first JWT of the system account. A new peer can miss a request.
     /// The same request shows when a failed account server works again.
     fn next_system_lookup(&self) -> Option<Time> {
-        (self.shares && self.has_stand_in() || self.fetch_error.is_some())
+        (self.shares && self.has_stand_in() || self.fetches.error().is_some())
             .then(|| self.system_sought_at + SYSTEM_LOOKUP_PERIOD)
     }
 
     fn seek_system_account(&mut self) {
         let system = self.store.system_account().clone();
-        self.ask_for(&system);
+        self.ask_for(&system, false);
     }
 
-    fn ask_for(&mut self, account: &Key) {
+    fn ask_for(&mut self, account: &Key, is_urgent: bool) {
         match self.store.options().url() {
-            Some(_) => self.fetches.push(account.clone()),
+            Some(_) => self.fetches.add(account, is_urgent),
             None => self.request(&requests::lookup_subject(account), account, Vec::new()),
         }
     }
 
-    /// Asks again for all accounts of a resolver without a directory, which may have missed a push.
+    /// Asks again for all accounts of `cache` or `URL`, which may have missed a push.
     fn ask_for_all(&mut self) {
         if self.shares && self.store.options().source.is_some() {
             let known = Vec::from_iter(self.store.files("").map(|it| it.0.clone()));
-            known.iter().for_each(|account| self.ask_for(account));
+            known
+                .iter()
+                .for_each(|account| self.ask_for(account, false));
         }
     }
 
@@ -210,13 +210,7 @@ impl<L> Resolver<L> {
             Input::Announced(account) => self.tenants.announce(&account),
             Input::NewPeer => self.ask_new_peer(),
             Input::Message(message) => self.receive(message, now),
-            Input::Fetched(account, result) => {
-                self.fetch_error = result.as_ref().err().cloned();
-                if let Err(reason) = &result {
-                    self.outbox.log(format!("The resolver {reason}"));
-                }
-                self.take_answer(&account, result.unwrap_or_default().trim(), now);
-            }
+            Input::Fetched(account, result) => self.end_fetch(&account, result, now),
             Input::Disk(result) => {
                 for error in self.store.end_job(result, now) {
                     self.outbox.log(error);
@@ -237,6 +231,7 @@ impl<L> Resolver<L> {
         self.run_timers(now);
         if self.next_system_lookup().is_some_and(|due| due <= now.time) {
             self.system_sought_at = now.time;
+            self.fetches.retry();
             if peers() > 0 {
                 self.seek_system_account();
             }
@@ -265,7 +260,7 @@ impl<L> Resolver<L> {
         self.requests.step(&self.store, &mut self.outbox, now.time);
         Effects {
             job: self.store.start_job(now.time),
-            fetches: mem::take(&mut self.fetches),
+            fetches: self.fetches.take(),
             errors: self.outbox.take_errors(),
             update: self.tenants.compile(now.second()),
             logins: mem::take(&mut self.decided),
@@ -307,7 +302,7 @@ impl<L> Resolver<L> {
                     .tenants
                     .terms(system)
                     .is_none_or(|it| it.jwt.is_empty() && it.signers.is_empty()),
-            fetch_error: self.fetch_error.clone(),
+            fetch_error: self.fetches.error().cloned(),
             ..self.store.facts()
         }
     }
@@ -454,13 +449,15 @@ impl<L> Resolver<L> {
     }
 
     fn look_up(&mut self, account: &Key, login: Option<L>, peers: usize, now: Moment) {
+        // A login may also wait for the lookup of an exporter.
+        let is_urgent = login.is_some() || !self.found.is_empty();
         if self.lookups.join(
             account,
             login,
             peers,
             now.time + self.store.options().timeout,
         ) {
-            self.ask_for(account);
+            self.ask_for(account, is_urgent);
         }
     }
 
@@ -505,7 +502,7 @@ impl<L> Resolver<L> {
                     self.take_offer(account, jwt, now);
                 }
             }
-            Some(account) => self.take_answer(account, message.text(), now),
+            Some(account) => self.take_answer(account, Some(message.text()), now),
             None => match self
                 .requests
                 .handle(&message, &mut self.store, &mut self.outbox, now)
@@ -523,9 +520,22 @@ impl<L> Resolver<L> {
         }
     }
 
-    /// Handles one answer to the lookup of an account. It is empty if it has no JWT.
-    fn take_answer(&mut self, account: &str, text: &str, now: Moment) {
-        let is_taken = self.take_offer(account, text, now);
+    fn end_fetch(&mut self, account: &Key, result: Result<String, String>, now: Moment) {
+        let is_used = self.tenants.is_wanted(account) || self.store.file(account).is_some();
+        self.fetches.end(account, result.as_ref().err(), is_used);
+        if let Err(reason) = &result {
+            self.outbox.log(format!("The resolver {reason}"));
+        }
+        self.take_answer(account, result.as_deref().ok(), now);
+    }
+
+    /// Handles one answer to the lookup of an account. It is empty if it has no JWT, and `None` if
+    /// the request has failed.
+    fn take_answer(&mut self, account: &str, text: Option<&str>, now: Moment) {
+        if let Some(text) = text.filter(|_| self.store.options().source.is_some()) {
+            self.store.note_source(account, !text.is_empty(), now);
+        }
+        let is_taken = text.is_some_and(|it| self.take_offer(account, it, now));
         if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
             self.end_lookup(&account.into(), now);
         }

@@ -40,10 +40,10 @@ pub(super) fn subjects(options: &ResolverOptions) -> Vec<String> {
         "$SYS.ACCOUNT.*.CLAIMS.UPDATE",
     ];
     let mut subjects = updates.map(str::to_owned).to_vec();
-    if options.directory.is_some() || options.source == Some(JwtSource::Members) {
+    if options.is_full() || options.source == Some(JwtSource::Members) {
         subjects.extend(["UPDATE", "DELETE"].map(|it| format!("$SYS.REQ.CLAIMS.{it}")));
     }
-    if options.directory.is_some() {
+    if options.is_full() {
         let list = "$SYS.REQ.CLAIMS.LIST".to_owned();
         subjects.extend([list, lookup_subject("*"), format!("{PACK} responder")]);
     }

@@ -245,7 +245,7 @@ impl Store {
         now: Moment,
     ) -> Result<String, Denial> {
         let jwt = self.check_successor(account, text, now)?;
-        if !self.has_directory() && !self.entries.contains_key(account) {
+        if !self.options.is_full() && !self.entries.contains_key(account) {
             return Ok("jwt update skipped".into());
         }
         self.check_room(account)?;
@@ -366,6 +366,23 @@ impl Store {
             until: now.time + self.options.interval.saturating_mul(10),
         };
         self.unapplied.insert(account.clone(), unapplied);
+    }
+
+    /// Reports an account that the source of `cache` or `URL` lacks. It stays open, because the
+    /// source may have lost its files, and not have deleted it.
+    pub(super) fn note_source(&mut self, account: &str, has_jwt: bool, now: Moment) {
+        const REASON: &str = "its source no longer has it";
+        let is_current = self
+            .file(account)
+            .is_some_and(|it| it.state == State::Current);
+        match self.unapplied.get(account) {
+            Some(known) if known.reason != REASON => {}
+            _ if has_jwt => drop(self.unapplied.remove(account)),
+            _ if is_current && !self.options.preload.contains_key(account) => {
+                self.note_dissent(&account.into(), REASON, now)
+            }
+            _ => {}
+        }
     }
 
     /// Reports that an older JWT stays in force, until the invalid file of an account changes.

@@ -24,6 +24,8 @@ struct Jobs<'a> {
     letters: BTreeMap<u64, (&'static str, u64)>,
     /// Number of changed bytes in segments. Each may cost one job.
     damaged: usize,
+    /// Paths of the changed files.
+    changed: Vec<String>,
 }
 
 fn job(message: &Message) -> u64 {
@@ -58,6 +60,7 @@ pub(super) fn run(seed: u64, mutant: Option<Mutant>, is_traced: bool, tally: &mu
         published: 0,
         letters: BTreeMap::new(),
         damaged: 0,
+        changed: Vec::new(),
     };
     jobs.begin(retention, has_mirror);
     for _ in 0..3 + jobs.random.below(6) {
@@ -185,6 +188,15 @@ impl Jobs<'_> {
             !bytes.is_empty() && (path.contains("A.O.") || path.contains("A.D."))
         });
         let (path, mut bytes) = self.random.pick(&files);
+        // With damage in both a segment and its index, the stream rightly goes offline.
+        let other = match path.strip_suffix(".seg") {
+            Some(stem) => format!("{stem}.idx"),
+            None => path.replace(".idx", ".seg"),
+        };
+        if other != path && self.changed.contains(&other) {
+            return self.server.start();
+        }
+        self.changed.push(path.clone());
         let mut place = self.random.index(bytes.len());
         place = bytes[..=place]
             .iter()

@@ -118,7 +118,7 @@ impl Draft {
             *system = claimed.first().map(|&key| (key.into(), position.clone()));
         }
         Err(match system.as_ref().map(|it| &*it.0) {
-            None if resolver.directory.is_some() => "the resolver full needs a system_account",
+            None if resolver.is_full() => "the resolver full needs a system_account",
             None if resolver.source == Some(JwtSource::Members) => {
                 "the resolver cache needs a system_account"
             }

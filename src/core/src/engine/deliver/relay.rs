@@ -81,9 +81,7 @@ impl Relay {
         found: Receivers,
         relayed: Relayed<'_>,
     ) -> Outcome {
-        let Relayed {
-            conn, routed, op, ..
-        } = relayed;
+        let (conn, routed, op) = (relayed.conn, relayed.routed, relayed.op);
         let Some(to_plain) = find_groups(parts, found, &relayed, &mut self.groups) else {
             return Outcome::Plain;
         };
@@ -133,10 +131,8 @@ impl Relay {
         if let Some(trace) = relayed.trace {
             deliveries.traces().add_delivery(trace, &mut message);
         }
-        let mut feed = FromServer {
-            conn,
-            origin: routed.origin,
-        };
+        let origin = routed.origin;
+        let mut feed = FromServer { conn, origin };
         let outcome = deliveries.deliver(parts, edge, found, message, &mut feed);
         if relayed.requester.is_some() && parts.peers.has_full_batch() {
             send_batches(parts, edge);

@@ -11,9 +11,10 @@ use super::latency::{Status, Tracking};
 use super::measurements::{asks_for_measurement, push_mark};
 use super::replies::Request;
 use super::request_info::{RequestInfo, permitted_letters, write_headers};
-use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard, traces};
+use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard};
 use crate::accounts::{Account, AccountId, Accounts, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
+use crate::engine::deliver::TraceStep;
 use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Detour, Envelope, TraceId};
@@ -72,7 +73,34 @@ pub(super) struct Hop {
     /// Whether all imports so far share the details of the client.
     shares: bool,
     /// Whether all imports before this one allow traces.
-    pub(super) is_in_sight: bool,
+    is_in_sight: bool,
+}
+
+impl Hop {
+    /// Adds the import of a request on `subject` to a trace. Returns the trace if it goes on in the
+    /// exporter's account. The event has only what the importer has configured.
+    #[cold]
+    fn cross(
+        &self,
+        deliveries: &mut Deliveries,
+        parts: &Parts,
+        edge: &impl Edge,
+        id: TraceId,
+        subject: &[u8],
+    ) -> Option<TraceId> {
+        let exporter = parts.cx.config.accounts.get(self.import.exporter);
+        let mut to = Vec::new();
+        let _ = self
+            .import
+            .translate(subject, self.importer.name(), &mut to);
+        let step = TraceStep::Import {
+            exporter: exporter.filter(|_| self.is_in_sight)?.name(),
+            from: subject,
+            to: &to,
+        };
+        deliveries.traces().add_step(edge, id, &step);
+        self.import.allows_trace.then_some(id)
+    }
 }
 
 impl ImportPlan {
@@ -370,26 +398,17 @@ impl Imports {
         let Some(subject) = self.translate(plan, hop, &exporter) else {
             return Ok(false);
         };
-        let (conn, account, text) = (
-            parts.connections[key].id(),
-            exporter.id(),
-            &plan.text[subject.clone()],
-        );
+        let source = Source::Conn(parts.connections[key].id());
+        let (account, text) = (exporter.id(), &plan.text[subject.clone()]);
         if is_jetstream_command(text) && is_response_on_alias(parts, (key, publish), plan, hop) {
             return Ok(false);
         }
-        let found = deliveries.find_own_receivers(parts, Source::Conn(conn), account, text)?;
-        deliveries.reserve(parts, edge, Source::Conn(conn), found)?;
+        let found = deliveries.find_own_receivers(parts, source, account, text)?;
+        deliveries.reserve(parts, edge, source, found)?;
         let is_received = has_receivers(parts, found);
         let mut trace = None;
         if let Some(id) = plan.trace {
-            trace = traces::cross(
-                deliveries,
-                parts,
-                edge,
-                (id, hop),
-                &plan.text[hop.subject.clone()],
-            );
+            trace = hop.cross(deliveries, parts, edge, id, &plan.text[hop.subject.clone()]);
             if id.is_only() && trace.is_none() {
                 return Ok(true);
             }
@@ -400,35 +419,20 @@ impl Imports {
         let (headers, payload) = publish
             .body
             .split_at(publish.headers.map_or(0, |it| it.len));
-        let chain = (hop.depth > 0).then(|| &**hop.importer.name());
-        let letters = text
-            .starts_with(CONSUMER_REQUESTS)
-            .then(|| permitted_letters(parts, key, payload));
-        let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
-        info.may_publish = letters.as_ref().and_then(Option::as_deref);
-        let is_in_fast_batch = info.note_reply(publish.reply.unwrap_or_default());
-        let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now)
-            .filter(|_| !trace.is_some_and(TraceId::is_only));
-        self.headers.clear();
-        write_headers(&mut self.headers, headers, &info);
-        if tracking.is_some() {
-            parts.connections.measure_rtt(&mut parts.cx, key);
-        }
+        let is_real = !trace.is_some_and(TraceId::is_only);
+        let (tracking, is_in_fast_batch) =
+            self.describe_requester(parts, edge, (key, publish), (hop, text), is_real);
         if plan.trace.is_some() {
             let origin = trace.and_then(|id| deliveries.traces().account(id));
-            self.redirect_reports(parts, hop, origin);
+            self.redirect_reports(parts, &hop.import, origin);
         }
         let may_be_answered = is_received || goes_on;
         let origin = (key, hop, is_in_fast_batch);
         let reply = self.remember(parts, edge, plan, origin, tracking, may_be_answered);
         if goes_on {
             let subjects = [subject.clone(), reply.clone()];
-            plan.add_requests(
-                parts,
-                &exporter,
-                subjects,
-                (hop.depth + 1, hop.shares, trace.is_some()),
-            );
+            let chain = (hop.depth + 1, hop.shares, trace.is_some());
+            plan.add_requests(parts, &exporter, subjects, chain);
         }
         if is_received {
             let subjects = [&plan.text[subject], &plan.text[reply]];
@@ -436,13 +440,42 @@ impl Imports {
             if let Some(id) = trace {
                 deliveries.traces().add_delivery(id, &mut message);
             }
-            parts
-                .cx
-                .quota
-                .charge(message.tail.len() + headers.len() * PATTERN_BYTE_WORK);
-            deliveries.deliver(parts, edge, found, message, &mut Single(Source::Conn(conn)));
+            let work = message.tail.len() + headers.len() * PATTERN_BYTE_WORK;
+            parts.cx.quota.charge(work);
+            deliveries.deliver(parts, edge, found, message, &mut Single(source));
         }
         Ok(is_received)
+    }
+
+    /// Writes the headers of a request on `subject` to their buffer, with details of its client.
+    /// Returns the measurement of its latency, and whether it is part of a fast batch.
+    #[inline]
+    fn describe_requester(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        (key, publish): (ConnKey, &Publish<'_>),
+        (hop, subject): (&Hop, &[u8]),
+        may_be_measured: bool,
+    ) -> (Option<Box<Tracking>>, bool) {
+        let (headers, payload) = publish
+            .body
+            .split_at(publish.headers.map_or(0, |it| it.len));
+        let chain = (hop.depth > 0).then(|| &**hop.importer.name());
+        let letters = subject
+            .starts_with(CONSUMER_REQUESTS)
+            .then(|| permitted_letters(parts, key, payload));
+        let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
+        info.may_publish = letters.as_ref().and_then(Option::as_deref);
+        let is_in_fast_batch = info.note_reply(publish.reply.unwrap_or_default());
+        let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now)
+            .filter(|_| may_be_measured);
+        self.headers.clear();
+        write_headers(&mut self.headers, headers, &info);
+        if tracking.is_some() {
+            parts.connections.measure_rtt(&mut parts.cx, key);
+        }
+        (tracking, is_in_fast_batch)
     }
 
     /// Builds the request of the connection `key` for the exporter's `account`. Its headers must be

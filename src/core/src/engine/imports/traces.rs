@@ -3,37 +3,15 @@
 use std::sync::Arc;
 
 use super::Imports;
-use super::plan::Hop;
+
 use super::replies::Request;
-use crate::accounts::AccountId;
+use crate::accounts::{AccountId, ServiceImport};
 use crate::engine::Edge;
-use crate::engine::deliver::{Blocked, Deliveries, TraceStep};
+use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::Parts;
-use crate::engine::peers::{Envelope, TraceId};
+use crate::engine::peers::Envelope;
 use crate::engine::refs::Source;
 use crate::proto::trace::{self, DISABLED};
-
-/// Adds the import of a request on `subject` to a trace. Returns the trace if it goes on in the
-/// exporter's account. The event has only what the importer has configured.
-#[cold]
-pub(super) fn cross(
-    deliveries: &mut Deliveries,
-    parts: &Parts,
-    edge: &impl Edge,
-    (id, hop): (TraceId, &Hop),
-    subject: &[u8],
-) -> Option<TraceId> {
-    let exporter = parts.cx.config.accounts.get(hop.import.exporter);
-    let mut to = Vec::new();
-    let _ = hop.import.translate(subject, hop.importer.name(), &mut to);
-    let step = TraceStep::Import {
-        exporter: exporter.filter(|_| hop.is_in_sight)?.name(),
-        from: subject,
-        to: &to,
-    };
-    deliveries.traces().add_step(edge, id, &step);
-    hop.import.allows_trace.then_some(id)
-}
 
 impl Imports {
     /// Changes the destination in the headers of a traced request. Other servers then report in the
@@ -43,14 +21,14 @@ impl Imports {
     pub(super) fn redirect_reports(
         &mut self,
         parts: &mut Parts,
-        hop: &Hop,
+        import: &ServiceImport,
         origin: Option<AccountId>,
     ) {
         let Some((origin, destination)) = origin.zip(trace::destination(&self.headers)) else {
             self.headers = trace::rewrite(&self.headers, DISABLED, None);
             return;
         };
-        let import = Arc::new(hop.import.as_ref().clone().answered_by_all());
+        let import = Arc::new(import.clone().answered_by_all());
         let request = Request {
             expires: parts.cx.now + import.threshold,
             checked: self.replies.generation().into(),

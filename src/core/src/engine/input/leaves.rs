@@ -131,8 +131,7 @@ impl<'a> Arrival<'a> {
         routed: RoutedMessage<'_>,
         op: &[u8],
     ) -> Handled {
-        let key = self.key;
-        let len = op.len();
+        let (key, len) = (self.key, op.len());
         if let Some(wrapped) = routed.reply
             && let Some(plain) = unwrap_gateway_reply(wrapped)
             && self.fits(&routed, len)
@@ -142,31 +141,17 @@ impl<'a> Arrival<'a> {
         }
         let resumed = self.imports.resume(parts, key);
         if resumed.is_none() && !self.admit(parts, &routed, len) {
-            parts.connections[key].count_received(
-                &mut parts.cx,
-                routed.subject,
-                1,
-                routed.body.len() as u64,
-            );
+            let bytes = routed.body.len() as u64;
+            parts.connections[key].count_received(&mut parts.cx, routed.subject, 1, bytes);
             parts.cx.quota.charge(len);
             return Handled::Done(len);
         }
         let mut bound = self.bind_requester(parts, &routed);
         let mut is_traced = routed.as_publish().is_traced();
         if is_traced && resumed.as_ref().is_none_or(|it| it.trace.is_none()) {
-            let (headers_len, body) = bound
-                .as_ref()
-                .map_or((routed.headers_len.unwrap_or(0), routed.body), |it| {
-                    (it.0, &it.1)
-                });
-            let (headers, payload) = body.split_at(headers_len);
-            // A message that is passed on for a queue group has been traced on its way.
-            is_traced = resumed.is_none() && routed.via.is_none() && self.may_trace(parts, headers);
-            if !is_traced && trace::is_only_traced(headers) {
-                return Handled::Done(len);
-            } else if !is_traced {
-                let headers = trace::rewrite(headers, trace::DISABLED, None);
-                bound = Some((headers.len(), [&headers, payload].concat()));
+            match self.check_trace(parts, &routed, resumed.is_none(), &mut bound) {
+                Some(goes_on) => is_traced = goes_on,
+                None => return Handled::Done(len),
             }
         }
         let (mut routed, op) = match &bound {
@@ -196,9 +181,8 @@ impl<'a> Arrival<'a> {
             };
         }
         let publish = routed.as_publish();
-        let may_need_plan = parts.connections[key].is_translated()
-            || imports::is_special(routed.subject)
-            || is_traced;
+        let is_translated = parts.connections[key].is_translated();
+        let may_need_plan = is_translated || imports::is_special(routed.subject) || is_traced;
         let begin = || may_need_plan.then(|| self.imports.begin(parts, key, &publish))?;
         let Some(mut plan) = resumed.or_else(begin) else {
             return self.handle_admitted(parts, edge, &routed, (op, len));
@@ -207,14 +191,33 @@ impl<'a> Arrival<'a> {
             begin_trace(self.deliveries, parts, edge, (key, &publish), &mut plan);
         }
         let result = self.run_plan(parts, edge, &routed, op, &mut plan);
-        conclude(
-            (self.imports, self.deliveries),
-            parts,
-            edge,
-            (key, len),
-            plan,
-            result,
-        )
+        let owners = (&mut *self.imports, &mut *self.deliveries);
+        conclude(owners, parts, edge, (key, len), plan, result)
+    }
+
+    /// Returns whether the trace of a message goes on, or `None` if the message ends with it.
+    /// `bound` has the length of the headers and the body, if they differ from those in `routed`.
+    #[cold]
+    fn check_trace(
+        &mut self,
+        parts: &mut Parts,
+        routed: &RoutedMessage<'_>,
+        is_new: bool,
+        bound: &mut Option<(usize, Vec<u8>)>,
+    ) -> Option<bool> {
+        let (headers, payload) = match bound {
+            Some((len, body)) => body.split_at(*len),
+            None => routed.body.split_at(routed.headers_len.unwrap_or(0)),
+        };
+        // A message that is passed on for a queue group has been traced on its way.
+        if is_new && routed.via.is_none() && self.may_trace(parts, headers) {
+            return Some(true);
+        } else if trace::is_only_traced(headers) {
+            return None;
+        }
+        let headers = trace::rewrite(headers, trace::DISABLED, None);
+        *bound = Some((headers.len(), [&headers, payload].concat()));
+        Some(false)
     }
 
     /// Returns whether this server reports for a message with these `headers`. If not, the message

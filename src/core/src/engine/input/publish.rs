@@ -415,12 +415,8 @@ pub(super) fn deliver_special(
     if parts.connections[key].is_internal() {
         parts.cx.stats.msgs_without_subscribers = unreceived;
     }
-    parts.connections[key].count_received(
-        &mut parts.cx,
-        publish.subject,
-        1,
-        publish.body.len() as u64,
-    );
+    let bytes = publish.body.len() as u64;
+    parts.connections[key].count_received(&mut parts.cx, publish.subject, 1, bytes);
     parts.cx.charge_interest(&mut parts.interest);
     if let Some(body) = shared_body {
         parts

@@ -56,12 +56,14 @@ impl Leaves {
         let own = config.leaves.as_ref().map(|it| it.compression);
         let session = self.session(key);
         session.stage = Stage::AwaitingConnect { has_info: true };
-        session.compression = own.unwrap_or_default().beside(named);
+        if !session.is_websocket {
+            session.compression = own.unwrap_or_default().beside(named);
+        }
         session.round_trip = parts.cx.now.since(connection.start);
         session.apply_packing(edge, key);
         if session.compression != Compression::Off {
             let info = ServerInfo {
-                // nats-server remembers this, also for a connection over WebSocket.
+                // nats-server remembers this for its next connection.
                 tls_required: connection.peer.encryption.is_some(),
                 ..config.info_for(PortKind::Leaf).clone()
             };

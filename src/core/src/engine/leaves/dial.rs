@@ -105,22 +105,16 @@ impl Leaves {
         let until = parts.cx.now + LOGIN_TIMEOUT;
         if let Some(id) = opened.dial {
             self.dialler.set_login_expiry(id, greeting.expires);
-        }
-        if let Some(id) = opened.dial.filter(|_| opened.encryption.is_some()) {
-            self.dialler.demand_tls(id);
+            if opened.encryption.is_some() {
+                self.dialler.demand_tls(id);
+            }
         }
         self.sessions
             .insert(key, Session::new(opened, Stage::AwaitingInfo(until)));
         let Some(dial) = opened.dial.and_then(|id| self.dialler.attempt(id)) else {
             return end(parts, key, CloseReason::RouteRemoved);
         };
-        let HubGreeting {
-            info,
-            signed: mut credentials,
-            compression,
-            round_trip,
-            ..
-        } = greeting;
+        let (info, mut credentials) = (greeting.info, greeting.signed);
         if info.client_id == 0 || info.leafnode_urls.is_none() && !info.info_on_connect {
             self.session(key).error = Some("attempted to connect to wrong port".to_owned());
             return end(parts, key, CloseReason::ProtocolViolation);
@@ -152,8 +146,8 @@ impl Leaves {
             .send(&mut parts.cx, key, &connect.line(&credentials));
         let session = self.session(key);
         session.is_isolated = is_isolated;
-        session.compression = compression;
-        session.round_trip = round_trip;
+        session.compression = greeting.compression;
+        session.round_trip = greeting.round_trip;
         match info.info_on_connect {
             true => parts.connections.schedule_timer(key, until),
             false => self.handle_info(

@@ -103,10 +103,7 @@ impl Leaves {
         if text.contains("Maximum Payload Violation") {
             self.learn_payload_limit(parts, key);
         }
-        if [LOOP, SAME_CLUSTER, TOO_OLD]
-            .iter()
-            .any(|it| text.contains(it))
-        {
+        if text.contains(LOOP) || text.contains(SAME_CLUSTER) || text.contains(TOO_OLD) {
             self.session(key).pause = LONG_PAUSE;
             end(parts, key, CloseReason::ProtocolViolation);
         }

@@ -740,6 +740,8 @@ mod tests {
             wants_no_responders: true,
             permit: Permit::Denied,
             request: RequestId::decode(u64::MAX - 1),
+            // That id stands for a trace.
+            is_special: true,
             forwarded: Some(Forwarded {
                 tried: ShardSet::one(63) | ShardSet::one(2),
                 forwards: u16::MAX,

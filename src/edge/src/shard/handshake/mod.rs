@@ -370,6 +370,8 @@ impl Handshake {
             true => &ServerInfo {
                 tls_required: of_port.tls_required,
                 tls_verify: of_port.tls_verify,
+                // nats-server would compress the frames too, which no proxy for WebSocket can read.
+                compression: "",
                 ..self.config.engine.info_for(PortKind::Leaf).clone()
             },
             false => of_port,

@@ -76,8 +76,8 @@ impl Fanout<'_> {
         is_copied
     }
 
-    /// Notes the copy of a traced message for another server. Returns its headers, or `None` if that
-    /// server must not get it.
+    /// Notes the copy of a traced message for another server. Returns its headers, or `None` if
+    /// that server must not get it.
     #[cold]
     pub(in crate::engine::deliver) fn trace_to_server(
         &mut self,

@@ -69,6 +69,8 @@ pub(crate) fn may_get_reports(parts: &Parts, key: ConnKey, destination: &[u8]) -
         && !(connection.has_permissions() && is_mapped())
 }
 
+/// # Cost
+/// Linear in the length of the subject, which the limit for a control line bounds.
 fn is_subject_for_reports(parts: &Parts, subject: &[u8]) -> bool {
     subject.len() <= parts.cx.config.limits.control_line_bytes_max
         && subject.iter().all(|&byte| byte > b' ')

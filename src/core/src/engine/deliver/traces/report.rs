@@ -21,6 +21,9 @@ pub(super) fn text(bytes: &[u8]) -> Cow<'_, str> {
 }
 
 /// Appends an event as a line of JSON. Its empty fields are left out.
+///
+/// # Cost
+/// An event has fewer than ten fields.
 pub(super) fn push_event(lines: &mut Vec<u8>, time: &str, mut event: Value) {
     event["ts"] = time.into();
     if let Value::Object(fields) = &mut event {
@@ -129,6 +132,8 @@ impl Report {
         self.arrival["error"] = text.into();
     }
 
+    /// # Cost
+    /// Copies at most [`EVENT_BYTES_MAX`] and one line.
     pub(super) fn add_events(&mut self, lines: &[u8]) {
         for line in lines.split_inclusive(|&byte| byte == b'\n') {
             if self.events.len() >= EVENT_BYTES_MAX {
@@ -140,6 +145,8 @@ impl Report {
         }
     }
 
+    /// # Cost
+    /// Linear in the size of the events, which [`EVENT_BYTES_MAX`] bounds.
     pub(super) fn json(&self, server: &ServerInfo, time: &str) -> String {
         let lines = self.events.split(|&byte| byte == b'\n');
         let later = lines.filter_map(|line| serde_json::from_slice(line).ok());
