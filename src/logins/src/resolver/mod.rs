@@ -169,6 +169,7 @@ impl<L> Resolver<L> {
     /// Asks again for all accounts of `cache` or `URL`, which may have missed a push.
     fn ask_for_all(&mut self) {
         if self.shares && self.store.options().source.is_some() {
+            self.store.forget_confirmations();
             let known = Vec::from_iter(self.store.files("").map(|it| it.0.clone()));
             known
                 .iter()
@@ -532,10 +533,11 @@ impl<L> Resolver<L> {
     /// Handles one answer to the lookup of an account. It is empty if it has no JWT, and `None` if
     /// the request has failed.
     fn take_answer(&mut self, account: &str, text: Option<&str>, now: Moment) {
+        let is_taken = text.is_some_and(|it| self.take_offer(account, it, now));
         if let Some(text) = text.filter(|_| self.store.options().source.is_some()) {
             self.store.note_source(account, !text.is_empty(), now);
         }
-        let is_taken = text.is_some_and(|it| self.take_offer(account, it, now));
+
         if self.lookups.has(account) && (is_taken || self.lookups.count_answer(account)) {
             self.end_lookup(&account.into(), now);
         }

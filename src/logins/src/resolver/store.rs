@@ -67,6 +67,8 @@ pub(super) struct Store {
     /// Accounts whose JWTs have changed or become valid.
     changed: BTreeSet<Key>,
     unapplied: BTreeMap<Key, Unapplied>,
+    /// Accounts that a source has sent since they were last asked for. A new member may lack them.
+    confirmed: BTreeSet<Key>,
     /// Pending reads and writes of JWT files. Empty if the resolver has no directory.
     disk: DiskQueue,
 }
@@ -372,17 +374,34 @@ impl Store {
     /// source may have lost its files, and not have deleted it.
     pub(super) fn note_source(&mut self, account: &str, has_jwt: bool, now: Moment) {
         const REASON: &str = "its source no longer has it";
-        let is_current = self
-            .file(account)
-            .is_some_and(|it| it.state == State::Current);
-        match self.unapplied.get(account) {
-            Some(known) if known.reason != REASON => {}
-            _ if has_jwt => drop(self.unapplied.remove(account)),
-            _ if is_current && !self.options.preload.contains_key(account) => {
-                self.note_dissent(&account.into(), REASON, now)
+        let Some((account, entry)) = self.entries.get_key_value(account) else {
+            return;
+        };
+        let is_in_force = entry.file.state == State::Current && entry.expires > now.second();
+        if has_jwt {
+            self.confirmed.insert(account.clone());
+            if self
+                .unapplied
+                .get(account)
+                .is_some_and(|it| it.reason == REASON)
+            {
+                self.unapplied.remove(account);
             }
-            _ => {}
+        } else if is_in_force
+            && !self.confirmed.contains(account)
+            && !self.options.preload.contains_key(&**account)
+        {
+            self.unapplied.entry(account.clone()).or_insert(Unapplied {
+                reason: REASON.into(),
+                issued_at: entry.issued_at,
+                until: Time::NEVER,
+            });
         }
+    }
+
+    /// Begins a round in which the source must confirm each account again.
+    pub(super) fn forget_confirmations(&mut self) {
+        self.confirmed.clear();
     }
 
     /// Reports that an older JWT stays in force, until the invalid file of an account changes.
