@@ -102,6 +102,7 @@ impl ActiveConfig {
                 PortKind::Monitor => return None,
                 PortKind::Client => "client",
                 PortKind::WebSocket => "websocket",
+                PortKind::Mqtt => "mqtt",
                 PortKind::Route => "cluster",
                 PortKind::Leaf => "leafnodes",
             };

@@ -58,7 +58,9 @@ impl Acceptors {
                 let started = self.start_monitor(listener);
                 return started.map_err(|e| format!("Can't start monitoring: {}", error_text(&e)));
             }
-            PortKind::Client | PortKind::WebSocket => (Arc::clone(&self.counts), 0),
+            PortKind::Client | PortKind::WebSocket | PortKind::Mqtt => {
+                (Arc::clone(&self.counts), 0)
+            }
             PortKind::Route | PortKind::Leaf => {
                 (Arc::new(OpenCounts::new(1)), self.shards.len() - 1)
             }

@@ -152,6 +152,7 @@ impl Listener {
             PortKind::Client if old.is_some() => text,
             PortKind::Client => client_port_error(host, port, &text),
             PortKind::WebSocket => format!("Unable to listen for websocket connections: {text}"),
+            PortKind::Mqtt => format!("Unable to listen for MQTT connections: {text}"),
             PortKind::Leaf => format!("Error listening on leafnode port: {port} - {text}"),
             PortKind::Route => format!("Error listening on router port: {port} - {text}"),
         })
@@ -182,6 +183,7 @@ impl Listener {
                     warn!("Websocket not configured with TLS. DO NOT USE IN PRODUCTION!");
                 }
             }
+            PortKind::Mqtt => info!("Listening for MQTT clients on {scheme}://{address}"),
             PortKind::Leaf => info!("Listening for leafnode connections on {address}"),
             PortKind::Route => info!("Listening for route connections on {address}"),
         }

@@ -76,6 +76,7 @@ fn content(prepared: &Prepared, bound: &Ports<SocketAddr>) -> io::Result<Vec<u8>
             PortKind::Route => (2, "cluster"),
             PortKind::WebSocket => (3, "websocket"),
             PortKind::Leaf => (4, "leafnodes"),
+            PortKind::Mqtt => (5, "mqtt"),
         };
         let scheme = kind.scheme(
             prepared

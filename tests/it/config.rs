@@ -36,7 +36,7 @@ cluster {
 const SERVICES: &str = "
 server_name: a
 gateway { name: A }
-mqtt { port: 1883 }
+ocsp: true
 ";
 
 /// Returns the logged warnings with their file positions stripped.
@@ -88,7 +88,7 @@ fn missing_services_cause_one_warning_each() {
         let names = warnings
             .iter()
             .map(|text| text.split(' ').next().unwrap_or_default());
-        let expected = ["\"gateway\"", "\"mqtt\""];
+        let expected = ["\"gateway\"", "\"ocsp\""];
         assert_eq!(names.collect::<Vec<_>>(), expected, "{warnings:?}");
         assert!(warnings[0].contains("other clusters"), "{}", warnings[0]);
     });

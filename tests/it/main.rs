@@ -10,6 +10,7 @@ mod leaves;
 mod logging;
 mod memory;
 mod monitoring;
+mod mqtt;
 mod operator;
 mod protocol;
 mod protocol_hostile;

@@ -45,8 +45,6 @@ impl Changes {
     /// so that no field can be missed.
     fn compare(&mut self, old: &Options, new: &Options) {
         let Options {
-            host,
-            port,
             client_advertise,
             monitoring,
             // These are compared by `compare_fixed`.
@@ -86,6 +84,8 @@ impl Changes {
             cluster,
             jetstream,
             // These are compared by `compare_monitoring_port` and `compare_transports`.
+            host: _,
+            port: _,
             http_host: _,
             http_port: _,
             https_port: _,
@@ -93,10 +93,9 @@ impl Changes {
             allow_non_tls: _,
             proxy_protocol: _,
             websocket: _,
+            mqtt: _,
             leaves: _,
         } = new;
-        self.value("host", &old.host, host);
-        self.value("port", &old.port, port);
         self.compare_fixed(old, new);
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
         self.value("max_connections", &old.max_connections, max_connections);
@@ -137,9 +136,12 @@ impl Changes {
 
     fn compare_transports(&mut self, old: &Options, new: &Options) {
         self.compare_tls(old.tls.as_ref(), new.tls.as_ref());
+        self.value("host", &old.host, &new.host);
+        self.value("port", &old.port, &new.port);
         self.value("allow_non_tls", &old.allow_non_tls, &new.allow_non_tls);
         self.value("proxy_protocol", &old.proxy_protocol, &new.proxy_protocol);
         self.secret("websocket", &old.websocket, &new.websocket);
+        self.secret("mqtt", &old.mqtt, &new.mqtt);
         self.compare_leaves(old.leaves.as_ref(), new.leaves.as_ref());
     }
 

@@ -45,6 +45,8 @@ pub(super) struct Draft {
     pub(super) digest: String,
     /// Source position of the `websocket` block, if it has a port.
     pub(super) websocket_position: Option<Position>,
+    /// Source position of the `mqtt` block, if it has a port.
+    pub(super) mqtt_position: Option<Position>,
     /// Accounts that the `leafnodes` block names, with their positions.
     pub(super) leaf_accounts: Vec<(String, Position)>,
     /// Source positions of the top-level options.

@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
-use super::options::{accounts, leaves, logins, websocket};
+use super::options::{accounts, leaves, logins, mqtt, websocket};
 use super::table::TOP_LEVEL;
 use crate::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
@@ -96,6 +96,7 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         findings.errors.extend(check_payload_limit(&draft));
         findings.errors.extend(logins::check_anonymous(&draft));
         findings.errors.extend(websocket::check_logins(&draft));
+        findings.errors.extend(mqtt::check_logins(&draft));
         leaves::check_accounts(&draft, &mut findings);
         logins::warn_of_users_without_port(&draft, &mut findings);
     }
@@ -210,10 +211,10 @@ mod tests {
 
     #[test]
     fn unknown_options_are_reported() {
-        let text = "mqtt { port: 1883 }\nbogus: 1\nV = 1\nport = $V\nOCSP_CACHE: true";
+        let text = "gateway { name: A }\nbogus: 1\nV = 1\nport = $V\nOCSP_CACHE: true";
         let warnings = warnings(text);
         assert_eq!(warnings.len(), 3);
-        assert!(warnings[0].starts_with("t.conf:1:1: \"mqtt\" is not supported: "));
+        assert!(warnings[0].starts_with("t.conf:1:1: \"gateway\" is not supported: "));
         assert_eq!(warnings[1], "t.conf:2:1: unknown field \"bogus\"");
         assert!(warnings[2].starts_with("t.conf:5:1: \"OCSP_CACHE\" is not supported: "));
     }

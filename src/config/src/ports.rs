@@ -131,15 +131,19 @@ impl PortTls {
     /// Loads the files that `tls` names. An error begins with the position of the `tls` block.
     fn new(kind: PortKind, tls: TlsOptions, options: &Options) -> Result<Self, String> {
         let loaded = match kind {
-            PortKind::Monitor | PortKind::Client | PortKind::WebSocket | PortKind::Leaf => {
-                TlsServer::new(&tls).map(|server| (server, None))
-            }
+            PortKind::Monitor
+            | PortKind::Client
+            | PortKind::WebSocket
+            | PortKind::Mqtt
+            | PortKind::Leaf => TlsServer::new(&tls).map(|server| (server, None)),
             PortKind::Route => RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it))),
         };
         let (server, routes) = loaded.map_err(|error| tls.located(&error))?;
         // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
         // Source: nats-server 2.x.
-        let can_choose = kind == PortKind::Client && tls.handshake_first != HandshakeFirst::Yes;
+        // A device speaks first in any case.
+        let can_choose = kind == PortKind::Mqtt
+            || kind == PortKind::Client && tls.handshake_first != HandshakeFirst::Yes;
         Ok(PortTls {
             options: tls,
             server,
@@ -184,6 +188,16 @@ fn tls_and_logins(
                 Authenticator::new(&logins, maps),
             )
         }
+        PortKind::Mqtt => {
+            let port = options.mqtt.as_ref()?;
+            let maps = maps(&port.tls);
+            let logins = port.logins(&options.authorization);
+            let logins = port_logins(options, &logins, ConnectionType::Mqtt, maps);
+            (
+                port.tls.as_ref().map(before_info),
+                Authenticator::new(&logins, maps),
+            )
+        }
         PortKind::Leaf => {
             let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
             (
@@ -206,7 +220,7 @@ fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
     match kind {
         PortKind::Client => options.proxy_protocol,
         PortKind::WebSocket => of_websocket.unwrap_or(options.proxy_protocol),
-        PortKind::Monitor | PortKind::Route | PortKind::Leaf => false,
+        PortKind::Monitor | PortKind::Mqtt | PortKind::Route | PortKind::Leaf => false,
     }
 }
 
@@ -313,6 +327,13 @@ fn tls_warnings<'a>(kind: PortKind, port: &'a PortTls, options: &Options) -> Vec
         PortKind::WebSocket => {
             let own = options.websocket.as_ref().map(|port| port.logins(logins));
             client_checks(tls, own.as_ref().unwrap_or(logins))
+        }
+        PortKind::Mqtt => {
+            let own = options.mqtt.as_ref().map(|port| port.logins(logins));
+            let text = "Devices without TLS need no certificate, because of 'allow_non_tls'";
+            let mut checks = client_checks(tls, own.as_ref().unwrap_or(logins));
+            checks.push((tls.verify && options.allow_non_tls, text));
+            checks
         }
         PortKind::Leaf => {
             let own = options.leaves.as_ref().map(|block| block.logins(logins));

@@ -15,7 +15,7 @@ use super::flag::Flag;
 use super::flags;
 use super::options::{
     accounts, callout, cluster, commands, jetstream, leaves, limits, listen, logging, logins,
-    monitor, operator, permissions, runtime, services, tls, websocket,
+    monitor, mqtt, operator, permissions, runtime, services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -112,6 +112,8 @@ fn tables() -> Vec<Table> {
         table("Clusters", "cluster", cluster::BLOCK),
         table("WebSocket", "", websocket::OPTIONS),
         table("WebSocket", "websocket", websocket::BLOCK),
+        table("MQTT", "", mqtt::OPTIONS),
+        table("MQTT", "mqtt", mqtt::BLOCK),
         table("Leaf nodes", "", leaves::OPTIONS),
         table("Leaf nodes", "leafnodes", leaves::BLOCK),
         table("Leaf nodes", "leafnodes.remotes", leaves::remotes::REMOTE),
@@ -307,7 +309,7 @@ fn reloadable_options() -> String {
     let tables = tables();
     let mut text = String::new();
     // The tests generate these blocks as a whole.
-    let whole = ["websocket", "accounts", "mappings", "jetstream"];
+    let whole = ["websocket", "mqtt", "accounts", "mappings", "jetstream"];
     let is_whole = |table: &Table| whole.iter().any(|block| table.path.starts_with(block));
     // Their servers have no operator and no leaves. The tests of these reload their options.
     for table in tables

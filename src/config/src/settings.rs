@@ -8,6 +8,8 @@ mod cluster;
 mod jetstream;
 mod leaves;
 pub(super) mod monitoring;
+mod mqtt;
+mod port_logins;
 mod resolver;
 mod websocket;
 
@@ -29,6 +31,7 @@ pub use cluster::ClusterOptions;
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
 pub use leaves::{LeafOptions, ProxyOptions, RemoteOptions};
 pub use monitoring::MonitoringOptions;
+pub(crate) use mqtt::MqttOptions;
 pub use resolver::{JwtSource, ResolverOptions};
 pub use websocket::WebSocketOptions;
 
@@ -176,6 +179,8 @@ with_defaults! {
         pub proxy_protocol: bool,
         /// Port for WebSocket clients, or `None` if there is none.
         pub websocket: Option<WebSocketOptions>,
+        /// Port for MQTT, or `None` if there is none.
+        pub mqtt: Option<MqttOptions>,
         /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
         /// Options for leaf nodes, or `None` if there is neither a port nor a list of remotes.
@@ -254,6 +259,7 @@ impl Options {
                 let block = self.websocket.as_ref()?;
                 (&*block.host, block.port, block.advertise.as_ref())
             }
+            PortKind::Mqtt => self.mqtt.as_ref().map(|it| (&*it.host, it.port, None))?,
             PortKind::Leaf => {
                 let block = self.leaves.as_ref().filter(|it| it.port != 0)?;
                 (&*block.host, block.port, block.advertise.as_ref())
@@ -300,6 +306,10 @@ impl Options {
         let (mut websocket, mut leaves) = (self.websocket.iter(), self.leaves.iter());
         self.tls.iter().any(|it| it.verify_and_map) && is_user(clients)
             || websocket.any(|it| it.maps_certificates() && is_user(&it.logins(clients)))
+            || self
+                .mqtt
+                .iter()
+                .any(|it| it.maps_certificates() && is_user(&it.logins(clients)))
             || leaves.any(|it| it.maps_certificates() && is_user(&it.logins(clients)))
     }
 
@@ -315,6 +325,7 @@ impl Options {
         let all = [
             Some(&mut self.authorization),
             websocket,
+            self.mqtt.as_mut().map(|port| &mut port.authorization),
             self.monitoring.login.as_mut(),
             self.leaves.as_mut().map(|it| &mut it.authorization),
         ];

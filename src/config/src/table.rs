@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag};
 use super::options::{
-    accounts, cluster, commands, jetstream, leaves, limits, listen, logging, logins, monitor,
+    accounts, cluster, commands, jetstream, leaves, limits, listen, logging, logins, monitor, mqtt,
     operator, runtime, services, tls, websocket,
 };
 
@@ -24,6 +24,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     runtime::OPTIONS,
     cluster::OPTIONS,
     websocket::OPTIONS,
+    mqtt::OPTIONS,
     leaves::OPTIONS,
     services::OPTIONS,
     commands::OPTIONS,

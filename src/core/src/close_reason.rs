@@ -49,6 +49,8 @@ pub enum CloseReason {
     ServerShutdown,
     /// A route to the same peer already exists.
     DuplicateRoute,
+    /// Another connection with MQTT has the same client id.
+    DuplicateClientId,
     /// A configuration change removed the cluster route or requires it to reconnect.
     RouteRemoved,
     /// A user of the system account has asked for the end of the connection.
@@ -61,7 +63,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// Every `CloseReason` variant, in the order of their definition.
-    pub const ALL: [CloseReason; 26] = [
+    pub const ALL: [CloseReason; 27] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
         CloseReason::WriteError,
@@ -84,6 +86,7 @@ impl CloseReason {
         CloseReason::NoRespondersRequiresHeaders,
         CloseReason::ServerShutdown,
         CloseReason::DuplicateRoute,
+        CloseReason::DuplicateClientId,
         CloseReason::RouteRemoved,
         CloseReason::Kicked,
         CloseReason::AuthenticationExpired,
@@ -124,6 +127,7 @@ impl CloseReason {
             CloseReason::NoRespondersRequiresHeaders => "No Responders Requires Headers",
             CloseReason::ServerShutdown => "Server Shutdown",
             CloseReason::DuplicateRoute => "Duplicate Route",
+            CloseReason::DuplicateClientId => "Duplicate Client ID",
             CloseReason::RouteRemoved => "Route Removed",
             CloseReason::Kicked => "Kicked",
             CloseReason::AuthenticationExpired => "Authentication Expired",

@@ -13,6 +13,8 @@ pub enum PortKind {
     Client,
     /// Port for clients that use the protocol in WebSocket frames.
     WebSocket,
+    /// Port for clients that use MQTT.
+    Mqtt,
     /// Port for the other servers of the cluster.
     Route,
     /// Port for leaf nodes. A leaf on the WebSocket port gets this kind after its HTTP request.
@@ -21,10 +23,11 @@ pub enum PortKind {
 
 impl PortKind {
     /// All kinds in the order of their definition, in which the server also opens their ports.
-    pub const ALL: [PortKind; 5] = [
+    pub const ALL: [PortKind; 6] = [
         Self::Monitor,
         Self::Client,
         Self::WebSocket,
+        Self::Mqtt,
         Self::Route,
         Self::Leaf,
     ];
@@ -34,7 +37,7 @@ impl PortKind {
     #[inline]
     pub fn has_clients(self) -> bool {
         match self {
-            PortKind::Client | PortKind::WebSocket => true,
+            PortKind::Client | PortKind::WebSocket | PortKind::Mqtt => true,
             PortKind::Monitor | PortKind::Route | PortKind::Leaf => false,
         }
     }
@@ -45,6 +48,7 @@ impl PortKind {
             PortKind::Monitor => ("http", "https"),
             PortKind::Client | PortKind::Route | PortKind::Leaf => ("nats", "tls"),
             PortKind::WebSocket => ("ws", "wss"),
+            PortKind::Mqtt => ("mqtt", "tls"),
         };
         if requires_tls { encrypted } else { clear }
     }
@@ -54,6 +58,7 @@ impl PortKind {
         match self {
             PortKind::Monitor | PortKind::Client => "cid",
             PortKind::WebSocket => "wid",
+            PortKind::Mqtt => "mid",
             PortKind::Route => "rid",
             PortKind::Leaf => "lid",
         }
@@ -62,7 +67,7 @@ impl PortKind {
     /// Returns the word for a connection's peer in the log, as in `Client connection closed`.
     pub fn peer_name(self) -> &'static str {
         match self {
-            PortKind::Monitor | PortKind::Client | PortKind::WebSocket => "Client",
+            PortKind::Monitor | PortKind::Client | PortKind::WebSocket | PortKind::Mqtt => "Client",
             PortKind::Route => "Router",
             PortKind::Leaf => "Leafnode",
         }
@@ -73,6 +78,7 @@ impl PortKind {
         match self {
             PortKind::Client => "nats",
             PortKind::WebSocket => "websocket",
+            PortKind::Mqtt => "mqtt",
             PortKind::Monitor | PortKind::Route | PortKind::Leaf => "",
         }
     }

@@ -8,6 +8,7 @@ use gnatsd_access::tls::{CertificateInfo, PeerCertificate, describe_suite};
 use gnatsd_core::accounts::{AccountId, intersection};
 use gnatsd_core::auth::ShownOrigin;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
+use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::control::ShardReport;
 use serde::Serialize;
@@ -239,6 +240,8 @@ struct ConnInfo {
     stalls: u64,
     subscriptions: u64,
     #[serde(skip_serializing_if = "str::is_empty")]
+    mqtt_client: Box<str>,
+    #[serde(skip_serializing_if = "str::is_empty")]
     name: Box<str>,
     #[serde(skip_serializing_if = "str::is_empty")]
     lang: Box<str>,
@@ -363,10 +366,9 @@ fn select(
     // A connection that closes or moves between two queries would otherwise be listed twice.
     let mut seen = HashSet::new();
     let subscribers = subscribers(request, parameters.account)?;
-    // No client uses MQTT.
-    let is_possible = request.query.text("mqtt_client").is_none();
+    let device = request.query.text("mqtt_client");
     for closed in [false, true] {
-        if !parameters.state.includes(closed) || !is_possible {
+        if !parameters.state.includes(closed) {
             continue;
         }
         let oldest = if closed {
@@ -385,6 +387,7 @@ fn select(
         };
         request.pages.shards.connections(query, &mut |conn| {
             let is_wanted = user.is_none_or(|user| user == conn.user.as_bytes())
+                && device.is_none_or(|id| id == client_id(&conn).as_bytes())
                 && closing(&conn) >= oldest
                 && subscribers
                     .as_ref()
@@ -402,6 +405,14 @@ fn select(
     candidates.truncate(window.end());
     candidates.drain(..window.start().min(candidates.len()));
     Ok((candidates, seen.len() as u64))
+}
+
+/// Returns the client id of a device, or an empty text.
+fn client_id(conn: &ConnSnapshot) -> &str {
+    match conn.kind {
+        PortKind::Mqtt => &conn.name,
+        _ => "",
+    }
 }
 
 /// Returns the ids of the connections in `account` with a subscription that overlaps the parameter
@@ -514,6 +525,7 @@ impl ConnInfo {
             out_bytes: conn.out_bytes,
             stalls: conn.stalls,
             subscriptions: conn.subscriptions,
+            mqtt_client: client_id(&conn).into(),
             name: conn.name,
             lang: conn.lang,
             version: conn.version,

@@ -13,15 +13,18 @@ pub enum ConnectionType {
     Leaf,
     /// A leaf node over WebSocket.
     WebSocketLeaf,
+    /// A client with MQTT over TCP.
+    Mqtt,
 }
 
 impl ConnectionType {
     /// All types that this server has.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::Standard,
         Self::WebSocket,
         Self::Leaf,
         Self::WebSocketLeaf,
+        Self::Mqtt,
     ];
 
     /// Returns the name in configuration files and JWTs.
@@ -31,6 +34,7 @@ impl ConnectionType {
             Self::WebSocket => "WEBSOCKET",
             Self::Leaf => "LEAFNODE",
             Self::WebSocketLeaf => "LEAFNODE_WS",
+            Self::Mqtt => "MQTT",
         }
     }
 
@@ -39,6 +43,7 @@ impl ConnectionType {
         match self {
             Self::Standard => PortKind::Client,
             Self::WebSocket => PortKind::WebSocket,
+            Self::Mqtt => PortKind::Mqtt,
             Self::Leaf | Self::WebSocketLeaf => PortKind::Leaf,
         }
     }

@@ -149,6 +149,7 @@ impl Logins {
                     types: types.clone(),
                     warning: excluded(match types[0] {
                         ConnectionType::WebSocket => " and there is no websocket port",
+                        ConnectionType::Mqtt => " and there is no port for MQTT",
                         _ => " and there is no port for such leaf nodes",
                     }),
                 });

@@ -9,6 +9,12 @@ use std::fmt;
 /// settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginError {
+    /// The `authorization` block in the block of a port has this key, which has no effect there.
+    PortKey(&'static str, String),
+    /// The block of a port has this unknown key, whose name is about logins or origins.
+    UnknownPortKey(&'static str, String),
+    /// The block of a port has this kind of login, but the server has a list of users.
+    PortBesideUsers(&'static str, &'static str),
     /// The file configures both a single user and a token.
     UserAndToken,
     /// The file configures both a single user and a list of users.
@@ -47,6 +53,9 @@ const INCOMPLETE: &str = "User entry requires a user and a password";
 impl fmt::Display for LoginError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+LoginError::PortKey(port, key) => write!(f, "{port} authorization has only user, password, token and timeout, not {key:?}"),
+LoginError::UnknownPortKey(port, key) => write!(f, "unknown field {key:?} in {port}; without its effect, the port could be open"),
+LoginError::PortBesideUsers(port, kind) => write!(f, "{port} authentication {kind} not compatible with presence of users/nkeys"),
             LoginError::UserAndToken => f.write_str("Cannot have a user/pass and token"),
             LoginError::UserAndUsers => {
                 f.write_str("Can not have a single user/pass and a users array")

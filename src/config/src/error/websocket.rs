@@ -21,12 +21,6 @@ pub enum WebSocketError {
         /// Reason why the header field cannot be sent.
         why: &'static str,
     },
-    /// The `authorization` block has this key, which would have no effect there.
-    LoginKey(String),
-    /// The block has this unknown key, whose name is about logins or origins.
-    UnknownLoginKey(String),
-    /// The block has this kind of login, but the server has a list of users.
-    BesideUsers(&'static str),
 }
 
 impl fmt::Display for WebSocketError {
@@ -41,18 +35,6 @@ impl fmt::Display for WebSocketError {
             WebSocketError::Header { name, why } => {
                 write!(f, "websocket: invalid header {name:?} {why}")
             }
-            WebSocketError::LoginKey(key) => write!(
-                f,
-                "websocket authorization has only user, password, token and timeout, not {key:?}"
-            ),
-            WebSocketError::UnknownLoginKey(key) => write!(
-                f,
-                "unknown field {key:?} in websocket; without its effect, the port could be open"
-            ),
-            WebSocketError::BesideUsers(kind) => write!(
-                f,
-                "websocket authentication {kind} not compatible with presence of users/nkeys"
-            ),
         }
     }
 }

@@ -363,7 +363,7 @@ fn a_missing_file_is_named_as_in_1_2_0() {
 
 #[test]
 fn strict_refuses_the_settings_that_a_check_counts() {
-    let ignored = "mqtt { port: 1 }\nmapings: 1\nport: 1\nport: 2\nserver_tags: 7\n";
+    let ignored = "ocsp: true\nmapings: 1\nport: 1\nport: 2\nserver_tags: 7\n";
     // A password in clear text causes a warning, too, but it has its effect.
     let login = "authorization { user: a, password: b }\n";
     let (_folder, path) = conf(&format!("{ignored}{login}"));
@@ -372,7 +372,7 @@ fn strict_refuses_the_settings_that_a_check_counts() {
     assert!(said.ends_with("valid, but 4 settings will be ignored\n"));
     for check in ["-t", "-t=false"] {
         let said = failure(&[check, "--strict", "-c", &path]);
-        assert!(said.contains(":1:1: \"mqtt\" is not supported"), "{said}");
+        assert!(said.contains(":1:1: \"ocsp\" is not supported"), "{said}");
         assert_eq!(said.lines().count(), 5, "{said}");
         assert!(said.ends_with("--strict refuses 4 settings that would be ignored\n"));
     }

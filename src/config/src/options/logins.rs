@@ -365,7 +365,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
     },
     Opt {
         keys: &["allowed_connection_types", "connection_types", "clients"],
-        about: "Kinds of connections that the user may use: STANDARD, WEBSOCKET, LEAFNODE or LEAFNODE_WS.",
+        about: "Kinds of connections that the user may use: STANDARD, WEBSOCKET, MQTT, LEAFNODE or LEAFNODE_WS.",
         example: "[\"STANDARD\"]",
         change: Change::Live,
         is_unset: values::is_zero_value,
@@ -389,7 +389,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
                 },
             ),
             reads(
-                "authorization { users: [{user: a, password: c, clients: MQTT}] }",
+                "authorization { users: [{user: a, password: c, clients: MQTT_WS}] }",
                 |o| o.authorization.users == Some(Vec::new()),
             ),
             warns(
@@ -397,7 +397,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
                 "user \"a\" cannot log in, as its connection types do not include STANDARD",
             ),
             reads(
-                "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, MQTT]}] }",
+                "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, MQTT_WS]}] }",
                 |o| {
                     let mut users = o.authorization.users.iter().flatten();
                     users.any(|user| user.transport == Some(vec![ConnectionType::WebSocket]))
@@ -535,6 +535,11 @@ pub(crate) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
         || websocket.is_some_and(|port| port.maps_certificates())
         || draft
             .options
+            .mqtt
+            .iter()
+            .any(|port| port.maps_certificates())
+        || draft
+            .options
             .leaves
             .iter()
             .any(|it| it.maps_certificates() && it.authorization.users.is_none())
@@ -544,6 +549,11 @@ pub(crate) fn check_passwords(draft: &Draft) -> Vec<ConfigError> {
     let anonymous = [
         draft.no_auth_user.as_ref(),
         websocket.and_then(|port| port.authorization.no_auth_user.as_ref()),
+        draft
+            .options
+            .mqtt
+            .as_ref()
+            .and_then(|port| port.authorization.no_auth_user.as_ref()),
     ];
     let has_no_port = |name: &String| users_without_port(draft).any(|it| it.name == *name);
     let missing = draft.logins.without_password.iter();

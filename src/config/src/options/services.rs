@@ -107,13 +107,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["mqtt"],
-        effect: Effect::Missing("MQTT clients cannot connect"),
-        #[cfg(test)]
-        tests: &[warns("mqtt { port: 1883 }", "\"mqtt\" is not supported: ")],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["ocsp"],
         effect: Effect::Missing(OCSP),
         #[cfg(test)]

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use gnatsd_access::websocket::{Origin, check_field};
-use gnatsd_core::auth::Secret;
-use gnatsd_core::position::Position;
 
-use super::{logins, tls};
+use super::{logins, port_logins, tls};
 use crate::block::{self, Change, Effect, Opt};
 use crate::conf::{Entry, Value};
 use crate::draft::Draft;
-use crate::draft::logins::hash_warning;
+
 use crate::entries::{self, Unknown};
-use crate::error::{ConfigError, LoginError, Reason, WebSocketError};
-use crate::findings::{Findings, Positions};
+use crate::error::{ConfigError, Reason, WebSocketError};
+use crate::findings::Findings;
 use crate::settings::{Advertise, HOST_DEFAULT, WebSocketOptions};
 #[cfg(test)]
 use crate::test_support::{fails, reads, warns};
@@ -21,12 +19,6 @@ use crate::values::{self, bool, int, listen, port, text};
 
 /// Warning about a `websocket` block without a port.
 const NO_PORT: &str = "websocket has no port, so clients cannot connect over WebSocket";
-
-/// Parts of the names of keys that are meant to restrict who may connect.
-const LOGIN_WORDS: [&str; 12] = [
-    "account", "auth", "cookie", "cred", "jwt", "login", "nkey", "origin", "pass", "secret",
-    "token", "user",
-];
 
 /// Top-level option for WebSocket.
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
@@ -447,15 +439,12 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     if findings.errors.len() > errors {
         return;
     }
-    for entry in map.iter().filter(|entry| !entry.is_variable) {
-        let key = entry.key.to_lowercase();
-        if block::option_name(&[BLOCK], &key).is_none()
-            && LOGIN_WORDS.iter().any(|word| key.contains(word))
-        {
-            let error = WebSocketError::UnknownLoginKey(entry.key.clone());
-            findings.refuse(&entry.key_position, Reason::WebSocket(error));
-        }
-    }
+    port_logins::refuse_unknown_keys(
+        "websocket",
+        map,
+        |key| block::option_name(&[BLOCK], key),
+        findings,
+    );
     if websocket.port == 0 {
         return findings.ignore(at, NO_PORT);
     }
@@ -518,78 +507,16 @@ fn read_headers(websocket: &mut WebSocketOptions, entry: &Entry, findings: &mut 
     }
 }
 
-/// Reads the `authorization` block of the port. It refuses all keys that would have no effect,
-/// because the port could otherwise be open.
-fn read_login(websocket: &mut WebSocketOptions, entry: &Entry, findings: &mut Findings) {
-    let value = &entry.value;
-    let errors = findings.errors.len();
-    for inner in values::map(&value.value)
-        .into_iter()
-        .flat_map(|map| map.iter())
-    {
-        let name = block::option_name(&[logins::BLOCK], &inner.key);
-        if !inner.is_variable && !matches!(name, Some("user" | "password" | "token" | "timeout")) {
-            findings.refuse(
-                &inner.key_position,
-                Reason::WebSocket(WebSocketError::LoginKey(inner.key.clone())),
-            );
-        }
-    }
-    if findings.errors.len() > errors {
-        return;
-    }
-    let Some((logins, positions)) = logins::read(value, findings) else {
-        return;
-    };
-    logins.check(&positions, findings);
-    let read = logins.authorization;
-    if let Some(error) = logins::lost_password(&read) {
-        findings.refuse(&value.position, Reason::Login(error));
-    }
-    warn_of_secrets(
-        &read.user,
-        [&read.password, &read.token],
-        &positions,
-        &value.position,
-        findings,
-    );
-    websocket.auth_timeout = positions.contains_key("timeout").then_some(read.timeout);
-    let own = &mut websocket.authorization;
-    (own.user, own.password, own.token) = (read.user, read.password, read.token);
-}
-
-fn warn_of_secrets(
-    user: &str,
-    [password, token]: [&Secret; 2],
-    positions: &Positions,
-    block: &Position,
-    findings: &mut Findings,
-) {
-    for (key, secret) in [("password", password), ("token", token)] {
-        if let Some(text) = hash_warning(&format!("websocket {key}"), secret) {
-            findings.warn(positions.get(key).unwrap_or(block), &text);
-        }
-    }
-    if !user.is_empty() && password.is_empty() {
-        findings.warn(block, &format!("user {user:?} has no password"));
-    }
-}
-
 /// Returns an error if the logins of the block do not fit the server's list of users.
 pub(crate) fn check_logins(draft: &Draft) -> Option<ConfigError> {
     let own = &draft.options.websocket.as_ref()?.authorization;
-    let beside_users = |key| Reason::WebSocket(WebSocketError::BesideUsers(key));
-    let reason = match (&draft.logins.authorization.users, own.no_auth_user.clone()) {
-        (Some(_), _) if !own.user.is_empty() => beside_users("username"),
-        (Some(_), _) if !own.token.is_empty() => beside_users("token"),
-        (Some(users), Some(name)) if users.iter().all(|user| user.name != name) => {
-            Reason::Login(LoginError::AnonymousUnknown(name))
-        }
-        (None, Some(name)) => Reason::Login(LoginError::AnonymousWithoutUsers(name)),
-        _ => return None,
-    };
     Some(ConfigError {
         position: draft.websocket_position.clone(),
-        reason,
+        reason: port_logins::conflict("websocket", own, draft)?,
     })
+}
+
+fn read_login(websocket: &mut WebSocketOptions, entry: &Entry, findings: &mut Findings) {
+    websocket.auth_timeout =
+        port_logins::read("websocket", &mut websocket.authorization, entry, findings);
 }

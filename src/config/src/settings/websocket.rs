@@ -50,19 +50,8 @@ impl WebSocketOptions {
     }
 
     /// Returns the logins of this port, given those of the server.
-    ///
-    /// A user, a token or a `no_auth_user` in the block replaces all three of the server. The list
-    /// of users, the operators and the auth callout still count. Source: nats-server 2.15.
     pub fn logins(&self, server: &Authorization) -> Authorization {
-        let own = &self.authorization;
-        let has_own = !own.user.is_empty() || !own.token.is_empty() || own.no_auth_user.is_some();
-        Authorization {
-            users: server.users.clone(),
-            callout: server.callout.clone(),
-            trust: server.trust.clone(),
-            timeout: self.auth_timeout.unwrap_or(server.timeout),
-            ..(if has_own { own } else { server }).clone()
-        }
+        super::port_logins::combine(&self.authorization, self.auth_timeout, server)
     }
 
     /// Returns the logins of leaf nodes on this port, given those of the server. Without

@@ -2,6 +2,7 @@
 //!
 //! This module does not depend on sockets, subscriptions or other connections.
 
+pub mod device;
 pub mod outbox;
 mod ping;
 
@@ -54,6 +55,8 @@ pub struct ClientTexts {
     pub version: Box<str>,
     /// Username supplied by the client.
     pub user: Box<str>,
+    /// State of a client that speaks MQTT. A connection has no room for a field of its own.
+    pub device: Option<Box<device::Device>>,
 }
 
 /// Whether a receiver may be denied a message of a stream.

@@ -98,6 +98,8 @@ pub struct Engine {
     leaves: Option<Box<Leaves>>,
     /// Seed for `leaves`, which a reload can add.
     seed: u64,
+    /// Buffer in which the message of a device becomes a PUB.
+    device_op: Vec<u8>,
     memory: Memory,
     closed: ClosedConnections,
     ledger: Ledger,
@@ -148,6 +150,7 @@ impl Engine {
             parts,
             deliveries: Deliveries::new(shard, shards + u16::from(has_spare), seed),
             imports: Imports::new(seed ^ setup.hash_seed),
+            device_op: Vec::new(),
             memory: Memory::new(shards),
             closed: ClosedConnections::new(setup.closed_max),
             ledger: Ledger::default(),

@@ -2,6 +2,7 @@
 //! connection's end.
 
 use super::connections::{Due, Ended, Protocol, Wait};
+use super::input::publish_will;
 use super::output::{check_holds, check_write_deadline, flush, flush_log, resume_publishers};
 use super::parts::Parts;
 use super::refs::Source;
@@ -124,17 +125,24 @@ impl Engine {
                             routes.check_deadline(parts, edge, key)
                         }
                         (Protocol::Leaf, _, Some(leaves)) => leaves.check_deadline(parts, key),
+                        (Protocol::Mqtt, ..) => {
+                            parts.connections.check_keep_alive(&mut parts.cx, key)
+                        }
                         _ => {}
                     }
                     check_holds(parts, edge, key);
                     check_write_deadline(parts, edge, key);
                 }
+                // A device gets no PINGs. Its keep-alive shows whether it lives.
+                Some(Due::Ping(key)) if parts.connections[key].is_device() => {}
                 Some(Due::Ping(key)) => {
                     // For a client, traffic in either direction delays a PING, as in gnatsd 1.2.0.
                     // A server gets none before its handshake has ended, and then nothing delays
                     // it, because it also tells the other server that this one lives.
                     let activity = match parts.connections[key].peer.protocol() {
-                        Protocol::Client => Some(parts.connections[key].last_activity),
+                        Protocol::Client | Protocol::Mqtt => {
+                            Some(parts.connections[key].last_activity)
+                        }
                         _ if parts.connections.wires().get(key).is_some() => None,
                         Protocol::Route | Protocol::Leaf => Some(parts.cx.now),
                     };
@@ -199,6 +207,9 @@ impl Engine {
                 flush(parts, edge, key);
                 continue;
             }
+            if parts.connections[key].is_device() {
+                publish_will(parts, key, reason);
+            }
             events.record_end(parts, key, reason);
             closed.record(
                 &mut parts.cx,
@@ -215,11 +226,8 @@ impl Engine {
                 .connections
                 .start_removal(&mut parts.cx, &mut parts.interest, key);
             edge.ended(key, reason);
-            match (
-                parts.connections[key].peer.protocol(),
-                &mut *routes,
-                &mut *leaves,
-            ) {
+            let protocol = parts.connections[key].peer.protocol();
+            match (protocol, &mut *routes, &mut *leaves) {
                 (Protocol::Route, Some(routes), _) => routes.forget(parts, key, reason),
                 (Protocol::Leaf, _, Some(leaves)) => leaves.forget(parts, key, reason),
                 _ => {

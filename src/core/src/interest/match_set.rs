@@ -24,6 +24,8 @@ use crate::shard_set::ShardSet;
 /// Protocol verb for delivering a message with headers. Skipping the first byte gives `MSG `, the
 /// verb for a message without headers.
 const VERB: &[u8] = b"HMSG ";
+/// Start of the sids of devices. A client that has such a sid only loses the fast paths.
+pub(crate) const DEVICE_MARK: &[u8] = b"~";
 /// Length in bytes at which a subject is stored once and shared by all queue group members.
 ///
 /// Shorter subjects are duplicated per member, so that a delivery needs fewer copies.
@@ -731,7 +733,8 @@ impl MatchSet {
             && (self.subject_len < LONG_SUBJECT_BYTES
                 || sid_len >= self.subject_len
                 || (is_plain && self.text.len() < REPEATED_TEXT_BYTES_MAX));
-        self.has_short_prefixes |= !has_own_start;
+        // A device takes no line, so it needs the path that builds each copy, too.
+        self.has_short_prefixes |= !has_own_start || receiver.sid.starts_with(DEVICE_MARK);
         let mut start = 0;
         if self.text.len() > shared || !has_own_start {
             start = self.text.len();

@@ -11,6 +11,7 @@ pub mod error;
 pub mod info;
 pub mod leaf;
 mod line;
+pub mod mqtt;
 mod op;
 mod parser;
 pub mod route;

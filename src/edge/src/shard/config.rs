@@ -148,7 +148,7 @@ fn port_rules(
     let mut timeouts = Timeouts::of(&options.limits);
     match kind {
         PortKind::Monitor => return None,
-        PortKind::Client => {}
+        PortKind::Client | PortKind::Mqtt => {}
         // Leaves on the WebSocket port have their own authenticator, so the engine must ask. That
         // also closes them when a reload removes their port.
         PortKind::Leaf => {

@@ -283,7 +283,14 @@ impl Handshakes {
                     .header_failures
                     .add("PROXY headers", peer_of(it), &text, false, now);
             }
-            (PortKind::Monitor | PortKind::Client | PortKind::Route | PortKind::Leaf, _) => {
+            (
+                PortKind::Monitor
+                | PortKind::Client
+                | PortKind::Mqtt
+                | PortKind::Route
+                | PortKind::Leaf,
+                _,
+            ) => {
                 name.log_tls_error(&failure.reason);
                 return name.log_closed();
             }

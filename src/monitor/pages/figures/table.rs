@@ -177,7 +177,7 @@ pub(super) const FIGURES: &[Figure] = &[
         .gauge("leafnodes", "Open connections to leaf nodes and hubs."),
     field("gateway", Server(|_| json!({}))),
     field("leaf", Server(leaf)),
-    field("mqtt", Server(|_| json!({}))),
+    field("mqtt", Server(mqtt)),
     field(
         "jetstream",
         Server(|v| jsz::summary(v.request.pages).into()),
@@ -429,6 +429,24 @@ fn websocket(page: &Varz<'_>) -> Value {
         ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
     ];
     object(fields)
+}
+
+/// Returns the `mqtt` object, which is empty without a port for MQTT.
+fn mqtt(page: &Varz<'_>) -> Value {
+    let port = page.request.config.ports.get(PortKind::Mqtt);
+    let (Some(options), Some(port)) = (&page.options.mqtt, port) else {
+        return json!({});
+    };
+    object([
+        ("host", options.host.as_str().into()),
+        ("port", port.number.into()),
+        (
+            "no_auth_user",
+            options.authorization.no_auth_user.as_deref().into(),
+        ),
+        ("tls_map", if_true(options.maps_certificates())),
+        ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
+    ])
 }
 
 /// Returns the `leaf` object, which is empty without a port for leaf nodes and without remotes.

@@ -67,6 +67,10 @@ fn kind(path: &str, name: &str, default: &str) -> Option<Kind> {
         ("tls", "verify_cert_and_check_known_urls") => Word(&["false"]),
         ("tls", "handshake_first") => Word(&["true", "false", "auto"]),
         ("", "websocket") => WEBSOCKET,
+        ("", "mqtt") => Word(&[
+            "{listen: '127.0.0.1:-1'}",
+            "{listen: '127.0.0.1:-1', authorization {timeout: 3}}",
+        ]),
         // The daemon of this machine must not get the log of a test.
         ("", "syslog") => Word(&["true; remote_syslog: \"unix://@DIR@/syslog\""]),
         _ if ["true", "false"].contains(&default) => BOOL,

@@ -144,7 +144,10 @@ impl Connections {
         text: &str,
         reason: CloseReason,
     ) {
-        self.send_error(cx, key, text);
+        match self[key].is_device() {
+            true => self.refuse_connect(cx, key, reason),
+            false => self.send_error(cx, key, text),
+        }
         self.end(cx, key, reason, Farewell::Linger);
     }
 

@@ -116,6 +116,7 @@ pub(crate) struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Client,
+    Mqtt,
     Route,
     Leaf,
 }
@@ -125,6 +126,7 @@ impl Peer {
     pub(crate) fn protocol(&self) -> Protocol {
         match self.kind {
             PortKind::Monitor | PortKind::Client | PortKind::WebSocket => Protocol::Client,
+            PortKind::Mqtt => Protocol::Mqtt,
             PortKind::Route => Protocol::Route,
             PortKind::Leaf => Protocol::Leaf,
         }
@@ -188,7 +190,7 @@ pub(crate) struct Connection {
     pub(crate) is_stuck: bool,
     /// Whether the protocol is logged. As in gnatsd 1.2.0, this is decided at the start.
     pub(super) is_traced: bool,
-    /// Whether a message to this client is logged or permits a reply.
+    /// Whether a message to this client is logged, permits a reply, or becomes a packet of MQTT.
     pub(super) is_watched: bool,
 
     /// Whether the socket has been read.
@@ -260,7 +262,11 @@ pub(super) fn ping_interval(cx: &Context, kind: PortKind) -> Duration {
     let interval = cx.config.timeouts_for(kind).ping_interval;
     match kind {
         PortKind::Route => interval.min(ROUTE_PING_INTERVAL_MAX),
-        PortKind::Monitor | PortKind::Client | PortKind::WebSocket | PortKind::Leaf => interval,
+        PortKind::Monitor
+        | PortKind::Client
+        | PortKind::WebSocket
+        | PortKind::Mqtt
+        | PortKind::Leaf => interval,
     }
 }
 
@@ -287,7 +293,7 @@ impl Connection {
             is_blocked: false,
             is_stuck: false,
             is_traced,
-            is_watched: is_traced && kind.has_clients(),
+            is_watched: is_traced && kind.has_clients() || kind == PortKind::Mqtt,
             was_read: false,
             has_new_input: false,
             has_backlog: false,

@@ -28,11 +28,11 @@ use crate::time::Time;
 const CREDENTIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Connections {
-    /// Starts the login timeout of a new connection, if a login is required. A leaf must always
-    /// send CONNECT.
+    /// Starts the login timeout of a new connection, if a login is required. A leaf and a device
+    /// must always send CONNECT.
     pub(crate) fn start_login_deadline(&mut self, cx: &Context, key: ConnKey) {
         let auth = self[key].auth(cx);
-        if auth.is_required || self[key].peer.is_leaf() {
+        if auth.is_required || self[key].peer.is_leaf() || self[key].is_device() {
             let until = cx.now + auth.timeout;
             self[key].gate = LoginGate::AwaitingConnect { until };
             self.schedule_timer(key, until);
@@ -53,7 +53,8 @@ impl Connections {
     ) -> bool {
         // With an INFO, a leaf asks for compression.
         let is_info = first == b'I' && self[key].peer.is_leaf();
-        if is_info || first.eq_ignore_ascii_case(&b'C') {
+        // A device says by itself whether its first packet is CONNECT.
+        if is_info || self[key].is_device() || first.eq_ignore_ascii_case(&b'C') {
             return true;
         }
         let anonymous = self[key].auth(cx).anonymous.clone();
@@ -92,6 +93,19 @@ impl Connections {
                 format_args!("->> [CONNECT {shown}]"),
             );
         }
+        self.log_in(cx, interest, edge, key, parsed)
+    }
+
+    /// Applies the fields of a CONNECT, and checks its credentials.
+    pub(crate) fn log_in(
+        &mut self,
+        cx: &mut Context,
+        interest: &mut Interest,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        parsed: connect::Connect,
+    ) -> bool {
+        let connection = &mut self[key];
         cx.quota
             .charge(CONNECT_WORK + parsed.signature.as_ref().map_or(0, |_| SIGNATURE_WORK));
         connection.client.merge(parsed);
@@ -136,7 +150,8 @@ impl Connections {
         match self[key].gate {
             // The result of the first check came after the options had changed.
             LoginGate::Checking { .. } => return self.check_login(cx, interest, edge, key),
-            LoginGate::AwaitingConnect { .. } if self[key].peer.is_leaf() => {}
+            LoginGate::AwaitingConnect { .. }
+                if self[key].peer.is_leaf() || self[key].is_device() => {}
             _ if !self[key].auth(cx).is_required => drop(self.set_user(cx, interest, key, None)),
             LoginGate::AwaitingConnect { .. } => {}
             LoginGate::Open | LoginGate::CheckingAgain { .. } => {

@@ -8,6 +8,7 @@ mod account;
 mod close;
 mod connection;
 mod deadlines;
+mod devices;
 mod drops;
 mod input;
 mod internal;

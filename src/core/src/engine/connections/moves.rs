@@ -168,7 +168,7 @@ impl Connections {
             is_subject_checked: moved.is_subject_checked,
             is_translated: moved.is_translated,
             is_traced: moved.is_traced,
-            is_watched: moved.is_traced,
+            is_watched: moved.is_traced || moved.peer.kind == PortKind::Mqtt,
             misses_info: moved.misses_info,
             was_read: true,
             traffic: moved.traffic,

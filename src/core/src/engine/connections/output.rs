@@ -202,14 +202,23 @@ impl Connections {
         Some(connection.id.key())
     }
 
-    /// Appends protocol lines to the outbox of a connection, unless it has ended.
+    /// Appends protocol lines to the outbox of a connection, unless it has ended or is a device.
     pub(crate) fn send(&mut self, cx: &mut Context, key: ConnKey, lines: &[u8]) {
+        let connection = &self[key];
+        if connection.is_device() {
+            return;
+        } else if connection.is_traced && connection.is_open() {
+            trace_sent(&mut cx.log, &connection.peer, lines);
+        }
+        self.send_bytes(cx, key, lines);
+    }
+
+    /// Appends lines or packets to the outbox of a connection, unless it has ended.
+    #[inline(always)]
+    pub(crate) fn send_bytes(&mut self, cx: &mut Context, key: ConnKey, lines: &[u8]) {
         let (connection, output) = self.with_output(key);
         if !connection.is_open() {
             return;
-        }
-        if connection.is_traced {
-            trace_sent(&mut cx.log, &connection.peer, lines);
         }
         connection.outbox.push(&mut output.pool, lines, &[]);
         cx.quota.charge(lines.len());

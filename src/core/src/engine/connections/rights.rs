@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::{Connection, Connections, Protocol, Wait};
 use crate::accounts::StreamImport;
 use crate::client::Screening;
+use crate::client::device::RESERVED_PREFIX;
 use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
@@ -266,8 +267,9 @@ impl Connections {
         let has_permits = permissions
             .as_ref()
             .is_some_and(|p| p.responses().is_some());
-        connection.is_watched =
-            (connection.is_traced || has_permits) && connection.peer.protocol() == Protocol::Client;
+        connection.is_watched = (connection.is_traced || has_permits)
+            && connection.peer.protocol() == Protocol::Client
+            || connection.is_device();
         let checker = |p| {
             Box::new(PublishChecker::with_memory(
                 p,
@@ -341,7 +343,10 @@ impl Connections {
                 Protocol::Route | Protocol::Leaf => {
                     self.may_export(cx, key, sub.subject(), sub.queue())
                 }
-                Protocol::Client => subscription_filter(cx, &self[key], sub.subject(), sub.queue()),
+                Protocol::Mqtt if sub.subject().starts_with(RESERVED_PREFIX) => Some(None),
+                Protocol::Client | Protocol::Mqtt => {
+                    subscription_filter(cx, &self[key], sub.subject(), sub.queue())
+                }
             };
             match verdict {
                 Some(filter) => {
@@ -365,7 +370,7 @@ impl Connections {
 
     /// Removes a subscription that is no longer allowed. A client gets an error.
     fn revoke(&mut self, cx: &mut Context, interest: &mut Interest, key: ConnKey, id: SubId) {
-        if self[key].peer.protocol() == Protocol::Client {
+        if self[key].peer.kind.has_clients() {
             let sub = interest.sub(id);
             cx.quota
                 .charge((sub.subject().len() + sub.sid().len()) * QUOTED_BYTE_WORK);

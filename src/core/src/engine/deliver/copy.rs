@@ -53,6 +53,8 @@ pub(super) struct Scratch {
     pub(super) is_refused: bool,
     /// Protocol line that is being built for one receiver.
     pub(super) line: Vec<u8>,
+    /// Topic that is being built for a device.
+    pub(super) topic: Vec<u8>,
     pub(super) servers: Chosen,
     pub(super) passing: Passing,
     pub(super) traces: Traces,
@@ -81,6 +83,7 @@ impl Scratch {
             duplicate_check: 0,
             is_refused: false,
             line: Vec::new(),
+            topic: Vec::new(),
             servers: Chosen::default(),
             passing: Passing::new(),
             traces: Traces::new(),
@@ -426,6 +429,9 @@ impl<'a> Fanout<'a> {
         message: &Envelope<'_>,
         is_verbatim: bool,
     ) -> bool {
+        if !is_verbatim && self.connections[target.conn].is_device() {
+            return self.copy_to_device(target, message);
+        }
         let set = self.set;
         self.append(
             target,
@@ -460,11 +466,11 @@ impl<'a> Fanout<'a> {
             })
     }
 
-    /// Lets `push` write to the outbox of another server, and counts `count` messages. It gets
-    /// [`Scratch::line`], and returns the size of the bodies. Returns `false` if the server cannot
-    /// receive anything.
+    /// Lets `push` write to the outbox of another server or a device, and counts `count` messages.
+    /// It gets [`Scratch::line`], and returns the size of the bodies. Returns `false` if the
+    /// connection cannot receive anything.
     #[inline(always)]
-    pub(super) fn append_to_server(
+    pub(super) fn append_to_connection(
         &mut self,
         key: ConnKey,
         count: u64,

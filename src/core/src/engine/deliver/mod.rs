@@ -15,6 +15,7 @@
 //! bytes, and moves to the heap only if its share of the turn ends (`held.rs`).
 
 mod copy;
+mod devices;
 mod direct;
 mod feed;
 mod forward;
@@ -38,6 +39,7 @@ use crate::interest::{AccountId, ConnKey, SearchId};
 use crate::proto::{Publish, trace};
 use copy::Fanout;
 use copy::Scratch;
+pub(crate) use devices::Arrival as DeviceArrival;
 pub(crate) use feed::{Feed, Reach};
 use held::HeldDeliveries;
 pub(crate) use pipeline::{Blocked, Outcome};

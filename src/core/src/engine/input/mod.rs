@@ -3,12 +3,14 @@
 mod lanes;
 mod leaves;
 mod links;
+mod mqtt;
 mod operations;
 mod publish;
 mod read;
 mod translated;
 
 use super::deliver::Blocked;
+pub(super) use mqtt::publish_will;
 
 /// Result of handling the operation at the start of some input.
 #[derive(Clone, Copy, Debug)]

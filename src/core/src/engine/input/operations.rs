@@ -108,7 +108,7 @@ fn trace_subscription(
     );
 }
 
-fn subscribe(
+pub(super) fn subscribe(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
@@ -178,7 +178,7 @@ fn subscribe(
     Ok(())
 }
 
-fn unsubscribe(
+pub(super) fn unsubscribe(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,

@@ -2,6 +2,7 @@
 //! path of a PUB.
 
 use super::leaves::{Arrival, LIMITS_BEFORE_LOGIN};
+use super::mqtt::{self, FromDevice};
 use super::publish::{Operation, handle_publish};
 use super::translated::handle_translated;
 use super::{Handled, links, operations, publish};
@@ -368,7 +369,10 @@ impl Engine {
         };
         (
             limits,
-            connection.has_login() & !cx.is_cluster_shard & !connection.is_translated(),
+            connection.has_login()
+                & !cx.is_cluster_shard
+                & !connection.is_translated()
+                & !connection.is_device(),
         )
     }
 
@@ -392,6 +396,7 @@ impl Engine {
         }
         match parts.connections[key].peer.protocol() {
             Protocol::Client => {}
+            Protocol::Mqtt => return self.handle_device_input(edge, key, input),
             Protocol::Route => return self.handle_route_operation(edge, key, input),
             Protocol::Leaf => return self.handle_leaf_operation(edge, key, input),
         }
@@ -439,6 +444,22 @@ impl Engine {
             }
             Err(error) => refuse_input(parts, key, (input, offset), limits, error),
         }
+    }
+
+    /// Handles the packet at the start of the input of a device.
+    #[inline(never)]
+    fn handle_device_input(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> Handled {
+        // Rule K3.
+        if !mqtt::is_publish(input) && !self.catch_up(edge, key, CatchUp::Done) {
+            return Handled::Blocked(Blocked::Waiting);
+        }
+        let mut device = FromDevice {
+            parts: &mut self.parts,
+            imports: &mut self.imports,
+            deliveries: &mut self.deliveries,
+            op: &mut self.device_op,
+        };
+        device.handle_packet(edge, key, input)
     }
 
     /// Handles the operation of another server at the start of `input`.

@@ -74,7 +74,9 @@ impl EngineConfig {
         match kind {
             PortKind::Monitor => false,
             PortKind::Client => true,
-            PortKind::WebSocket | PortKind::Leaf => self.other_ports.get(kind).is_some(),
+            PortKind::WebSocket | PortKind::Mqtt | PortKind::Leaf => {
+                self.other_ports.get(kind).is_some()
+            }
             PortKind::Route => self.cluster.is_some(),
         }
     }

@@ -68,7 +68,7 @@ impl Fanout<'_> {
             for part in [start, message.subject, b" "] {
                 self.scratch.line.extend_from_slice(part);
             }
-            self.append_to_server(key, run.count() as u64, |outbox, pool, line| {
+            self.append_to_connection(key, run.count() as u64, |outbox, pool, line| {
                 outbox.push_run(pool, line, run);
                 run.bodies_len()
             });
@@ -329,7 +329,7 @@ impl Fanout<'_> {
         {
             return;
         }
-        let is_sent = self.append_to_server(
+        let is_sent = self.append_to_connection(
             key,
             form.is_counted.into(),
             #[inline(always)]

@@ -37,7 +37,7 @@ pub(super) fn push_event(lines: &mut Vec<u8>, time: &str, mut event: Value) {
 pub(super) fn event_of_connection(parts: &Parts, kind: &str, key: ConnKey) -> Value {
     let connection = &parts.connections[key];
     let number = match connection.peer.protocol() {
-        Protocol::Client => 0,
+        Protocol::Client | Protocol::Mqtt => 0,
         Protocol::Route => 1,
         Protocol::Leaf => 4,
     };

@@ -1,0 +1,90 @@
+//! Topics as subjects. A level is a token.
+//!
+//! | in a topic | in a subject |
+//! | --- | --- |
+//! | an empty level | `/` |
+//! | `.` | `//` |
+//! | a blank, `*`, `>` | `/20`, `/2A`, `/3E` |
+//! | `+` and `#` in a filter | `*` and `>` |
+//!
+//! nats-server has the same subjects, but not the third row.
+
+use crate::subject::tokens;
+
+/// Characters that a subject cannot have as they are, with their forms. A reader tries them in
+/// this order.
+const ESCAPES: [(u8, &[u8]); 4] = [
+    (b'.', b"//"),
+    (b' ', b"/20"),
+    (b'*', b"/2A"),
+    (b'>', b"/3E"),
+];
+
+/// Returns `None` if the level has a control character, which could end a protocol line.
+#[inline]
+fn push_level(out: &mut Vec<u8>, level: &[u8]) -> Option<()> {
+    if level.is_empty() {
+        out.push(b'/');
+    }
+    for &byte in level {
+        match ESCAPES.iter().find(|it| it.0 == byte) {
+            Some((_, form)) => out.extend_from_slice(form),
+            None if byte.is_ascii_control() => return None,
+            None => out.push(byte),
+        }
+    }
+    Some(())
+}
+
+fn levels(topic: &str) -> impl Iterator<Item = &[u8]> {
+    topic.as_bytes().split(|&byte| byte == b'/')
+}
+
+/// Appends the subject for a topic. Returns `None` if there is none.
+#[inline]
+pub fn push_subject(out: &mut Vec<u8>, topic: &str) -> Option<()> {
+    for level in levels(topic) {
+        push_level(out, level)?;
+        out.push(b'.');
+    }
+    out.pop().map(drop)
+}
+
+/// Returns the pattern for a filter, or `None` if that is invalid. If the pattern ends with `.>`,
+/// the filter also matches the subject before that. [MQTT-4.7.1-2], [MQTT-4.7.1-3]
+pub fn pattern(filter: &str) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    let mut levels = levels(filter).peekable();
+    while let Some(level) = levels.next() {
+        match level {
+            b"+" => out.push(b'*'),
+            b"#" if levels.peek().is_none() => out.push(b'>'),
+            _ if level.contains(&b'+') || level.contains(&b'#') => return None,
+            _ => push_level(&mut out, level)?,
+        }
+        out.push(b'.');
+    }
+    out.pop();
+    (!filter.is_empty()).then_some(out)
+}
+
+/// Appends the topic for a subject to the empty `out`. Returns `None` if there is none, because a
+/// client would close its connection for it.
+#[inline]
+pub fn push_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
+    for mut token in tokens(subject) {
+        while let Some(slash) = token.iter().position(|&byte| byte == b'/') {
+            out.extend_from_slice(&token[..slash]);
+            let escape = ESCAPES.iter().find(|it| token[slash..].starts_with(it.1));
+            // As in nats-server, any other slash is dropped.
+            out.extend(escape.map(|it| it.0));
+            token = &token[slash + escape.map_or(1, |it| it.1.len())..];
+        }
+        out.extend_from_slice(token);
+        out.push(b'/');
+    }
+    out.pop();
+    let is_forbidden = |it: char| matches!(it, '+' | '#') || it.is_control();
+    let topic = str::from_utf8(out).ok()?;
+    (!topic.is_empty() && !topic.contains(is_forbidden)).then_some(())
+}
