@@ -734,7 +734,7 @@ impl MatchSet {
                 || sid_len >= self.subject_len
                 || (is_plain && self.text.len() < REPEATED_TEXT_BYTES_MAX));
         // A device takes no line, so it needs the path that builds each copy, too.
-        self.has_short_prefixes |= !has_own_start || receiver.sid.starts_with(DEVICE_MARK);
+        self.has_short_prefixes |= !has_own_start | (receiver.sid.first() == DEVICE_MARK.first());
         let mut start = 0;
         if self.text.len() > shared || !has_own_start {
             start = self.text.len();

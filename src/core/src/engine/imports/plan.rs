@@ -449,7 +449,7 @@ impl Imports {
 
     /// Writes the headers of a request on `subject` to their buffer, with details of its client.
     /// Returns the measurement of its latency, and whether it is part of a fast batch.
-    #[inline]
+    #[inline(always)]
     fn describe_requester(
         &mut self,
         parts: &mut Parts,

@@ -11,7 +11,7 @@ use crate::engine::peers::{Detour, FullLane, Needs};
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
-use crate::interest::{ConnKey, Receivers};
+use crate::interest::ConnKey;
 use crate::proto::route::{Recipients, RoutedMessage};
 use crate::proto::trace::{is_only_traced, is_traced};
 use crate::quote::Quoted;
@@ -50,6 +50,15 @@ impl Routes {
         if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject) {
             return Ok(Outcome::Plain);
         }
+        let mut trace = None;
+        if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
+            let publish = routed.as_publish();
+            if Traces::is_asked_by_route(parts, key, publish.header_bytes()) {
+                trace = Some(deliveries.begin_trace(parts, edge, (key, account), &publish));
+            } else if is_only_traced(publish.header_bytes()) {
+                return Ok(Outcome::Settled);
+            }
+        }
         let relayed = Relayed {
             conn,
             account,
@@ -59,37 +68,13 @@ impl Routes {
             is_for_all_groups: false,
             late_fence,
             requester,
-            trace: None,
+            trace,
         };
-        if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
-            return Ok(self.deliver_traced(deliveries, parts, edge, found, relayed));
-        }
-        Ok(self.relay.deliver(deliveries, parts, edge, found, relayed))
-    }
-
-    /// Delivers a message that has the header of a trace.
-    #[cold]
-    #[inline(never)]
-    fn deliver_traced(
-        &mut self,
-        deliveries: &mut Deliveries,
-        parts: &mut Parts,
-        edge: &mut impl Edge,
-        found: Receivers,
-        relayed: Relayed<'_>,
-    ) -> Outcome {
-        let key = relayed.conn.key();
-        let publish = relayed.routed.as_publish();
-        let trace = Traces::is_asked_by_route(parts, key, publish.header_bytes())
-            .then(|| deliveries.begin_trace(parts, edge, (key, relayed.account), &publish));
-        if trace.is_some() || !is_only_traced(publish.header_bytes()) {
-            self.relay
-                .deliver(deliveries, parts, edge, found, Relayed { trace, ..relayed });
-        }
-        if let Some(trace) = trace {
+        let outcome = self.relay.deliver(deliveries, parts, edge, found, relayed);
+        Ok(trace.map_or(outcome, |trace| {
             deliveries.traces().end(parts, edge, trace);
-        }
-        Outcome::Settled
+            Outcome::Settled
+        }))
     }
 }
 
