@@ -118,7 +118,7 @@ fn cache_serves_its_accounts_after_a_restart_without_the_source() {
     push(&source, &A.jwt(json!({})));
     let conf_for = |source: &Server| {
         let block = format!(
-            "{{ type: cache, dir: {:?}, ttl: '200ms' }}",
+            "{{ type: cache, dir: {:?}, ttl: '200ms', limit: 2 }}",
             of_cache.path()
         );
         let routes = cluster_conf(&[format!("nats://{}", source.route_address())], "");
@@ -129,6 +129,10 @@ fn cache_serves_its_accounts_after_a_restart_without_the_source() {
     wait_until(TIMEOUT, "the cache has the account", || {
         A.knock(&cache).line() == "PONG"
     });
+    // The system account and A have the two files.
+    push(&source, &B.jwt(json!({})));
+    B.client(&cache);
+    assert_eq!(std::fs::read_dir(&of_cache).unwrap().count(), 2);
     drop((source, cache));
     A.client(&start(&cache_conf));
 

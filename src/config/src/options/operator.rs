@@ -154,7 +154,7 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
     Opt {
         keys: &["limit"],
         about: "Highest number of accounts that the resolver stores. It refuses the push of a \
-                further one. 0 and -1 mean no limit.",
+                further one, but a `cache` keeps that in memory. 0 and -1 mean no limit.",
         change: Change::Live,
         effect: Effect::Set(|resolver, value| {
             resolver.limit = values::positive_or(values::int(value)?.max(0), usize::MAX)?;
@@ -342,12 +342,7 @@ fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
                 Err(mistake("the resolver URL has no dir"))
             }
             (Kind::Fetching(source), _) => {
-                if options.limit != usize::MAX {
-                    let text = "limit has no effect: this resolver keeps each JWT that it has used";
-                    findings.ignore(&entry.value.position, text);
-                }
                 Ok(ResolverOptions {
-                    limit: usize::MAX,
                     // As in nats-server, a cache follows the deletions of the operator.
                     allows_deletion: true,
                     source: Some(source),

@@ -69,6 +69,8 @@ pub(super) struct Store {
     unapplied: BTreeMap<Key, Unapplied>,
     /// Accounts that a source has sent since they were last asked for. A new member may lack them.
     confirmed: BTreeSet<Key>,
+    /// Accounts of a cache that are only in memory, because its directory was at the `limit`.
+    without_file: BTreeSet<Key>,
     /// Pending reads and writes of JWT files. Empty if the resolver has no directory.
     disk: DiskQueue,
 }
@@ -124,6 +126,11 @@ impl Store {
 
     pub(super) fn has_directory(&self) -> bool {
         self.options.directory.is_some()
+    }
+
+    /// Returns whether the JWT of an account belongs in the directory.
+    fn has_file(&self, account: &str) -> bool {
+        self.has_directory() && !self.without_file.contains(account)
     }
 
     pub(super) fn trust(&self) -> &Trust {
@@ -346,6 +353,10 @@ impl Store {
 
     /// Stores an offered JWT.
     fn adopt(&mut self, account: &Key, text: &str) {
+        let has_room = self.entries.len() - self.without_file.len() < self.options.limit;
+        if !has_room && self.options.source.is_some() && !self.entries.contains_key(account) {
+            self.without_file.insert(account.clone());
+        }
         self.record(
             account,
             Some(File {
@@ -354,7 +365,7 @@ impl Store {
             }),
         );
         // An unreadable file may be younger. The next read that works decides.
-        if self.has_directory() && !self.disk.has_failed_read(account) {
+        if self.has_file(account) && !self.disk.has_failed_read(account) {
             self.disk.write(account);
         }
     }
@@ -427,6 +438,7 @@ impl Store {
     fn check_room(&self, account: &str) -> Result<(), Denial> {
         let limit = self.options.limit;
         match self.count < limit
+            || self.options.source.is_some()
             || self
                 .file(account)
                 .is_some_and(|it| it.state == State::Current)
@@ -516,7 +528,7 @@ impl Store {
         let current = file.filter(|it| it.state == State::Current);
         match self.entries.get(account) {
             None => file.is_some(),
-            Some(_) if self.disk.is_unwritten(account) => false,
+            Some(_) if self.disk.is_unwritten(account) || !self.has_file(account) => false,
             Some(own) if self.disk.failures().contains_key(account) => {
                 current.is_some_and(|it| Outline::of(&it.jwt).issued_at > own.issued_at)
             }
@@ -576,7 +588,7 @@ impl Store {
                 jwt: jwt.into(),
             }),
         );
-        if self.has_directory() {
+        if self.has_file(account) {
             self.disk.write(account);
         }
     }
