@@ -73,7 +73,9 @@ pub(super) fn smaller_cluster(world: &mut World, leader: usize) {
             [Verdict::Done, NOT_A_MEMBER, NEEDS_RESCUE].contains(&verdict)
         });
     }
-    if has_fault || world.theme == Theme::Names {
+    // Of four replicas, a stopping leader cannot hand over, so the guide lowers that count first.
+    let has_four = world.replicas.contains(&4);
+    if has_fault || world.theme == Theme::Names || has_four && is_refused {
         world.count(if is_refused {
             "refused removals"
         } else {

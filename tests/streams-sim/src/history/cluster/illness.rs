@@ -131,6 +131,11 @@ pub(super) fn ill_member(world: &mut World, _: usize) {
         is_untried || world.reigns() == reigns,
         "a leader moves again"
     );
+    if is_untried && world.registrar() == Some(victim) {
+        // The request that finds the fault can be lost with its leader, as at a death.
+        world.ask(victim, Intent::Create("Y", "b"));
+        world.publish_for(PROMISED_TIME);
+    }
     world.demand_within(3 * SECOND, Intent::Create("X", "a"));
     world.demand_within(ANSWER_TIME, Intent::Publish("a"));
     world.demand_service();
