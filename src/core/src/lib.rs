@@ -6,9 +6,9 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   link_table, placement > engine > leaf > route > client, interest, link > proto > accounts >
-//!   auth > permissions, position > allocation, close_reason, duration, meter, port, quote, rng,
-//!   s2, shard_set, stream_limits, subject, time > bytes
+//!   link_table, placement > engine > leaf > route > client > mqtt > interest, link > proto >
+//!   accounts > auth > permissions, position > allocation, close_reason, duration, meter, port,
+//!   quote, rng, s2, shard_set, stream_limits, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
@@ -25,6 +25,7 @@ pub mod leaf;
 pub mod link;
 pub mod link_table;
 pub mod meter;
+pub mod mqtt;
 pub mod permissions;
 pub mod placement;
 pub mod port;

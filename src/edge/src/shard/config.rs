@@ -58,6 +58,7 @@ impl ShardConfig {
                 info: client.info,
                 auth: client.auth,
                 other_ports: ports,
+                mqtt: gnatsd_core::mqtt::MqttConfig::default(),
                 cluster: None,
                 error_reports: options.error_reports,
                 leaves: options.leaves.as_ref().map(|block| LeafConfig {

@@ -8,6 +8,7 @@ use super::limits::Limits;
 use crate::accounts::Accounts;
 use crate::auth::{AuthRules, Secret};
 use crate::leaf::LeafConfig;
+use crate::mqtt::MqttConfig;
 use crate::permissions::Permissions;
 use crate::port::{PortKind, Ports};
 use crate::proto::info::ServerInfo;
@@ -33,6 +34,8 @@ pub struct EngineConfig {
     pub cluster: Option<ClusterConfig>,
     /// Options for leaf connections. `None` without a block `leafnodes`.
     pub leaves: Option<LeafConfig>,
+    /// Options for the sessions of devices.
+    pub mqtt: MqttConfig,
     /// Which failed attempts to reach a server are logged as errors.
     pub error_reports: ErrorReports,
     /// Whether [`Level::Debug`](super::log::Level::Debug) logging is enabled.

@@ -30,6 +30,8 @@ pub struct ShardStats {
     pub connections: u64,
     /// Number of the open client connections that use WebSocket.
     pub websocket_connections: u64,
+    /// Number of devices that were refused or closed because the streams had failed them.
+    pub mqtt_store_failures: u64,
     /// Total number of client connections since startup, including refused ones.
     pub connections_total: u64,
     /// Number of other servers that have a route. Always 0 except on the cluster shard.

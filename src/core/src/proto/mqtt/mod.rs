@@ -24,8 +24,8 @@ pub enum Packet<'a> {
     UnknownVersion,
     /// A message.
     Publish(Publish<'a>),
-    /// PUBACK, PUBREC, PUBREL or PUBCOMP, each a step of the message with this identifier.
-    Acknowledgement(u16),
+    /// A step of the message with this identifier.
+    Acknowledgement(Ack, u16),
     /// New filters, after the identifier for the answer.
     Subscribe(u16, Filters<'a>),
     /// Filters that end, after the identifier for the answer.
@@ -34,6 +34,19 @@ pub enum Packet<'a> {
     Ping,
     /// The orderly end, which discards the will.
     Disconnect,
+}
+
+/// Step after a PUBLISH. Its value is the first byte of its packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ack {
+    /// PUBACK ends a message with QoS 1.
+    Accepted = 0x40,
+    /// PUBREC answers a message with QoS 2.
+    Received = 0x50,
+    /// PUBREL answers PUBREC.
+    Released = 0x62,
+    /// PUBCOMP answers PUBREL, and frees the identifier.
+    Completed = 0x70,
 }
 
 /// Content of CONNECT.

@@ -1,6 +1,6 @@
 //! Parser for the packets of clients. It keeps no state between calls.
 
-use super::{Connect, Packet, Publish};
+use super::{Ack, Connect, Packet, Publish};
 
 /// Why the input is invalid. The connection must then be closed.
 type Fault = &'static str;
@@ -138,10 +138,10 @@ fn packet(first: u8, mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
     match first {
         0x10 => connect(fields),
         0x30..=0x3f => publish(first, fields).map(Packet::Publish),
-        0x40 | 0x50 | 0x62 | 0x70 => {
-            let id = fields.id()?;
-            fields.end(Packet::Acknowledgement(id))
-        }
+        0x40 => acknowledgement(Ack::Accepted, fields),
+        0x50 => acknowledgement(Ack::Received, fields),
+        0x62 => acknowledgement(Ack::Released, fields),
+        0x70 => acknowledgement(Ack::Completed, fields),
         0x82 => Ok(Packet::Subscribe(fields.id()?, Filters::new(fields, true)?)),
         0xa2 => Ok(Packet::Unsubscribe(
             fields.id()?,
@@ -151,6 +151,12 @@ fn packet(first: u8, mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
         0xe0 => fields.end(Packet::Disconnect),
         _ => Err("a packet has an unknown type, or wrong flags"),
     }
+}
+
+#[inline]
+fn acknowledgement(ack: Ack, mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
+    let id = fields.id()?;
+    fields.end(Packet::Acknowledgement(ack, id))
 }
 
 #[inline]

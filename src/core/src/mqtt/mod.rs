@@ -1,0 +1,5 @@
+//! The sessions of MQTT clients.
+
+mod config;
+
+pub use config::MqttConfig;
