@@ -51,6 +51,8 @@ pub enum CloseReason {
     DuplicateRoute,
     /// Another connection with MQTT has the same client id.
     DuplicateClientId,
+    /// The streams could not store or read what the session of a device needs.
+    StoreFailure,
     /// A configuration change removed the cluster route or requires it to reconnect.
     RouteRemoved,
     /// A user of the system account has asked for the end of the connection.
@@ -63,7 +65,7 @@ pub enum CloseReason {
 
 impl CloseReason {
     /// Every `CloseReason` variant, in the order of their definition.
-    pub const ALL: [CloseReason; 27] = [
+    pub const ALL: [CloseReason; 28] = [
         CloseReason::ClientClosed,
         CloseReason::ReadError,
         CloseReason::WriteError,
@@ -87,6 +89,7 @@ impl CloseReason {
         CloseReason::ServerShutdown,
         CloseReason::DuplicateRoute,
         CloseReason::DuplicateClientId,
+        CloseReason::StoreFailure,
         CloseReason::RouteRemoved,
         CloseReason::Kicked,
         CloseReason::AuthenticationExpired,
@@ -128,6 +131,7 @@ impl CloseReason {
             CloseReason::ServerShutdown => "Server Shutdown",
             CloseReason::DuplicateRoute => "Duplicate Route",
             CloseReason::DuplicateClientId => "Duplicate Client ID",
+            CloseReason::StoreFailure => "JetStream Failure",
             CloseReason::RouteRemoved => "Route Removed",
             CloseReason::Kicked => "Kicked",
             CloseReason::AuthenticationExpired => "Authentication Expired",

@@ -3,28 +3,28 @@
 use std::mem;
 use std::time::Duration;
 
+use crate::mqtt::{Filter, Session};
 use crate::time::Time;
 
-/// Start of the subjects that the server uses for MQTT. No device may use them.
-pub(crate) const RESERVED_PREFIX: &[u8] = b"$MQTT.";
-/// Header block of the messages of devices. Source: nats-server 2.15.
-pub(crate) const HEADERS: &[u8] = b"NATS/1.0\r\nNmqtt-Pub:0\r\n\r\n";
-
-/// Message that is published when the connection ends without DISCONNECT.
-#[derive(Clone, Debug)]
-pub(crate) struct Will {
-    pub(crate) subject: Vec<u8>,
-    pub(crate) payload: Vec<u8>,
-}
-
 /// How far a device has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
+#[derive(Clone, Debug, Default)]
+enum Phase {
     #[default]
     AwaitingConnect,
-    /// The credentials are checked. CONNECT stays in the input until it is answered.
+    /// The credentials are checked. CONNECT stays in the input until the session begins.
     LoggingIn,
-    Connected,
+    InSession(Box<Session>),
+}
+
+/// The operation that the engine handles for a device.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    #[default]
+    Idle,
+    /// A plain message has had to wait, and must go on before any command.
+    Publishing,
+    /// A command of the session runs. It needs no permission to publish.
+    Command,
 }
 
 /// State of a connection with MQTT.
@@ -34,14 +34,24 @@ pub struct Device {
     client_id: Box<str>,
     /// Longest silence, if there is a limit, and the time at which the present one has begun.
     keep_alive: Option<(Duration, Time)>,
-    will: Option<Will>,
-    /// Codes for the filters that are done, of the packet at the start of the input.
-    codes: Vec<u8>,
+    /// The filters that are done, of the packet at the start of the input.
+    filters: Vec<Option<(Filter, u8)>>,
+    pub(crate) activity: Activity,
+    /// Number of the subscriptions that the session has for itself. They count for no limit.
+    pub(crate) own_subscriptions: usize,
 }
 
 impl Device {
-    pub(crate) fn phase(&self) -> Phase {
-        self.phase
+    pub(crate) fn awaits_connect(&self) -> bool {
+        matches!(self.phase, Phase::AwaitingConnect)
+    }
+
+    #[inline]
+    pub(crate) fn session(&mut self) -> Option<&mut Session> {
+        match &mut self.phase {
+            Phase::InSession(session) => Some(session),
+            _ => None,
+        }
     }
 
     /// Returns the client id, which may be empty.
@@ -55,11 +65,10 @@ impl Device {
     }
 
     /// Ends the login. The server waits one and a half times the keep-alive. [MQTT-3.1.2-24]
-    pub(crate) fn connect(&mut self, keep_alive_s: u16, will: Option<Will>, now: Time) {
+    pub(crate) fn begin_session(&mut self, session: Session, keep_alive_s: u16, now: Time) {
         let silence_max = Duration::from_millis(1500) * keep_alive_s.into();
-        self.phase = Phase::Connected;
+        self.phase = Phase::InSession(Box::new(session));
         self.keep_alive = (keep_alive_s > 0).then_some((silence_max, now));
-        self.will = will;
     }
 
     #[inline]
@@ -75,21 +84,18 @@ impl Device {
             .map(|(silence_max, since)| since + silence_max)
     }
 
-    pub(crate) fn take_will(&mut self) -> Option<Will> {
-        self.will.take()
-    }
-
     /// Returns how many filters of the present packet are done.
     pub(crate) fn filters_done(&self) -> usize {
-        self.codes.len()
+        self.filters.len()
     }
 
-    pub(crate) fn end_filter(&mut self, code: u8) {
-        self.codes.push(code);
+    /// Ends a filter with its QoS, or with `None` if it is refused.
+    pub(crate) fn end_filter(&mut self, filter: Option<(Filter, u8)>) {
+        self.filters.push(filter);
     }
 
-    /// Ends the present packet, and returns the codes of its filters.
-    pub(crate) fn take_codes(&mut self) -> Vec<u8> {
-        mem::take(&mut self.codes)
+    /// Ends the present packet, and returns its filters.
+    pub(crate) fn take_filters(&mut self) -> Vec<Option<(Filter, u8)>> {
+        mem::take(&mut self.filters)
     }
 }

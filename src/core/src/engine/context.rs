@@ -1,6 +1,7 @@
 //! What every part of the engine may use: the time, the options, the log, the counters and the
 //! schedule.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::flow_sample::FlowSample;
@@ -11,6 +12,7 @@ use super::subject_sample::SubjectSample;
 use super::{EngineConfig, Mutant, Setup};
 use crate::interest::AccountId;
 use crate::interest::Interest;
+use crate::mqtt::Packets;
 use crate::time::Time;
 
 /// Surroundings of the current turn. No connection, subscription or lane is reachable from here.
@@ -29,6 +31,10 @@ pub(crate) struct Context {
     pub(crate) quota: Quota,
     pub(crate) ready: ReadyQueue,
     pub(crate) jobs: Jobs,
+    /// Buffer for the packets of a session. It is empty between two calls.
+    pub(crate) device_packets: Packets,
+    /// Accounts in which a session has found all of its streams.
+    pub(crate) accounts_with_mqtt_streams: BTreeSet<AccountId>,
     #[cfg(debug_assertions)]
     pub(crate) mutant: Option<Mutant>,
 }
@@ -47,6 +53,8 @@ impl Context {
             quota: Quota::new(setup.config.limits.turn_work),
             ready: ReadyQueue::default(),
             jobs: Jobs::default(),
+            device_packets: Packets::default(),
+            accounts_with_mqtt_streams: BTreeSet::new(),
             #[cfg(debug_assertions)]
             mutant: None,
         };

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::connections::{ConnectionState, Connections, Farewell};
+use super::input::publish_all_wills;
 use super::parts::Parts;
 use super::peers::Report;
 use super::refs::ConnRef;
@@ -30,6 +31,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct Stopping {
     deadline: Time,
+    /// Whether the wills of the devices have been published.
+    has_sent_wills: bool,
     /// `None` while messages may still arrive.
     sending: Option<Sending>,
 }
@@ -61,18 +64,24 @@ impl Engine {
     /// returns [`Next::Stop`].
     pub fn stop(&mut self, now: Time) {
         self.parts.cx.now = now;
-        let (deadline, sending) = (now + STOP_MAX, None);
-        self.stopping.get_or_insert(Stopping { deadline, sending });
+        self.stopping.get_or_insert(Stopping {
+            deadline: now + STOP_MAX,
+            has_sent_wills: false,
+            sending: None,
+        });
     }
 
     /// Closes all connections when no message is left, or when the time is over. Returns whether it
     /// has done that now.
     #[cold]
-    pub(super) fn advance_stop(&mut self) -> bool {
+    pub(super) fn advance_stop(&mut self, edge: &impl Edge) -> bool {
         let parts = &mut self.parts;
         let Some(stopping) = self.stopping.as_mut().filter(|it| !it.is_sending()) else {
             return false;
         };
+        if !std::mem::replace(&mut stopping.has_sent_wills, true) {
+            publish_all_wills(parts, edge);
+        }
         // A held delivery can forward its message at the end.
         let has_ended =
             !self.deliveries.has_held() && !parts.peers.has_delayed() && exchange_reports(parts);

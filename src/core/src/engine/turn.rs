@@ -60,7 +60,7 @@ impl Engine {
         if is_interrupted {
             has_changed = match self.halt {
                 Some(_) => self.advance_halt(edge),
-                None => self.advance_stop(),
+                None => self.advance_stop(edge),
             };
             self.finish_ends(edge);
             mode = self.mode();

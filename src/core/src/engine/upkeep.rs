@@ -125,9 +125,7 @@ impl Engine {
                             routes.check_deadline(parts, edge, key)
                         }
                         (Protocol::Leaf, _, Some(leaves)) => leaves.check_deadline(parts, key),
-                        (Protocol::Mqtt, ..) => {
-                            parts.connections.check_keep_alive(&mut parts.cx, key)
-                        }
+                        (Protocol::Mqtt, ..) => parts.connections.check_device(&mut parts.cx, key),
                         _ => {}
                     }
                     check_holds(parts, edge, key);
@@ -208,7 +206,7 @@ impl Engine {
                 continue;
             }
             if parts.connections[key].is_device() {
-                publish_will(parts, key, reason);
+                publish_will(parts, edge, key, reason);
             }
             events.record_end(parts, key, reason);
             closed.record(

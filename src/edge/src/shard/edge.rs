@@ -144,6 +144,13 @@ impl<I: Io> Lanes for SocketEdge<'_, I> {
 }
 
 impl<I: Io> Edge for SocketEdge<'_, I> {
+    fn unix_ms(&self) -> u64 {
+        jiff::Timestamp::now()
+            .as_millisecond()
+            .max(0)
+            .cast_unsigned()
+    }
+
     fn timestamp(&self, age: Duration) -> String {
         let now = jiff::Timestamp::now();
         now.checked_sub(age).unwrap_or(now).to_string()

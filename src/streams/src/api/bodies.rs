@@ -173,6 +173,8 @@ pub enum Ack<'a> {
     Done,
     /// The client asks for the message again after this delay. A missing or malformed delay is 0.
     Nak(Nanos),
+    /// The client asks for all open messages of a push consumer again. Sessions of MQTT send it.
+    NakAll,
     /// The client needs more time for the message.
     Progress,
     /// The client wants no further delivery of the message, for this reason.
@@ -189,6 +191,7 @@ impl<'a> Ack<'a> {
     pub fn parse(payload: &'a [u8]) -> Self {
         match payload {
             b"" | b"+ACK" | b"+OK" => Ack::Done,
+            b"-ALL" => Ack::NakAll,
             b"+WPI" => Ack::Progress,
             [b'+', b'N', b'X', b'T', pull @ ..] => Ack::Next(pull),
             [b'+', b'T', b'E', b'R', b'M', reason @ ..] => {

@@ -417,6 +417,17 @@ impl AckState {
         }
     }
 
+    /// Returns the open messages that wait for an acknowledgement.
+    pub(super) fn with_deadlines(&self) -> Vec<u64> {
+        let waiting = self.open.iter().filter(|(_, open)| has_deadline(open));
+        waiting.map(|(sequence, _)| *sequence).collect()
+    }
+
+    /// Lets the queued messages be delivered in the order of the stream.
+    pub(super) fn sort_queue(&mut self) {
+        self.queue.make_contiguous().sort_unstable();
+    }
+
     /// Returns the next message to deliver again, with the number of its deliveries so far.
     #[inline]
     pub(super) fn next_queued(&mut self) -> Option<(u64, u64)> {

@@ -632,7 +632,8 @@ impl Consumer {
                     _ => self.acks.postpone(sequence, now.saturating_add(*delay)),
                 }
             }
-            Ack::Nak(_) | Ack::Unknown => {}
+            Ack::NakAll if matches!(self.mode, Mode::Push(_)) => self.retry_all(context),
+            Ack::Nak(_) | Ack::NakAll | Ack::Unknown => {}
         }
         true
     }
@@ -684,6 +685,18 @@ impl Consumer {
                 deliveries,
             },
         );
+    }
+
+    /// Queues all open messages for another delivery, in their order.
+    fn retry_all(&mut self, context: &mut Context) {
+        /// Most messages, which is the number of identifiers in MQTT.
+        const COUNT_MAX: u64 = u16::MAX as u64;
+        if self.acks.open_count() <= COUNT_MAX {
+            for sequence in self.acks.with_deadlines() {
+                self.retry(sequence, context);
+            }
+            self.acks.sort_queue();
+        }
     }
 
     fn give_up(&mut self, sequence: u64, context: &Context) {

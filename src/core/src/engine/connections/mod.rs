@@ -39,6 +39,7 @@ use crate::port::PortKind;
 pub(crate) use close::{Ended, Farewell};
 pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, Protocol, Role};
 use deadlines::Deadlines;
+pub(crate) use devices::surroundings;
 pub(crate) use input::{HeldInput, InputBuffers, PARTIAL_INPUT_COPIED_BYTES_MAX};
 pub(crate) use internal::INTERNAL_LIMITS;
 use internal::InternalClients;

@@ -192,6 +192,9 @@ impl Connections {
         if let Some(terms) = self[key].terms() {
             self.schedule_timer(key, terms.expires);
         }
+        if self[key].is_device() {
+            self.schedule_timer(key, cx.now);
+        }
         cx.log.set_forwarded_for(peer.cid, moved.forwarded_for);
         cx.stats.connections_total -= 1;
         cx.stats.moved_in += 1;

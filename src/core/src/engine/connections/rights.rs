@@ -8,7 +8,6 @@ use std::sync::Arc;
 use super::{Connection, Connections, Protocol, Wait};
 use crate::accounts::StreamImport;
 use crate::client::Screening;
-use crate::client::device::RESERVED_PREFIX;
 use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
@@ -41,6 +40,9 @@ pub(crate) fn subscription_filter(
     let Some(rights) = &connection.rights else {
         return Some(None);
     };
+    if connection.is_for_session(subject) {
+        return Some(None);
+    }
     let permissions = rights.permissions();
     let tokens = if has_wildcard(subject) {
         permissions.denied_tokens()
@@ -69,10 +71,8 @@ impl Connection {
     #[inline]
     pub(crate) fn may_publish(&mut self, subject: &[u8], now: Time) -> bool {
         !subject.starts_with(SYSTEM_PREFIX)
-            && self
-                .rights
-                .as_mut()
-                .is_none_or(|rights| rights.allows(subject, now))
+            && ((self.rights.as_mut()).is_none_or(|rights| rights.allows(subject, now))
+                || self.runs_command())
     }
 
     /// Lets a message that must wait pass [`may_publish`](Self::may_publish) a second time.
@@ -116,8 +116,10 @@ impl Connection {
 
     /// Returns whether the deny list keeps `subject` from `sub`.
     pub(crate) fn is_denied(&self, sub: &Sub, subject: &[u8]) -> bool {
-        (self.rights.as_ref())
-            .is_some_and(|it| it.permissions().denies_delivery(subject, sub.queue()))
+        // A session checks the topic of a stored message itself.
+        !self.is_for_session(sub.subject())
+            && (self.rights.as_ref())
+                .is_some_and(|it| it.permissions().denies_delivery(subject, sub.queue()))
     }
 
     /// Returns whether `sub` may get a message for `subject`, although the check against new
@@ -343,7 +345,6 @@ impl Connections {
                 Protocol::Route | Protocol::Leaf => {
                     self.may_export(cx, key, sub.subject(), sub.queue())
                 }
-                Protocol::Mqtt if sub.subject().starts_with(RESERVED_PREFIX) => Some(None),
                 Protocol::Client | Protocol::Mqtt => {
                     subscription_filter(cx, &self[key], sub.subject(), sub.queue())
                 }

@@ -26,7 +26,8 @@ pub(crate) enum Wait {
     Review = 32,
     /// The connection has used more than its share of a turn.
     Debt = 64,
-    /// The route is held while an older one to the same server is probed.
+    /// A route is held while an older one to the same server is probed, or a device while its
+    /// session waits for the streams.
     Hold = 128,
 }
 

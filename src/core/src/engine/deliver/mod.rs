@@ -39,7 +39,6 @@ use crate::interest::{AccountId, ConnKey, SearchId};
 use crate::proto::{Publish, trace};
 use copy::Fanout;
 use copy::Scratch;
-pub(crate) use devices::Arrival as DeviceArrival;
 pub(crate) use feed::{Feed, Reach};
 use held::HeldDeliveries;
 pub(crate) use pipeline::{Blocked, Outcome};

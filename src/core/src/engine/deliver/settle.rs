@@ -298,6 +298,11 @@ pub(super) fn handle_unanswered(
     else {
         return;
     };
+    if publisher.is_device() {
+        let key = report.origin.conn.key();
+        connections.change_session(cx, key, |it, around| it.take_silence(around, report.reply));
+        return connections.follow_session(cx, key);
+    }
     let (account, key, search_work) = (
         publisher.account(),
         report.origin.conn.key(),

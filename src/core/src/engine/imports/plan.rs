@@ -27,7 +27,9 @@ use crate::proto::Publish;
 use crate::proto::encode::push_decimal;
 use crate::proto::route::split_stream_reply;
 use crate::shard_set::ShardSet;
-use crate::subject::{is_jetstream_command, is_reserved_subject, is_service_reply};
+use crate::subject::{
+    is_jetstream_api, is_jetstream_command, is_reserved_subject, is_service_reply,
+};
 use crate::time::Time;
 
 /// Longest wait for the answer to a message of a fast batch. Most get none, and their early
@@ -191,7 +193,11 @@ impl Imports {
         let (plan, rng) = (&mut self.spare, &mut self.rng);
         plan.text.clear();
         // Of the messages of a link, only requests to the API are mapped, which may name a domain.
-        let has_mappings = !parts.connections[key].is_internal() || is_link_request(publish.reply);
+        // So are those of a session, whose device has had its messages mapped before.
+        let has_mappings = match &parts.connections[key] {
+            it if it.is_device() => publish.reply.is_some() && is_jetstream_api(publish.subject),
+            it => !it.is_internal() || is_link_request(publish.reply),
+        };
         let is_mapped =
             has_mappings && account.map(publish.subject, |n| rng.below(n), &mut plan.text);
         plan.is_mapped = is_mapped;
@@ -227,6 +233,29 @@ impl Imports {
         let may_be_refused = is_reserved_subject(plan.subject(), false);
         (is_mapped || may_be_refused || !plan.steps.is_empty() || publish.is_traced())
             .then(|| std::mem::take(plan))
+    }
+
+    /// Applies the mappings of a connection's account to the subject from `start` to the end of
+    /// `text`. It becomes empty if a mapping drops the message.
+    pub(crate) fn map_in_place(
+        &mut self,
+        parts: &mut Parts,
+        key: ConnKey,
+        text: &mut Vec<u8>,
+        start: usize,
+    ) {
+        let (subject, mapped, rng) = (&text[start..], &mut self.spare.text, &mut self.rng);
+        parts.cx.quota.charge(subject.len() * PATTERN_BYTE_WORK);
+        mapped.clear();
+        let account = parts
+            .cx
+            .config
+            .accounts
+            .get(parts.connections[key].account());
+        if account.is_some_and(|it| it.map(subject, |n| rng.below(n), mapped)) {
+            text.truncate(start);
+            text.extend_from_slice(mapped);
+        }
     }
 
     /// Returns the plan that a connection has [interrupted](Self::interrupt).

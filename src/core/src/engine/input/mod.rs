@@ -10,7 +10,7 @@ mod read;
 mod translated;
 
 use super::deliver::Blocked;
-pub(super) use mqtt::publish_will;
+pub(super) use mqtt::{publish_all_wills, publish_will};
 
 /// Result of handling the operation at the start of some input.
 #[derive(Clone, Copy, Debug)]

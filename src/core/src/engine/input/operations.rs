@@ -76,12 +76,9 @@ fn trace(cx: &mut Context, connection: &Connection, text: fmt::Arguments<'_>) {
 /// Returns the error for a client that may not add a subscription.
 #[inline]
 fn limit_error(limits: &Limits, connection: &Connection) -> Option<ProtocolError> {
-    let subs = &connection.subs;
+    let (subs, count) = (&connection.subs, connection.subscription_count());
     let is_reached = |held, max| max > 0 && held >= max;
-    if connection.is_internal() {
-        None
-    } else if is_reached(subs.len(), limits.subscriptions_max)
-        || !connection.may_have_subscriptions(subs.len() + 1)
+    if is_reached(count, limits.subscriptions_max) || !connection.may_have_subscriptions(count + 1)
     {
         Some(ProtocolError::MaxSubscriptions)
     } else {
@@ -140,11 +137,12 @@ pub(super) fn subscribe(
         return Ok(());
     };
     let tokens_max = cx.config.limits.subscription_tokens_max;
-    if tokens_max > 0 && tokens(subject).nth(tokens_max).is_some() && !connection.is_internal() {
+    let has_limits = !connection.is_internal() && !connection.is_for_session(subject);
+    if tokens_max > 0 && tokens(subject).nth(tokens_max).is_some() && has_limits {
         connections.refuse_too_many_tokens(cx, key, subject, sid);
         return Ok(());
     }
-    if let Some(error) = limit_error(&cx.config.limits, connection) {
+    if has_limits && let Some(error) = limit_error(&cx.config.limits, connection) {
         cx.log.add(
             Level::Error,
             &connection.peer,

@@ -15,6 +15,7 @@ use crate::engine::imports;
 use crate::engine::output::confirm_input;
 use crate::engine::output::flush_large;
 use crate::engine::parts::{Parts, apply_interest};
+use crate::engine::peers::FullLane;
 use crate::engine::routes::{has_line_break, ignore_message, route_limits, trace};
 use crate::engine::schedule::prices::{OPERATION_BYTE_WORK, READ_WORK, RECEIVED_BYTES_PER_WORK};
 use crate::engine::schedule::{Class, Job};
@@ -47,6 +48,14 @@ fn refuse_input(
     }
     parts.connections.refuse_input(&mut parts.cx, key, &error);
     Handled::Done(0)
+}
+
+/// Lets a connection wait until a lane has room.
+fn await_room(parts: &mut Parts, key: ConnKey, lane: FullLane) {
+    let connection = &mut parts.connections[key];
+    connection.stall(&parts.cx, Wait::Room);
+    parts.cx.stats.lane_stalls += 1;
+    (parts.peers).take_ticket(connection.id(), &mut connection.ticket, lane);
 }
 
 impl Engine {
@@ -83,7 +92,7 @@ impl Engine {
         let Parts {
             cx, connections, ..
         } = &mut self.parts;
-        let (connection, buffers) = connections.with_input(key);
+        let connection = &connections[key];
         if !connection.is_active() {
             return (0, connections.discard_input(cx, edge, key));
         }
@@ -91,6 +100,10 @@ impl Engine {
             connections.end(cx, key, CloseReason::ClientClosed, Farewell::Flush);
             return (0, false);
         }
+        if connection.is_watched() && connection.is_device() && !self.serve_session(edge, key) {
+            return (0, self.parts.connections[key].is_active());
+        }
+        let (connection, buffers) = self.parts.connections.with_input(key);
         if connection.has_backlog {
             let input = buffers.take(&mut connection.input);
             self.handle_owned_input(edge, key, input);
@@ -117,20 +130,25 @@ impl Engine {
                 return (n, connection.is_active() && has_more);
             }
             Received::Blocked => edge.arm_read(key),
-            Received::Eof => {
-                // The client may have closed only its write side, and still expect earlier
-                // messages.
-                if self.catch_up(edge, key, CatchUp::Ended) {
-                    let Parts {
-                        cx, connections, ..
-                    } = &mut self.parts;
-                    connections.end(cx, key, CloseReason::ClientClosed, Farewell::Flush);
-                }
-            }
-            Received::Invalid => connections.end(cx, key, CloseReason::ReadError, Farewell::Linger),
-            Received::Failed => connections.end(cx, key, CloseReason::ReadError, Farewell::AtOnce),
+            _ => self.end_input(edge, key, received),
         }
         (0, false)
+    }
+
+    /// Ends a connection whose input has ended or failed.
+    #[cold]
+    fn end_input(&mut self, edge: &mut impl Edge, key: ConnKey, received: Received) {
+        if self.parts.connections[key].is_device() {
+            self.clean_up_session(edge, key);
+        }
+        let (reason, how) = match received {
+            // The client may have closed only its write side, and still expect earlier messages.
+            Received::Eof if !self.catch_up(edge, key, CatchUp::Ended) => return,
+            Received::Eof => (CloseReason::ClientClosed, Farewell::Flush),
+            Received::Invalid => (CloseReason::ReadError, Farewell::Linger),
+            _ => (CloseReason::ReadError, Farewell::AtOnce),
+        };
+        (self.parts.connections).end(&mut self.parts.cx, key, reason, how);
     }
 
     /// Reads once and handles the input. Returns the result and the number of bytes that were asked
@@ -259,13 +277,7 @@ impl Engine {
         } else {
             self.handle_operations(edge, key, input)
         };
-        let Parts {
-            cx,
-            connections,
-            peers,
-            ..
-        } = &mut self.parts;
-        let connection = &mut connections[key];
+        let connection = &mut self.parts.connections[key];
         if !connection.is_open() {
             return input.len();
         }
@@ -278,9 +290,7 @@ impl Engine {
             connection.ticket = 0;
         }
         if let Handled::Blocked(Blocked::Room(lane)) = stop {
-            connection.stall(cx, Wait::Room);
-            cx.stats.lane_stalls += 1;
-            peers.take_ticket(connection.id(), &mut connection.ticket, lane);
+            await_room(&mut self.parts, key, lane);
         }
         at
     }
@@ -450,16 +460,52 @@ impl Engine {
     #[inline(never)]
     fn handle_device_input(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> Handled {
         // Rule K3.
-        if !mqtt::is_publish(input) && !self.catch_up(edge, key, CatchUp::Done) {
+        if !mqtt::is_about_a_message(input) && !self.catch_up(edge, key, CatchUp::Done) {
             return Handled::Blocked(Blocked::Waiting);
         }
-        let mut device = FromDevice {
+        self.for_device().handle_input(edge, key, input)
+    }
+
+    fn for_device(&mut self) -> FromDevice<'_> {
+        FromDevice {
             parts: &mut self.parts,
             imports: &mut self.imports,
             deliveries: &mut self.deliveries,
             op: &mut self.device_op,
-        };
-        device.handle_packet(edge, key, input)
+        }
+    }
+
+    /// Runs the commands that messages and timers have caused in the session of a device. Returns
+    /// whether its input may follow.
+    #[inline(never)]
+    fn serve_session(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
+        let session = self.parts.connections[key].device().session();
+        if !session.is_some_and(|it| it.has_work()) {
+            return true;
+        }
+        self.prepare_input(edge);
+        if self.parts.connections.is_reloading() && !self.admit_input(edge, key, &[]) {
+            return false;
+        }
+        let result = self.for_device().run_commands(edge, key);
+        let connection = &mut self.parts.connections[key];
+        match result {
+            Ok(_) => connection.ticket = 0,
+            Err(Blocked::Room(lane)) => await_room(&mut self.parts, key, lane),
+            Err(Blocked::Waiting) => {}
+        }
+        result == Ok(true)
+    }
+
+    /// Lets the session of a device whose socket has ended delete what goes with it.
+    #[cold]
+    fn clean_up_session(&mut self, edge: &mut impl Edge, key: ConnKey) {
+        let Parts {
+            cx, connections, ..
+        } = &mut self.parts;
+        connections.change_session(cx, key, |it, around| it.clean_up(around));
+        // What cannot be sent now goes after its `inactive_threshold`.
+        let _ = self.for_device().run_commands(edge, key);
     }
 
     /// Handles the operation of another server at the start of `input`.

@@ -152,6 +152,10 @@ pub trait Edge: Lanes {
         let _ = age;
         "1970-01-01T00:00:00Z".to_owned()
     }
+    /// Returns the milliseconds since the Unix epoch.
+    fn unix_ms(&self) -> u64 {
+        0
+    }
     /// Reports that a connection has ended. Its socket may still be used to send pending data.
     fn ended(&mut self, key: ConnKey, reason: CloseReason);
     /// Reports that [`Self::send`] has accepted the last data of a connection that has ended for

@@ -296,8 +296,7 @@ impl ClosedConnections {
             return;
         }
         let mut subjects = Vec::new();
-        for id in interest.of_conn(&connection.subs) {
-            let subject = interest.sub(id).subject();
+        for subject in super::subjects(connection, interest) {
             if subjects.len() + subject.len() >= SUBJECT_BYTES_MAX {
                 break;
             }

@@ -14,6 +14,7 @@ pub(crate) use ledger::Ledger;
 use super::connections::Connection;
 use super::routes::Routes;
 use super::snapshot::ConnSnapshot;
+use crate::client::ClientTexts;
 use crate::interest::Interest;
 
 /// Returns the name under which the [`Ledger`] counts a connection. `routes` is `None` on a shard
@@ -28,6 +29,17 @@ pub(crate) fn owner_of<'a>(
     }
 }
 
+/// Iterates over the subjects that the peer of a connection has subscribed to.
+fn subjects<'a>(
+    connection: &'a Connection,
+    interest: &'a Interest,
+) -> impl Iterator<Item = &'a [u8]> {
+    let all = interest
+        .of_conn(&connection.subs)
+        .map(|id| interest.sub(id).subject());
+    all.filter(|subject| !connection.is_for_session(subject))
+}
+
 /// Returns the state of a connection, with as many of its subjects as fit into `subject_bytes_max`.
 ///
 /// # Cost
@@ -38,18 +50,13 @@ fn snapshot(
     subject_bytes_max: usize,
 ) -> ConnSnapshot {
     let mut room = subject_bytes_max;
-    let subjects = interest.of_conn(&connection.subs).map_while(|id| {
-        let subject = interest.sub(id).subject();
+    let subjects = subjects(connection, interest).map_while(|subject| {
         room = room.checked_sub(subject.len() + size_of::<Box<[u8]>>())?;
         Some(subject.into())
     });
     let Connection { peer, traffic, .. } = connection;
-    let texts = connection
-        .client
-        .texts
-        .as_deref()
-        .cloned()
-        .unwrap_or_default();
+    let empty = ClientTexts::default();
+    let texts = connection.client.texts.as_deref().unwrap_or(&empty);
     ConnSnapshot {
         kind: peer.kind,
         encryption: peer.encryption,
@@ -60,11 +67,11 @@ fn snapshot(
         in_bytes: traffic.in_bytes,
         out_msgs: traffic.out_msgs,
         out_bytes: traffic.out_bytes,
-        subscriptions: connection.subs.len() as u64,
+        subscriptions: connection.subscription_count() as u64,
         stalls: connection.stalls,
-        name: texts.name,
-        lang: texts.lang,
-        version: texts.version,
+        name: texts.name.clone(),
+        lang: texts.lang.clone(),
+        version: texts.version.clone(),
         user: connection.user_name().into(),
         origin: connection.user().and_then(|it| it.origin().cloned()),
         account: connection.login_account(),

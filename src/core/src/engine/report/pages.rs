@@ -194,7 +194,7 @@ impl Engine {
                 pending_bytes: connection.outbox.pending_bytes() as u64,
                 subscriptions: match &self.routes {
                     Some(routes) => routes.subscription_count(&self.parts, connection.id().key()),
-                    None => connection.subs.len(),
+                    None => connection.subscription_count(),
                 } as u64,
                 rtt: connection.ping.rtt(),
             })

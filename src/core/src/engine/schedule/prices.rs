@@ -46,3 +46,5 @@ pub(crate) fn direct_work(len: usize) -> usize {
 }
 /// Passing a request or its reply to another account, without the copies.
 pub(crate) const IMPORT_WORK: usize = 512;
+/// Work for a message or a command in the session of a device.
+pub(crate) const SESSION_WORK: usize = 1024;

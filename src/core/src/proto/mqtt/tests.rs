@@ -103,7 +103,7 @@ proptest! {
     #[test]
     fn written_message_is_parsed(len in prop_oneof![120..130usize, 16_375..16_390usize]) {
         let mut packet = Vec::new();
-        write::publish_head(&mut packet, b"t", len).unwrap();
+        write::publish_head(&mut packet, write::Head::default(), b"t", len).unwrap();
         let payload = &vec![7; len];
         packet.extend(payload);
         let publish = Publish { topic: "t", qos: 0, is_retained: false, id: 0, payload };

@@ -1,11 +1,9 @@
 //! The packets that the server sends.
 
-use super::ConnectCode;
+use super::{Ack, ConnectCode};
 
 /// PINGRESP.
 pub const PONG: &[u8] = &[0xd0, 0];
-/// Code in SUBACK for a filter with QoS 0.
-pub const GRANTED: u8 = 0;
 /// Code in SUBACK for a refused filter.
 pub const REFUSED: u8 = 0x80;
 /// Most bytes after the length of a packet.
@@ -21,9 +19,16 @@ fn push_start(out: &mut Vec<u8>, first: u8, mut rest_len: usize) {
     out.push(rest_len as u8);
 }
 
-/// Returns CONNACK for a client without a stored session.
-pub fn connack(code: ConnectCode) -> [u8; 4] {
-    [0x20, 2, 0, code as u8]
+/// Returns CONNACK.
+pub fn connack(code: ConnectCode, has_session: bool) -> [u8; 4] {
+    [0x20, 2, has_session.into(), code as u8]
+}
+
+/// Returns PUBACK, PUBREC, PUBREL or PUBCOMP.
+#[inline]
+pub fn ack(ack: Ack, id: u16) -> [u8; 4] {
+    let [high, low] = id.to_be_bytes();
+    [ack as u8, 2, high, low]
 }
 
 /// Returns SUBACK, which has a code for each filter.
@@ -40,13 +45,33 @@ pub fn unsuback(id: u16) -> [u8; 4] {
     [0xb0, 2, high, low]
 }
 
-/// Appends a PUBLISH with QoS 0, up to its payload. Returns `None` if it would be too large.
+/// The flags and the identifier of a PUBLISH.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Head {
+    /// Quality of service, from 0 to 2.
+    pub qos: u8,
+    /// Identifier, which only a QoS above 0 has.
+    pub id: u16,
+    /// Whether the message was retained for later subscribers.
+    pub is_retained: bool,
+    /// Whether the client may have got the message before.
+    pub is_repeated: bool,
+}
+
+/// Appends a PUBLISH up to its payload. Returns `None` if it would be too large.
 #[inline]
-pub fn publish_head(out: &mut Vec<u8>, topic: &[u8], payload_len: usize) -> Option<()> {
+pub fn publish_head(out: &mut Vec<u8>, head: Head, topic: &[u8], payload_len: usize) -> Option<()> {
     let topic_len = u16::try_from(topic.len()).ok()?;
-    let rest_len = Some(2 + topic.len() + payload_len).filter(|&it| it <= REST_BYTES_MAX)?;
-    push_start(out, 0x30, rest_len);
+    let id = &head.id.to_be_bytes()[..2 * usize::from(head.qos > 0)];
+    let rest_len = 2 + topic.len() + id.len() + payload_len;
+    let flags = u8::from(head.is_repeated) << 3 | head.qos << 1 | u8::from(head.is_retained);
+    push_start(
+        out,
+        0x30 | flags,
+        Some(rest_len).filter(|&it| it <= REST_BYTES_MAX)?,
+    );
     out.extend_from_slice(&topic_len.to_be_bytes());
     out.extend_from_slice(topic);
+    out.extend_from_slice(id);
     Some(())
 }

@@ -1,45 +1,43 @@
-//! The start of the connection of a device, and its will.
+//! The start of the connection of a device.
 
-use super::{NOT_STORED, fail, push_subject};
+use super::{fail, push_subject};
 use crate::auth::Secret;
 use crate::client::CloseReason;
-use crate::client::device::{HEADERS, Phase, Will};
 use crate::engine::Edge;
-use crate::engine::deliver::{DeviceArrival, publish_report, server_message};
+use crate::engine::connections::surroundings;
 use crate::engine::parts::Parts;
-use crate::engine::peers::{Detour, FullLane, Needs};
-use crate::interest::{ConnKey, DEVICE_MARK};
+use crate::interest::ConnKey;
+use crate::mqtt::{Packets, Session, Start, Will};
 use crate::port::PortKind;
 use crate::proto::connect;
 use crate::proto::mqtt::{Connect, ConnectCode, write};
-use crate::subject::{is_jetstream_command, is_reserved_subject};
 
 /// Answers CONNECT with a refusal, logs why, and closes the connection.
 pub(super) fn refuse(parts: &mut Parts, key: ConnKey, code: ConnectCode, text: &str) {
-    parts
-        .connections
-        .send_bytes(&mut parts.cx, key, &write::connack(code));
+    let packet = write::connack(code, false);
+    parts.connections.send_bytes(&mut parts.cx, key, &packet);
     fail(parts, key, text, CloseReason::ProtocolViolation);
 }
 
 /// Makes the next step of CONNECT. Returns whether that was the last one.
-///
-/// # Errors
-/// Returns a lane that the step must wait for.
 pub(super) fn handle(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
     connect: &Connect<'_>,
-) -> Result<bool, FullLane> {
-    if parts.connections[key].device().phase() == Phase::AwaitingConnect {
+) -> bool {
+    if parts.connections[key].device().awaits_connect() {
         log_in(parts, edge, key, connect);
-        return Ok(false);
+        return false;
     }
     let will = connect.will.map(|will| {
         let mut subject = Vec::new();
-        let payload = will.payload.to_vec();
-        push_subject(parts, key, &will, &mut subject).map(|()| Will { subject, payload })
+        push_subject(parts, key, &will, &mut subject).map(|()| Will {
+            subject,
+            payload: will.payload.to_vec(),
+            qos: will.qos,
+            is_retained: will.is_retained,
+        })
     });
     match will.transpose() {
         // [MQTT-3.1.3-8]
@@ -49,23 +47,31 @@ pub(super) fn handle(
             ConnectCode::RefusedId,
             "a persistent session needs a client id",
         ),
-        _ if !connect.is_clean => refuse(parts, key, ConnectCode::Unavailable, NOT_STORED),
         Err((text, _)) => refuse(parts, key, ConnectCode::Unavailable, text),
-        Ok(will) => {
-            if !connect.client_id.is_empty() {
-                claim_id(parts, edge, key, connect.client_id)?;
-            }
-            let device = parts.connections[key].device();
-            device.connect(connect.keep_alive_s, will, parts.cx.now);
-            parts.connections.check_keep_alive(&mut parts.cx, key);
-            parts.connections.send_bytes(
-                &mut parts.cx,
-                key,
-                &write::connack(ConnectCode::Accepted),
-            );
-        }
+        Ok(will) => begin_session(parts, key, connect, will),
     }
-    Ok(true)
+    true
+}
+
+fn begin_session(parts: &mut Parts, key: ConnKey, connect: &Connect<'_>, will: Option<Will>) {
+    let (cx, connection) = (&parts.cx, &mut parts.connections[key]);
+    let account = cx.config.accounts.get(connection.account());
+    let start = Start {
+        client_id: connect.client_id,
+        is_clean: connect.is_clean,
+        will,
+        account: account.map_or("", |it| it.name()),
+        server_id: &cx.config.info.server_id,
+        cid: connection.peer.cid,
+        has_leaves: cx.config.leaves.is_some(),
+        knows_streams: cx
+            .accounts_with_mqtt_streams
+            .contains(&connection.account()),
+    };
+    let session = Session::new(start, &surroundings(cx, None, 0, &mut Packets::default()));
+    (connection.device()).begin_session(session, connect.keep_alive_s, cx.now);
+    (connection.client.headers, connection.client.no_responders) = (true, true);
+    parts.connections.check_keep_alive(&mut parts.cx, key);
 }
 
 /// Starts the check of the credentials. As in nats-server, the password can be a token or a JWT.
@@ -98,82 +104,4 @@ fn log_in(parts: &mut Parts, edge: &mut impl Edge, key: ConnKey, connect: &Conne
     parts
         .connections
         .log_in(&mut parts.cx, &mut parts.interest, edge, key, fields);
-}
-
-/// Ends the older connections with this client id, and lets a later one end this one.
-fn claim_id(
-    parts: &mut Parts,
-    edge: &mut impl Edge,
-    key: ConnKey,
-    client_id: &str,
-) -> Result<(), FullLane> {
-    let connection = &mut parts.connections[key];
-    let account = connection.account();
-    let arrival = DeviceArrival {
-        server_id: &parts.cx.config.info.server_id,
-        cid: connection.peer.cid,
-        client_id,
-    };
-    let subject = arrival.subject();
-    let notice = arrival.payload();
-    let needs = Needs {
-        announcement: parts.interest.needs_announcement(account, &subject, None),
-        subscription: true,
-        ..Needs::default()
-    };
-    parts.peers.reserve_own(&parts.cx)?;
-    parts
-        .peers
-        .reserve(&parts.cx, &mut parts.interest, edge, needs)?;
-    let inserted = parts.interest.subscribe(
-        account,
-        key,
-        &mut connection.subs,
-        &subject,
-        None,
-        DEVICE_MARK,
-    );
-    debug_assert!(inserted.is_ok(), "the subject is valid");
-    parts
-        .peers
-        .add_new_subscription(&parts.cx, &mut parts.interest, edge);
-    publish_report(parts, account, &subject, notice.as_bytes());
-    Ok(())
-}
-
-/// Publishes the will of a device that has ended, if it may still publish there. Mappings apply,
-/// but no service imports, because nothing is left that could wait for them.
-#[cold]
-pub(crate) fn publish_will(parts: &mut Parts, key: ConnKey, reason: CloseReason) {
-    let connection = &mut parts.connections[key];
-    let has_login = !matches!(
-        reason,
-        CloseReason::AuthenticationFailure
-            | CloseReason::AuthenticationExpired
-            | CloseReason::Revoked
-    );
-    let will = connection.device().take_will().filter(|_| has_login);
-    let Some((will, account)) = will.zip(parts.cx.config.accounts.get(connection.account())) else {
-        return;
-    };
-    let mut subject = Vec::new();
-    let random = |count: usize| connection.peer.cid as usize % count;
-    if !account.map(&will.subject, random, &mut subject) {
-        subject = will.subject;
-    }
-    let is_protected = is_reserved_subject(&subject, false) || is_jetstream_command(&subject);
-    if !subject.is_empty() && !is_protected && connection.may_always_publish(&subject) {
-        let [mut plain, mut tail] = [Vec::new(), Vec::new()];
-        let message = server_message(
-            &parts.cx,
-            (account.id(), &subject),
-            &will.payload,
-            &mut plain,
-        );
-        parts.peers.postpone(
-            &mut parts.cx,
-            Detour::Report,
-            &message.with_headers(HEADERS, &mut tail),
-        );
-    }
 }

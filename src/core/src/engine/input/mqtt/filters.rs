@@ -1,100 +1,69 @@
-//! SUBSCRIBE and UNSUBSCRIBE. Such a packet stays in the input until all of its filters are done.
+//! The direct subscriptions for SUBSCRIBE and UNSUBSCRIBE. Such a packet stays in the input until
+//! all of its filters are done, and then goes to the session.
 
-use crate::client::device::RESERVED_PREFIX;
 use crate::engine::Edge;
 use crate::engine::input::operations;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::interest::{ConnKey, DEVICE_MARK};
-use crate::proto::mqtt::write::{self, GRANTED, REFUSED};
-use crate::proto::mqtt::{Filters, topic};
+use crate::interest::ConnKey;
+use crate::mqtt::Filter;
+use crate::proto::mqtt::Filters;
 
-/// Start of a filter whose messages a group of devices shares.
-const SHARED: &str = "$share/";
-
-/// The subscriptions for one filter.
-struct Wanted {
-    pattern: Vec<u8>,
-    /// Queue group of a shared filter, or empty.
-    queue: Vec<u8>,
+fn remove(
+    filter: &Filter,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    key: ConnKey,
+) -> Result<(), FullLane> {
+    filter.subjects().try_for_each(|(place, _)| {
+        operations::unsubscribe(parts, edge, key, &filter.direct_sid(place), 0)
+    })
 }
 
-impl Wanted {
-    /// Returns `None` if the filter is invalid, or would need more than `bytes_max` bytes.
-    fn new(filter: &str, bytes_max: usize) -> Option<Self> {
-        let mut queue = Vec::new();
-        let mut rest = filter;
-        if let Some(shared) = filter.strip_prefix(SHARED) {
-            let group;
-            (group, rest) = shared
-                .split_once('/')
-                .filter(|it| !it.0.is_empty() && !it.0.contains(['+', '#']))?;
-            topic::push_subject(&mut queue, group)?;
+/// Adds all subscriptions of a filter or none, and returns whether it has them.
+///
+/// # Cost
+/// A filter has at most two subscriptions.
+fn add(
+    filter: &Filter,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    key: ConnKey,
+) -> Result<bool, FullLane> {
+    for (place, subject) in filter.subjects() {
+        let sid = filter.direct_sid(place);
+        if parts.interest.find(key, &sid).is_none() {
+            operations::subscribe(parts, edge, key, subject, filter.queue(), &sid)?;
         }
-        let pattern = topic::pattern(rest).filter(|it| !it.starts_with(RESERVED_PREFIX))?;
-        (pattern.len() + queue.len() <= bytes_max).then_some(Wanted { pattern, queue })
-    }
-
-    /// Iterates over the subjects with their sids. `a/#` also matches `a`.
-    fn subscriptions(&self) -> impl Iterator<Item = (&[u8], Vec<u8>)> {
-        let subjects = [Some(&self.pattern[..]), self.pattern.strip_suffix(b".>")];
-        // A queue group has no dot, so different filters have different sids.
-        let sid = |place: &[u8]| [DEVICE_MARK, place, &self.queue, b".", &self.pattern].concat();
-        subjects
-            .into_iter()
-            .flatten()
-            .zip([b"0", b"1"])
-            .map(move |(subject, place)| (subject, sid(place)))
-    }
-
-    fn remove(
-        &self,
-        parts: &mut Parts,
-        edge: &mut impl Edge,
-        key: ConnKey,
-    ) -> Result<(), FullLane> {
-        self.subscriptions()
-            .try_for_each(|(_, sid)| operations::unsubscribe(parts, edge, key, &sid, 0))
-    }
-
-    /// Adds all subscriptions or none, and returns the code for SUBACK.
-    ///
-    /// # Cost
-    /// A filter has at most two subscriptions.
-    fn add(&self, parts: &mut Parts, edge: &mut impl Edge, key: ConnKey) -> Result<u8, FullLane> {
-        let queue = Some(&self.queue[..]).filter(|it| !it.is_empty());
-        for (subject, sid) in self.subscriptions() {
-            if parts.interest.find(key, &sid).is_none() {
-                operations::subscribe(parts, edge, key, subject, queue, &sid)?;
-            }
-            if parts.interest.find(key, &sid).is_none() {
-                return self.remove(parts, edge, key).map(|()| REFUSED);
-            }
+        if parts.interest.find(key, &sid).is_none() {
+            return remove(filter, parts, edge, key).map(|()| false);
         }
-        Ok(GRANTED)
     }
+    Ok(true)
 }
 
-/// Calls `apply` for the valid filters that are not done, until the share ends. Returns the codes
-/// of all filters after the last one.
+/// Calls `apply` for the valid filters that are not done, until the share ends. Returns whether all
+/// are done.
 fn for_each<E: Edge>(
     parts: &mut Parts,
     edge: &mut E,
     key: ConnKey,
     filters: Filters<'_>,
-    apply: impl Fn(&Wanted, &mut Parts, &mut E) -> Result<u8, FullLane>,
-) -> Result<Option<Vec<u8>>, FullLane> {
+    apply: impl Fn(&Filter, &mut Parts, &mut E) -> Result<bool, FullLane>,
+) -> Result<bool, FullLane> {
     let done = parts.connections[key].device().filters_done();
-    for (filter, _) in filters.skip(done) {
-        let wanted = Wanted::new(filter, parts.cx.config.limits.control_line_bytes_max);
-        let code = wanted.map_or(Ok(REFUSED), |it| apply(&it, parts, edge))?;
-        parts.connections[key].device().end_filter(code);
+    for (text, qos) in filters.skip(done) {
+        let granted = match Filter::new(text, parts.cx.config.limits.control_line_bytes_max) {
+            Some(filter) if apply(&filter, parts, edge)? => Some((filter, qos)),
+            _ => None,
+        };
+        parts.connections[key].device().end_filter(granted);
         parts.cx.charge_interest(&mut parts.interest);
         if parts.cx.quota.is_spent(edge) {
-            return Ok(None);
+            return Ok(false);
         }
     }
-    Ok(Some(parts.connections[key].device().take_codes()))
+    Ok(true)
 }
 
 /// Goes on with a SUBSCRIBE. Returns whether it is finished.
@@ -108,13 +77,15 @@ pub(super) fn subscribe(
     id: u16,
     filters: Filters<'_>,
 ) -> Result<bool, FullLane> {
-    let codes = for_each(parts, edge, key, filters, |it, parts, edge| {
-        it.add(parts, edge, key)
-    })?;
-    let answer = codes.map(|it| write::suback(id, &it));
-    Ok(answer
-        .inspect(|it| parts.connections.send_bytes(&mut parts.cx, key, it))
-        .is_some())
+    let add = |it: &Filter, parts: &mut Parts, edge: &mut _| add(it, parts, edge, key);
+    let is_done = for_each(parts, edge, key, filters, add)?;
+    if is_done {
+        let filters = parts.connections[key].device().take_filters();
+        (parts.connections).change_session(&mut parts.cx, key, |it, around| {
+            it.subscribe(around, id, filters);
+        });
+    }
+    Ok(is_done)
 }
 
 /// Works like [`subscribe`] for UNSUBSCRIBE.
@@ -128,11 +99,12 @@ pub(super) fn unsubscribe(
     id: u16,
     filters: Filters<'_>,
 ) -> Result<bool, FullLane> {
-    let remove = |it: &Wanted, parts: &mut Parts, edge: &mut _| {
-        it.remove(parts, edge, key).map(|()| GRANTED)
-    };
-    let answer = for_each(parts, edge, key, filters, remove)?.map(|_| write::unsuback(id));
-    Ok(answer
-        .inspect(|it| parts.connections.send_bytes(&mut parts.cx, key, it))
-        .is_some())
+    let remove =
+        |it: &Filter, parts: &mut Parts, edge: &mut _| remove(it, parts, edge, key).map(|()| true);
+    let is_done = for_each(parts, edge, key, filters, remove)?;
+    if is_done {
+        let filters = parts.connections[key].device().take_filters();
+        (parts.connections).change_session(&mut parts.cx, key, |it, _| it.unsubscribe(id, filters));
+    }
+    Ok(is_done)
 }

@@ -1,0 +1,389 @@
+//! The commands of a session, and its open requests to the streams.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::mem;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::ask::Ask;
+use super::names::{Names, Stream};
+use super::surroundings::{End, Surroundings};
+use crate::link::protocol::put_number;
+use crate::time::Time;
+
+/// How long an error that may be from another domain waits for a success from the own one.
+const DOUBT_TIME: Duration = Duration::from_secs(1);
+
+/// Values of `err_code`.
+pub(super) mod code {
+    pub(crate) const NO_CONSUMER: u32 = 10014;
+    pub(crate) const NO_MESSAGE: u32 = 10037;
+    pub(crate) const NOT_IN_ACCOUNT: u32 = 10039;
+    pub(crate) const NO_SEQUENCE: u32 = 10043;
+    pub(crate) const NOT_DELETED: u32 = 10057;
+    pub(crate) const STREAM_EXISTS: u32 = 10058;
+    pub(crate) const NO_STREAM: u32 = 10059;
+    pub(crate) const NOT_ENABLED: u32 = 10076;
+    pub(crate) const NOT_STORED: u32 = 10077;
+}
+
+/// Error of the API. A status or a timeout has no `err_code`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Error {
+    pub(super) code: u16,
+    pub(super) err_code: u32,
+    pub(super) description: String,
+}
+
+impl Error {
+    fn status(code: u16, description: &str) -> Self {
+        Error {
+            code,
+            err_code: 0,
+            description: description.to_owned(),
+        }
+    }
+
+    pub(super) fn is_status(&self, code: u16) -> bool {
+        self.code == code && self.err_code == 0
+    }
+
+    /// Returns the end of a session that could not `act`.
+    pub(super) fn end(&self, act: &str) -> End {
+        End::Failed(format!("cannot {act}: {:.200}", self.description))
+    }
+}
+
+/// Message in the answer to a get request.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Found {
+    pub(super) subject: String,
+    pub(super) seq: u64,
+    hdrs: String,
+    data: String,
+}
+
+/// Decodes base 64. Anything else counts as empty.
+pub(super) fn decode(text: &str) -> Vec<u8> {
+    BASE64.decode(text.as_bytes()).unwrap_or_default()
+}
+
+impl Found {
+    pub(super) fn headers(&self) -> Vec<u8> {
+        decode(&self.hdrs)
+    }
+
+    pub(super) fn payload(&self) -> Vec<u8> {
+        decode(&self.data)
+    }
+}
+
+/// The fields of all answers that a session needs.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Answer<'a> {
+    pub(super) error: Option<Error>,
+    #[serde(borrow)]
+    domain: Cow<'a, str>,
+    pub(super) seq: u64,
+    pub(super) duplicate: bool,
+    pub(super) message: Option<Found>,
+    pub(super) num_ack_pending: u64,
+    pub(super) num_pending: u64,
+}
+
+impl<'a> Answer<'a> {
+    fn failed(error: Error) -> Self {
+        Answer {
+            error: Some(error),
+            ..Answer::default()
+        }
+    }
+
+    fn parse(headers: &[u8], payload: &'a [u8]) -> Self {
+        if !payload.is_empty() {
+            let unknown = |_| Answer::failed(Error::status(500, "the answer is not understood"));
+            return serde_json::from_slice(payload).unwrap_or_else(unknown);
+        }
+        let status = headers
+            .strip_prefix(b"NATS/1.0 ")
+            .and_then(|it| it.get(..3));
+        match status.and_then(|it| str::from_utf8(it).ok()?.parse().ok()) {
+            Some(503) => Answer::failed(Error::status(503, "no stream responds")),
+            Some(code) => Answer::failed(Error::status(code, &format!("status {code}"))),
+            None => Answer::default(),
+        }
+    }
+
+    pub(super) fn has_code(&self, codes: &[u32]) -> bool {
+        self.error.iter().any(|it| codes.contains(&it.err_code))
+    }
+
+    /// Returns the end for a session that could not `act`, unless the error has a `harmless` code.
+    pub(super) fn check(&self, act: &str, harmless: &[u32]) -> Result<(), End> {
+        match &self.error {
+            Some(error) if !self.has_code(harmless) => Err(error.end(act)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The client's side of the JetStream API.
+#[derive(Clone, Debug)]
+pub(super) struct Api {
+    pub(super) names: Names,
+    /// Whether requests name the domain.
+    is_remote: bool,
+    /// Whether streams of other domains can get what the session stores.
+    has_neighbours: bool,
+    /// Start of the reply subjects, whose last token is the number of a request.
+    inbox: Box<str>,
+    /// Commands, of which the first `done_bytes` have run.
+    commands: Vec<u8>,
+    done_bytes: usize,
+    /// Requests with their deadlines, from the oldest open one on, which has the number `first`.
+    requests: VecDeque<Option<(Time, Ask)>>,
+    first: u64,
+    /// Errors for requests that count from a time on, unless a success comes first.
+    doubts: VecDeque<(Time, u64, Error)>,
+}
+
+impl Api {
+    pub(super) fn new(names: Names, is_remote: bool, has_leaves: bool, inbox: String) -> Self {
+        Api {
+            has_neighbours: has_leaves || !names.domain.is_empty(),
+            names,
+            is_remote,
+            inbox: inbox.into(),
+            commands: Vec::new(),
+            done_bytes: 0,
+            requests: VecDeque::new(),
+            first: 0,
+            doubts: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn inbox(&self) -> &str {
+        &self.inbox
+    }
+
+    pub(super) fn is_remote(&self) -> bool {
+        self.is_remote
+    }
+
+    pub(super) fn has_commands(&self) -> bool {
+        self.done_bytes < self.commands.len()
+    }
+
+    /// Copies the next command to `out`, which is left empty if there is none.
+    pub(super) fn peek_command(&self, out: &mut Vec<u8>) {
+        out.clear();
+        if let Some((len, rest)) = self.commands[self.done_bytes..].split_first_chunk() {
+            out.extend_from_slice(&rest[..u32::from_le_bytes(*len) as usize]);
+        }
+    }
+
+    /// Removes the next command, which has `len` bytes.
+    pub(super) fn pop_command(&mut self, len: usize) {
+        self.done_bytes += size_of::<u32>() + len;
+        if 2 * self.done_bytes >= self.commands.len() {
+            self.commands.drain(..mem::take(&mut self.done_bytes));
+        }
+    }
+
+    /// Frees the buffers that a session without work does not need.
+    pub(super) fn trim(&mut self) {
+        if self.commands.is_empty() && self.requests.is_empty() {
+            (self.commands, self.requests) = Default::default();
+        }
+    }
+
+    /// Appends a command behind its length.
+    fn command(&mut self, write: impl FnOnce(&mut Vec<u8>, &str)) {
+        let start = self.commands.len() + size_of::<u32>();
+        self.commands.resize(start, 0);
+        write(&mut self.commands, &self.inbox);
+        self.commands.extend_from_slice(b"\r\n");
+        let len = (self.commands.len() - start) as u32;
+        self.commands[start - size_of::<u32>()..start].copy_from_slice(&len.to_le_bytes());
+    }
+
+    pub(super) fn subscribe(&mut self, subject: &[u8], queue: Option<&[u8]>, sid: &[u8]) {
+        let words = [Some(&b"SUB"[..]), Some(subject), queue, Some(sid)];
+        let words: Vec<_> = words.into_iter().flatten().collect();
+        self.command(|out, _| out.extend(words.join(&b' ')));
+    }
+
+    pub(super) fn unsubscribe(&mut self, sid: &[u8]) {
+        self.command(|out, _| out.extend([b"UNSUB ", sid].concat()));
+    }
+
+    /// Publishes to the subject with these parts, which must have no separators.
+    fn write(&mut self, subject: &[&[u8]], number: Option<u64>, headers: &[u8], payload: &[u8]) {
+        self.command(|out, inbox| {
+            out.reserve(headers.len() + payload.len() + 256);
+            out.extend_from_slice(&b"HPUB "[usize::from(headers.is_empty())..]);
+            subject.iter().for_each(|it| out.extend_from_slice(it));
+            out.push(b' ');
+            if let Some(number) = number {
+                out.extend_from_slice(inbox.as_bytes());
+                put_number(out, number);
+                out.push(b' ');
+            }
+            if !headers.is_empty() {
+                put_number(out, headers.len());
+                out.push(b' ');
+            }
+            put_number(out, headers.len() + payload.len());
+            for part in [b"\r\n", headers, payload] {
+                out.extend_from_slice(part);
+            }
+        });
+    }
+
+    pub(super) fn publish(&mut self, subject: &[&[u8]], headers: &[u8], payload: &[u8]) {
+        self.write(subject, None, headers, payload);
+    }
+
+    /// Sends a request, and returns its number.
+    pub(super) fn request(
+        &mut self,
+        around: &Surroundings<'_>,
+        ask: Ask,
+        subject: &[&[u8]],
+        [headers, payload]: [&[u8]; 2],
+    ) -> u64 {
+        let number = self.first + self.requests.len() as u64;
+        let deadline = around.now + around.config.api_timeout;
+        self.requests.push_back(Some((deadline, ask)));
+        self.write(subject, Some(number), headers, payload);
+        number
+    }
+
+    /// Sends a request such as `STREAM.INFO.A` to the API, and returns its number.
+    pub(super) fn call(
+        &mut self,
+        around: &Surroundings<'_>,
+        ask: Ask,
+        request: std::fmt::Arguments<'_>,
+        body: &serde_json::Value,
+    ) -> u64 {
+        let subject = match self.is_remote {
+            true => format!("$JS.{}.API.{request}", self.names.domain),
+            false => format!("$JS.API.{request}"),
+        };
+        let body = match body.is_null() {
+            true => String::new(),
+            false => body.to_string(),
+        };
+        self.request(around, ask, &[subject.as_bytes()], [b"", body.as_bytes()])
+    }
+
+    /// Reads a message. `key` is `last_by_subj` or `next_by_subj`.
+    pub(super) fn get(
+        &mut self,
+        around: &Surroundings<'_>,
+        ask: Ask,
+        stream: Stream,
+        (key, subject): (&str, &str),
+    ) {
+        let request = format_args!("STREAM.MSG.GET.{}", stream.name());
+        self.call(around, ask, request, &json!({key: subject}));
+    }
+
+    pub(super) fn delete(&mut self, around: &Surroundings<'_>, ask: Ask, stream: Stream, seq: u64) {
+        let request = format_args!("STREAM.MSG.DELETE.{}", stream.name());
+        self.call(around, ask, request, &json!({"seq": seq, "no_erase": true}));
+    }
+
+    /// Sends a request such as `INFO` about the consumer `name`.
+    pub(super) fn call_consumer(
+        &mut self,
+        around: &Surroundings<'_>,
+        ask: Ask,
+        (verb, stream, name): (&str, Stream, &str),
+        body: &serde_json::Value,
+    ) -> u64 {
+        let request = format_args!("CONSUMER.{verb}.{}.{name}", stream.name());
+        self.call(around, ask, request, body)
+    }
+
+    fn slot(&mut self, number: u64) -> Option<&mut Option<(Time, Ask)>> {
+        let place = usize::try_from(number.checked_sub(self.first)?).ok()?;
+        self.requests.get_mut(place)
+    }
+
+    /// Ends a request, and returns its purpose if it was open.
+    pub(super) fn close(&mut self, number: u64) -> Option<Ask> {
+        let (_, ask) = self.slot(number)?.take()?;
+        while let Some(None) = self.requests.front() {
+            self.requests.pop_front();
+            self.first += 1;
+        }
+        Some(ask)
+    }
+
+    /// Reads a message to the inbox. Returns it if it ends a request.
+    pub(super) fn answer<'a>(
+        &mut self,
+        now: Time,
+        subject: &[u8],
+        [headers, payload]: [&'a [u8]; 2],
+    ) -> Option<(Ask, Answer<'a>)> {
+        let number = subject.strip_prefix(self.inbox.as_bytes())?;
+        let number = str::from_utf8(number).ok()?.parse().ok()?;
+        let is_stored = self.slot(number)?.as_ref()?.1.is_stored();
+        let answer = Answer::parse(headers, payload);
+        let is_own = answer.domain == *self.names.domain;
+        match answer.error {
+            // The own stream may not have synced the message yet.
+            None if is_stored && !is_own => None,
+            // An error need not name its domain.
+            Some(error)
+                if is_stored && self.has_neighbours && (!is_own || answer.domain.is_empty()) =>
+            {
+                if self.doubts.back().is_none_or(|it| it.1 != number) {
+                    self.doubts.push_back((now + DOUBT_TIME, number, error));
+                }
+                None
+            }
+            _ => Some((self.close(number)?, answer)),
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        let request = self.requests.front().and_then(Option::as_ref);
+        let deadlines = [request.map(|it| it.0), self.doubts.front().map(|it| it.0)];
+        deadlines.into_iter().flatten().min().unwrap_or(Time::NEVER)
+    }
+
+    /// Ends a request whose time is over.
+    pub(super) fn expire(&mut self, around: &Surroundings<'_>) -> Option<(Ask, Answer<'static>)> {
+        while let Some((_, number, error)) = self.doubts.pop_front_if(|it| it.0 <= around.now) {
+            if let Some(ask) = self.close(number) {
+                return Some((ask, Answer::failed(error)));
+            }
+        }
+        let is_held = self.has_commands();
+        let (deadline, _) = self.requests.front_mut()?.as_mut()?;
+        if *deadline > around.now {
+            return None;
+        } else if is_held {
+            // A busy stream holds its publishers, so the request may not have left yet.
+            let later = around.now + around.config.api_timeout;
+            self.requests
+                .iter_mut()
+                .flatten()
+                .for_each(|it| it.0 = later);
+            return None;
+        }
+        let error = Error::status(504, "the streams do not answer in time");
+        Some((self.close(self.first)?, Answer::failed(error)))
+    }
+}

@@ -1,0 +1,81 @@
+//! What a session has asked the streams for.
+
+use super::filter::Filter;
+use super::names::Stream;
+use super::record::Owner;
+
+/// Step of CONNECT, SUBSCRIBE or UNSUBSCRIBE. Those between two waits run at the same time.
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    /// Waits until all earlier steps have ended.
+    Wait,
+    FindStream(Stream),
+    CreateStream(Stream),
+    Load,
+    Save,
+    /// Deletes the record with this sequence.
+    DeleteRecord(u64),
+    PurgeHeld,
+    /// Looks for a consumer of the record.
+    Check(Owner),
+    Create(Owner),
+    /// Lets a consumer deliver its open messages again.
+    Repeat(Owner),
+    /// Subscribes to a consumer.
+    Listen(Owner),
+    /// Deletes the consumer with this name.
+    Delete(Stream, Box<str>),
+    /// Sends CONNACK, which says whether a session was present.
+    Accept(bool),
+    /// Removes the filters whose consumers were refused.
+    Undo,
+    /// Sends SUBACK with this identifier.
+    Subscribed(u16),
+    Unsubscribed(u16),
+}
+
+/// The retained messages for one subject of a filter.
+#[derive(Clone, Debug)]
+pub(super) struct Read {
+    pub(super) filter: Filter,
+    pub(super) place: usize,
+    pub(super) qos: u8,
+}
+
+/// Purpose of a request.
+#[derive(Clone, Debug)]
+pub(super) enum Ask {
+    Step(Box<Step>),
+    /// A stream stores a copy for the packet with this number.
+    Store(u64, Stream),
+    /// Like `Store`, for the empty message that removes a retained one.
+    Remove(u64),
+    /// The held message for the PUBREL with this number is read, or deleted.
+    LoadHeld(u64),
+    DeleteHeld(u64),
+    /// A marker is stored.
+    Mark,
+    /// A consumer takes the acknowledgement of the delivery with this identifier.
+    Settle(u16),
+    /// The first retained message for a subject is read.
+    First(Box<Read>),
+    /// The consumer for the other ones is created, or asked for some.
+    Scan,
+    Pull,
+    /// A consumer of a connected device still exists.
+    Watch,
+    /// The answer does not matter.
+    Nothing,
+}
+
+impl Ask {
+    /// Returns whether the request is a message for a stream, which a stream in another domain can
+    /// answer, too.
+    pub(super) fn is_stored(&self) -> bool {
+        match self {
+            Ask::Store(..) | Ask::Remove(_) | Ask::Mark => true,
+            Ask::Step(step) => matches!(**step, Step::Save),
+            _ => false,
+        }
+    }
+}

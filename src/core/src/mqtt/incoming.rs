@@ -1,0 +1,286 @@
+//! The messages of a device. Their answers keep the order, and follow the syncs of the streams.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use super::api::{Answer, Api, Error, Found, code};
+use super::ask::Ask;
+use super::message::DeviceMessage;
+use super::names::{Stream, header};
+use super::surroundings::{End, Surroundings};
+use crate::link::protocol::has_separator;
+use crate::proto::mqtt::{Ack, write};
+
+/// Most packets that wait for the streams. Source: nats-server 2.15.
+const PACKETS_MAX: usize = 1024;
+/// Bytes of released messages in memory from which the device waits.
+const RELEASED_BYTES_MAX: usize = 1024 * 1024;
+
+/// Answer to a packet.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Reply {
+    None,
+    Pong,
+    Ack(Ack, u16),
+}
+
+/// A held message whose PUBREL has come, until its copies are stored.
+#[derive(Clone, Debug)]
+struct Released {
+    sequence: u64,
+    subject: Vec<u8>,
+    payload: Vec<u8>,
+    is_retained: bool,
+}
+
+impl Released {
+    fn new(found: &Found) -> Option<Self> {
+        let headers = found.headers();
+        let flags = header(&headers, "Nmqtt-Pub")?.get(1);
+        let flags = flags.and_then(|&it| char::from(it).to_digit(16));
+        Some(Released {
+            sequence: found.seq,
+            subject: header(&headers, "Nmqtt-Subject")?.to_vec(),
+            payload: found.payload(),
+            is_retained: flags.unwrap_or(0) & 1 == 1,
+        })
+    }
+
+    fn message(&self) -> DeviceMessage<'_> {
+        DeviceMessage {
+            subject: &self.subject,
+            payload: &self.payload,
+            qos: 2,
+            is_retained: self.is_retained,
+        }
+    }
+}
+
+/// A packet that waits for the streams, or for an earlier one.
+#[derive(Clone, Debug)]
+struct Waiting {
+    reply: Reply,
+    /// Number of its open requests.
+    requests: u8,
+    released: Option<Box<Released>>,
+}
+
+/// The packets of a device that have no answer yet.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Incoming {
+    waiting: VecDeque<Waiting>,
+    /// Number of the first waiting packet.
+    first: u64,
+    /// Whether a held message is being read. Later ones must not overtake it.
+    is_loading: bool,
+    released_bytes: usize,
+    /// Identifiers of a clean session between PUBLISH and PUBREL. It needs no held messages,
+    /// because its device repeats nothing on another connection.
+    unreleased: BTreeSet<u16>,
+}
+
+impl Incoming {
+    /// Returns whether the next packet must wait.
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_loading
+            || self.waiting.len() >= PACKETS_MAX
+            || self.released_bytes >= RELEASED_BYTES_MAX
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn trim(&mut self) {
+        self.waiting.shrink_to_fit();
+    }
+
+    fn next_number(&self) -> u64 {
+        self.first + self.waiting.len() as u64
+    }
+
+    /// Sends `reply` after the earlier ones, and after the answers to some `requests`.
+    pub(super) fn reply(&mut self, around: &mut Surroundings<'_>, reply: Reply, requests: u8) {
+        self.waiting.push_back(Waiting {
+            reply,
+            requests,
+            released: None,
+        });
+        self.send_replies(around);
+    }
+
+    fn send_replies(&mut self, around: &mut Surroundings<'_>) {
+        while let Some(packet) = self.waiting.pop_front_if(|it| it.requests == 0) {
+            self.first += 1;
+            match packet.reply {
+                Reply::None => {}
+                Reply::Pong => around.out.push(write::PONG),
+                Reply::Ack(ack, id) => around.out.push(&write::ack(ack, id)),
+            }
+        }
+    }
+
+    /// Takes a PUBLISH that is allowed, in an account with streams.
+    pub(super) fn publish(
+        &mut self,
+        (api, around): (&mut Api, &mut Surroundings<'_>),
+        message: &DeviceMessage<'_>,
+        id: u16,
+        is_clean: bool,
+    ) {
+        let number = self.next_number();
+        let requests = match message.qos {
+            2 if !is_clean => {
+                let start = format!("NATS/1.0\r\nNmqtt-Pub:2{:x}\r\n", message.flags());
+                let headers = [
+                    start.as_bytes(),
+                    b"Nmqtt-Subject:",
+                    message.subject,
+                    b"\r\n\r\n",
+                ];
+                let (ask, subject) = (Ask::Store(number, Stream::Held), api.names.held(id));
+                let body = [&headers.concat(), message.payload];
+                api.request(around, ask, &[subject.as_bytes()], body);
+                1
+            }
+            // [MQTT-4.3.3-2]
+            2 if !self.unreleased.insert(id) => 0,
+            _ => spread(api, around, number, message, None),
+        };
+        self.reply(around, reply_to(message.qos, id), requests);
+    }
+
+    /// Takes a PUBREL.
+    pub(super) fn release(
+        &mut self,
+        (api, around): (&mut Api, &mut Surroundings<'_>),
+        id: u16,
+        is_clean: bool,
+    ) {
+        self.unreleased.remove(&id);
+        if !is_clean {
+            let (ask, subject) = (Ask::LoadHeld(self.next_number()), api.names.held(id));
+            api.get(around, ask, Stream::Held, ("last_by_subj", &subject));
+            self.is_loading = true;
+        }
+        self.reply(around, Reply::Ack(Ack::Completed, id), (!is_clean).into());
+    }
+
+    /// Takes the answer to a request for the packet with this number.
+    pub(super) fn answer(
+        &mut self,
+        (api, around): (&mut Api, &mut Surroundings<'_>),
+        number: u64,
+        ask: &Ask,
+        answer: &Answer<'_>,
+    ) -> Result<(), End> {
+        let packet = &mut self.waiting[(number - self.first) as usize];
+        packet.requests -= 1;
+        let is_repeated =
+            |it: &Error| it.err_code == code::NOT_STORED && it.description.contains("per subject");
+        match ask {
+            // The stream keeps the first message for each identifier.
+            Ask::Store(_, Stream::Held) if answer.error.as_ref().is_some_and(is_repeated) => {}
+            Ask::LoadHeld(_) => {
+                answer.check("read a message with QoS 2", &[code::NO_MESSAGE])?;
+                self.is_loading = false;
+                if let Some(found) = &answer.message {
+                    packet.load(api, around, number, found);
+                    self.released_bytes +=
+                        packet.released.as_ref().map_or(0, |it| it.payload.len());
+                }
+            }
+            Ask::DeleteHeld(_) => {
+                let is_gone =
+                    |it: &Error| it.err_code == code::NOT_DELETED && it.description.contains("no");
+                if !answer.error.as_ref().is_some_and(is_gone) {
+                    let gone = [code::NO_MESSAGE, code::NO_SEQUENCE];
+                    answer.check("finish a message with QoS 2", &gone)?;
+                }
+            }
+            _ => answer.check("store a message", &[])?,
+        }
+        match (ask, &packet.released) {
+            (Ask::Remove(_), _) => api.delete(around, Ask::Nothing, Stream::Retained, answer.seq),
+            // Only the stream knows whether an earlier PUBREL has come this far.
+            (Ask::Store(_, Stream::Messages), Some(released)) if !answer.duplicate => {
+                released.message().for_each_copy(|it| {
+                    if !it.is_stored() {
+                        api.publish(&it.subject, it.headers, it.payload);
+                    }
+                });
+            }
+            _ => {}
+        }
+        if let Some(released) = packet.released.take_if(|_| packet.requests == 0) {
+            self.released_bytes -= released.payload.len();
+            packet.requests = 1;
+            api.delete(
+                around,
+                Ask::DeleteHeld(number),
+                Stream::Held,
+                released.sequence,
+            );
+        }
+        self.send_replies(around);
+        Ok(())
+    }
+}
+
+impl Waiting {
+    /// Stores the copies of a held message, or deletes it if it must not be published.
+    fn load(&mut self, api: &mut Api, around: &Surroundings<'_>, number: u64, found: &Found) {
+        let is_allowed =
+            |it: &Released| !has_separator(&it.subject) && around.may_publish(&it.subject);
+        match Released::new(found).filter(is_allowed) {
+            Some(released) => {
+                self.requests = spread(api, around, number, &released.message(), Some(found.seq));
+                self.released = Some(Box::new(released));
+            }
+            None => {
+                self.requests = 1;
+                api.delete(around, Ask::DeleteHeld(number), Stream::Held, found.seq);
+            }
+        }
+    }
+}
+
+pub(super) fn reply_to(qos: u8, id: u16) -> Reply {
+    match qos {
+        0 => Reply::None,
+        1 => Reply::Ack(Ack::Accepted, id),
+        _ => Reply::Ack(Ack::Received, id),
+    }
+}
+
+/// Publishes the copies of a message, and returns the number of requests. Of one that was `held`
+/// with a sequence, it only stores them.
+fn spread(
+    api: &mut Api,
+    around: &Surroundings<'_>,
+    number: u64,
+    message: &DeviceMessage<'_>,
+    held: Option<u64>,
+) -> u8 {
+    // With this id, a PUBREL that is repeated after a failure stores no second copy.
+    let with_id = held.map(|sequence| {
+        let domain = &api.names.domain;
+        let dash = if domain.is_empty() { "" } else { "-" };
+        format!("NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:q2-{sequence}{dash}{domain}\r\n\r\n")
+    });
+    let mut requests = 0;
+    message.for_each_copy(|copy| {
+        let (ask, headers) = match (copy.stream, &with_id) {
+            (None, Some(_)) => return,
+            (None, None) => return api.publish(&copy.subject, copy.headers, copy.payload),
+            (Some(Stream::Retained), _) if copy.payload.is_empty() => {
+                (Ask::Remove(number), copy.headers)
+            }
+            (Some(it @ Stream::Messages), Some(own)) => (Ask::Store(number, it), own.as_bytes()),
+            (Some(it), _) => (Ask::Store(number, it), copy.headers),
+        };
+        api.request(around, ask, &copy.subject, [headers, copy.payload]);
+        requests += 1;
+    });
+    requests
+}

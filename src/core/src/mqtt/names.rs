@@ -1,0 +1,131 @@
+//! Names of the streams, subjects and headers. Source: nats-server 2.15.
+
+use sha2::{Digest, Sha256};
+
+/// Start of the subjects that the server uses for MQTT. No device may use them.
+pub(crate) const RESERVED_PREFIX: &[u8] = b"$MQTT.";
+
+/// One of the streams of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stream {
+    /// The records of the sessions.
+    Sessions,
+    /// Messages with QoS 1 and 2, until all consumers have them.
+    Messages,
+    Retained,
+    /// Messages with QoS 2 between PUBLISH and PUBREL of their publishers.
+    Held,
+    /// A *marker* for each delivery with QoS 2 between PUBREC and PUBCOMP.
+    Markers,
+}
+
+impl Stream {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Stream::Sessions => "$MQTT_sess",
+            Stream::Messages => "$MQTT_msgs",
+            Stream::Retained => "$MQTT_rmsgs",
+            Stream::Held => "$MQTT_qos2in",
+            Stream::Markers => "$MQTT_out",
+        }
+    }
+
+    /// Returns the start of the stream's subjects.
+    pub(super) fn prefix(self) -> &'static str {
+        match self {
+            Stream::Sessions => "$MQTT.sess.",
+            Stream::Messages => "$MQTT.msgs.",
+            Stream::Retained => "$MQTT.rmsgs.",
+            Stream::Held => "$MQTT.qos2.in.",
+            Stream::Markers => "$MQTT.out.",
+        }
+    }
+}
+
+/// Returns eight letters and digits that stand for `text`.
+pub(super) fn hash(text: &str) -> String {
+    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    let digit = |byte: &u8| char::from(DIGITS[usize::from(byte % 62)]);
+    Sha256::digest(text)[..8].iter().map(digit).collect()
+}
+
+/// Returns whether `text` can be one token of a subject.
+pub(super) fn is_token(text: &str) -> bool {
+    let is_odd = |it: char| it.is_whitespace() || it.is_control() || matches!(it, '.' | '*' | '>');
+    !text.is_empty() && !text.contains(is_odd)
+}
+
+/// The subjects of one session.
+#[derive(Clone, Debug)]
+pub(super) struct Names {
+    pub(super) client_id: Box<str>,
+    /// The [`hash`] of the client id.
+    pub(super) hash: Box<str>,
+    /// The JetStream domain that stores the session, or empty.
+    pub(super) domain: Box<str>,
+}
+
+impl Names {
+    pub(super) fn record(&self) -> String {
+        let dot = if self.domain.is_empty() { "" } else { "." };
+        let prefix = Stream::Sessions.prefix();
+        format!("{prefix}{}{dot}{}", self.domain, self.hash)
+    }
+
+    pub(super) fn markers(&self) -> String {
+        format!("{}pubrel.{}", Stream::Markers.prefix(), self.hash)
+    }
+
+    /// Returns the subject of the held message with the identifier `last`.
+    pub(super) fn held(&self, last: impl std::fmt::Display) -> String {
+        /// Start of the token for an id that cannot be one. No id that stands for itself has it.
+        const HASHED: &str = "/~";
+        let (prefix, id) = (Stream::Held.prefix(), &*self.client_id);
+        match is_token(id) && id.len() <= 1024 && !id.starts_with(HASHED) {
+            true => format!("{prefix}{id}.{last}"),
+            false => format!("{prefix}{HASHED}{}.{last}", self.hash),
+        }
+    }
+}
+
+/// Returns the first value of a header.
+pub(super) fn header<'a>(headers: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    headers.split(|&byte| byte == b'\n').find_map(|line| {
+        let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
+        Some(value.trim_ascii())
+    })
+}
+
+/// Returns whether a filter that begins with a wildcard must not get `subject`. [MQTT-4.7.2-1]
+#[inline]
+pub(crate) fn is_hidden(pattern: &[u8], subject: &[u8]) -> bool {
+    subject.starts_with(b"$") && matches!(pattern, [b'*' | b'>', ..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hash_is_that_of_nats_server() {
+        assert_eq!(hash("truck"), "aZToAAwi");
+    }
+
+    #[test]
+    fn no_client_id_reaches_the_held_messages_of_another() {
+        let held = |id: &str| {
+            let (client_id, hash, domain) = (id.into(), hash(id).into(), "".into());
+            let names = Names {
+                client_id,
+                hash,
+                domain,
+            };
+            names.held(7)
+        };
+        assert_eq!(held("a/b"), "$MQTT.qos2.in.a/b.7");
+        let alias = format!("/~{}", hash("a.b"));
+        assert_eq!(held("a.b"), format!("$MQTT.qos2.in.{alias}.7"));
+        assert_ne!(held(&alias), held("a.b"));
+        assert!(!held("*").contains('*'));
+    }
+}

@@ -1,0 +1,328 @@
+//! The filters and consumers of a session, and their form in the stream of sessions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::config::MqttConfig;
+use super::filter::{Filter, MARKERS_SID};
+use super::names::{Names, RESERVED_PREFIX, Stream, hash, is_token};
+
+/// Time after which the consumers of a clean session go if its server could not delete them.
+pub(super) const CLEAN_THRESHOLD: Duration = Duration::from_secs(120);
+/// Time for which the consumer of a shared filter keeps messages without any connected member.
+/// Nobody knows which member is the last one, and could delete it.
+const SHARED_THRESHOLD: Duration = Duration::from_secs(3600);
+/// Most bytes that a record needs for a consumer, besides the subject of its filter.
+const CONSUMER_BYTES: usize = 320;
+
+/// The use of a consumer in its session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// The subject at this place of a filter.
+    Filter(Filter, usize),
+    Markers,
+}
+
+impl Owner {
+    pub(super) fn stream(&self) -> Stream {
+        match self {
+            Owner::Filter(..) => Stream::Messages,
+            Owner::Markers => Stream::Markers,
+        }
+    }
+
+    pub(super) fn queue(&self) -> Option<&[u8]> {
+        match self {
+            Owner::Filter(filter, _) => filter.queue(),
+            Owner::Markers => None,
+        }
+    }
+
+    pub(super) fn sid(&self) -> Vec<u8> {
+        match self {
+            Owner::Filter(filter, place) => filter.stored_sid(*place),
+            Owner::Markers => MARKERS_SID.to_vec(),
+        }
+    }
+}
+
+/// A push consumer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Consumer {
+    #[serde(rename = "durable_name")]
+    pub(super) name: Box<str>,
+    pub(super) deliver_subject: Box<str>,
+}
+
+impl Consumer {
+    fn named(name: String) -> Self {
+        Consumer {
+            deliver_subject: format!("$MQTT.sub.{name}").into(),
+            name: name.into(),
+        }
+    }
+
+    /// Returns whether a session may use a consumer that it has found in a record. It needs no
+    /// permission for the deliver subject.
+    fn is_valid(&self) -> bool {
+        let subject = &self.deliver_subject;
+        is_token(&self.name)
+            && subject.as_bytes().starts_with(RESERVED_PREFIX)
+            && subject.split('.').all(is_token)
+    }
+}
+
+/// Configuration of a consumer.
+#[derive(Debug, Serialize)]
+pub(super) struct ConsumerConfig<'a> {
+    #[serde(flatten)]
+    pub(super) consumer: &'a Consumer,
+    filter_subject: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deliver_group: Option<String>,
+    deliver_policy: &'static str,
+    ack_policy: &'static str,
+    ack_wait: u64,
+    max_ack_pending: u16,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    mem_storage: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inactive_threshold: Option<u64>,
+}
+
+/// What a session has for a filter.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subscription {
+    pub(super) qos: u8,
+    /// One for each place of the filter, or none with QoS 0.
+    pub(super) consumers: Vec<Consumer>,
+    /// Whether the messages with QoS 1 and 2 come from the consumers.
+    pub(super) is_stored: bool,
+}
+
+/// A record in the stream, with consumers of the type `C`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(bound(deserialize = "C: Deserialize<'de>"))]
+struct Stored<C> {
+    #[serde(default)]
+    id: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    clean: bool,
+    #[serde(default)]
+    subs: BTreeMap<String, u8>,
+    #[serde(default)]
+    cons: BTreeMap<String, C>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pubrel: Option<C>,
+    /// Queue group, pattern and QoS of the shared filters. nats-server ignores them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    shared: Vec<(String, String, u8)>,
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// Returns the key in `cons` of the consumer at a place of a filter.
+fn consumer_key(filter: &Filter, place: usize) -> String {
+    text(filter.subject(place)) + ["", " fwc"][place]
+}
+
+/// The filters and consumers of a session.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Record {
+    pub(super) is_clean: bool,
+    pub(super) filters: BTreeMap<Filter, Subscription>,
+    pub(super) markers: Option<Consumer>,
+}
+
+impl Record {
+    /// Reads a stored record, and returns it with its client id. A filter can lack consumers.
+    pub(super) fn parse(json: &[u8]) -> Option<(Record, String)> {
+        let mut stored: Stored<Consumer> = serde_json::from_slice(json).ok()?;
+        let own = stored
+            .subs
+            .into_iter()
+            .map(|it| (String::new(), it.0, it.1));
+        let mut filters = BTreeMap::new();
+        for (queue, pattern, qos) in own.chain(stored.shared) {
+            let Some(filter) = Filter::from_parts(queue.as_bytes(), pattern.as_bytes()) else {
+                continue;
+            };
+            let find = |(place, _)| stored.cons.remove(&consumer_key(&filter, place));
+            let consumers = match qos > 0 && queue.is_empty() {
+                true => filter.subjects().map_while(find).collect(),
+                false => Vec::new(),
+            };
+            let subscription = Subscription {
+                qos: qos.min(2),
+                consumers: consumers
+                    .into_iter()
+                    .take_while(Consumer::is_valid)
+                    .collect(),
+                is_stored: qos > 0,
+            };
+            filters.insert(filter, subscription);
+        }
+        let record = Record {
+            is_clean: stored.clean,
+            filters,
+            markers: stored.pubrel.filter(Consumer::is_valid),
+        };
+        Some((record, stored.id))
+    }
+
+    pub(super) fn to_json(&self, names: &Names, config: &MqttConfig) -> Vec<u8> {
+        let mut stored = Stored {
+            id: names.client_id.to_string(),
+            clean: self.is_clean,
+            subs: BTreeMap::new(),
+            cons: BTreeMap::new(),
+            pubrel: self.config(&Owner::Markers, names, config),
+            shared: Vec::new(),
+        };
+        for (filter, subscription) in &self.filters {
+            let (pattern, qos) = (text(filter.pattern()), subscription.qos);
+            if let Some(queue) = filter.queue() {
+                stored.shared.push((text(queue), pattern, qos));
+                continue;
+            }
+            stored.subs.insert(pattern, qos);
+            for place in 0..subscription.consumers.len() {
+                let own = self.config(&Owner::Filter(filter.clone(), place), names, config);
+                stored
+                    .cons
+                    .extend(own.map(|it| (consumer_key(filter, place), it)));
+            }
+        }
+        serde_json::to_vec(&stored).expect("all keys are texts")
+    }
+
+    /// Returns about how many bytes a record needs for a filter.
+    pub(super) fn bytes_for(filter: &Filter, qos: u8) -> usize {
+        let consumers = filter.subjects().count() * usize::from(qos > 0);
+        filter.len() + 8 + consumers * (2 * filter.len() + CONSUMER_BYTES)
+    }
+
+    /// Names the consumers that a filter lacks, and returns their owners. `unique` returns a text
+    /// that no other consumer has.
+    pub(super) fn complete(
+        &mut self,
+        filter: &Filter,
+        mut unique: impl FnMut() -> String,
+    ) -> Vec<Owner> {
+        let mut added = Vec::new();
+        let Some(own) = self.filters.get_mut(filter).filter(|it| it.qos > 0) else {
+            return added;
+        };
+        for (place, _) in filter.subjects().skip(own.consumers.len()) {
+            own.consumers.push(Consumer::named(match filter.queue() {
+                Some(_) => format!("share_{}", hash(&text(&filter.stored_sid(place)))),
+                None => unique(),
+            }));
+            added.push(Owner::Filter(filter.clone(), place));
+        }
+        if own.qos == 2 && !self.is_clean && self.markers.is_none() {
+            self.markers = Some(Consumer::named(unique()));
+            added.push(Owner::Markers);
+        }
+        added
+    }
+
+    /// Iterates over the owners of all consumers. The markers come first.
+    pub(super) fn owners(&self) -> impl Iterator<Item = Owner> {
+        let of_filters = self.filters.iter().flat_map(|(filter, it)| {
+            (0..it.consumers.len()).map(|place| Owner::Filter(filter.clone(), place))
+        });
+        self.markers
+            .iter()
+            .map(|_| Owner::Markers)
+            .chain(of_filters)
+    }
+
+    pub(super) fn consumer(&self, owner: &Owner) -> Option<&Consumer> {
+        match owner {
+            Owner::Filter(filter, place) => self.filters.get(filter)?.consumers.get(*place),
+            Owner::Markers => self.markers.as_ref(),
+        }
+    }
+
+    pub(super) fn has_consumer(&self, name: &[u8]) -> bool {
+        let mut all = self.filters.values().flat_map(|it| &it.consumers);
+        all.any(|it| it.name.as_bytes() == name)
+    }
+
+    pub(super) fn config(
+        &self,
+        owner: &Owner,
+        names: &Names,
+        config: &MqttConfig,
+    ) -> Option<ConsumerConfig<'_>> {
+        let nanos = |time: Duration| time.as_nanos().min(i64::MAX as u128) as u64;
+        let is_brief = self.is_clean && owner.queue().is_none();
+        let threshold = match owner.queue() {
+            Some(_) => config.inactive_threshold.or(Some(SHARED_THRESHOLD)),
+            None if is_brief => Some(CLEAN_THRESHOLD),
+            None => config.inactive_threshold,
+        };
+        Some(ConsumerConfig {
+            consumer: self.consumer(owner)?,
+            filter_subject: match owner {
+                Owner::Filter(filter, place) => {
+                    Stream::Messages.prefix().to_owned() + &text(filter.subject(*place))
+                }
+                Owner::Markers => names.markers(),
+            },
+            deliver_group: owner.queue().map(text),
+            deliver_policy: "new",
+            ack_policy: "explicit",
+            ack_wait: nanos(config.ack_wait),
+            max_ack_pending: config.max_ack_pending,
+            mem_storage: config.has_consumers_in_memory,
+            inactive_threshold: threshold.map(nanos),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OF_NATS_SERVER: &str = r#"{"origin":"sQnRv29R","id":"truck","subs":{"jobs.>":2,"plain":0},
+        "cons":{"jobs.>":{"durable_name":"a_1","deliver_subject":"$MQTT.sub.1","ack_wait":1},
+                "jobs fwc":{"durable_name":"a_2","deliver_subject":"$MQTT.sub.2"}},
+        "pubrel":{"durable_name":"$MQTT_PUBREL_a","deliver_subject":"$MQTT.deliver.pubrel.a"}}"#;
+
+    fn consumer_names(record: &Record) -> Vec<String> {
+        let name = |it| record.consumer(&it).unwrap().name.to_string();
+        record.owners().map(name).collect()
+    }
+
+    #[test]
+    fn record_of_nats_server_keeps_its_consumers_when_it_is_written_again() {
+        let (mut record, id) = Record::parse(OF_NATS_SERVER.as_bytes()).unwrap();
+        let shared = Filter::new("$share/g/jobs", 100).unwrap();
+        record.filters.entry(shared.clone()).or_default().qos = 1;
+        assert_eq!(record.complete(&shared, || unreachable!()).len(), 1);
+        let names = Names {
+            hash: hash(&id).into(),
+            client_id: id.into(),
+            domain: "".into(),
+        };
+        let json = record.to_json(&names, &MqttConfig::default());
+        let (again, id) = Record::parse(&json).unwrap();
+        assert_eq!(id, "truck");
+        assert_eq!(consumer_names(&again), ["$MQTT_PUBREL_a", "a_1", "a_2"]);
+        assert!(again.filters.keys().eq(record.filters.keys()));
+    }
+
+    #[test]
+    fn consumer_that_delivers_to_an_ordinary_subject_is_not_used() {
+        let json = OF_NATS_SERVER.replace("$MQTT.sub.2", "secret");
+        let (record, _) = Record::parse(json.as_bytes()).unwrap();
+        assert_eq!(consumer_names(&record), ["$MQTT_PUBREL_a", "a_1"]);
+    }
+}
