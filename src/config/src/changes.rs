@@ -142,6 +142,11 @@ impl Changes {
         self.value("proxy_protocol", &old.proxy_protocol, &new.proxy_protocol);
         self.secret("websocket", &old.websocket, &new.websocket);
         self.secret("mqtt", &old.mqtt, &new.mqtt);
+        if new.mqtt.is_some() {
+            let domain = |it: &Options| it.mqtt.as_ref().map(|it| it.sessions.domain.clone());
+            let [old, new] = [old, new].map(|it| set(&domain(it).filter(|it| !it.is_empty())));
+            self.refuse("mqtt js_domain", &old, &new);
+        }
         self.compare_leaves(old.leaves.as_ref(), new.leaves.as_ref());
     }
 

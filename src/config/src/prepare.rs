@@ -5,6 +5,8 @@
 //! passes the check also starts. Only ports that are in use and files that cannot be written are
 //! found later.
 
+mod mqtt_replicas;
+
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
@@ -25,6 +27,8 @@ pub struct Prepared {
     pub options: Arc<Options>,
     /// Certificates and logins of each port.
     pub ports: Ports<PortSettings>,
+    /// Number of replicas of new streams for MQTT, at least 1.
+    pub mqtt_replicas: u8,
     /// Address of the remote syslog server, if one is used.
     pub remote_syslog: Option<SyslogAddress>,
     /// Compiled accounts.
@@ -68,6 +72,7 @@ impl Prepared {
             return Err(errors);
         }
         Ok(Prepared {
+            mqtt_replicas: mqtt_replicas::choose(&options),
             options: Arc::new(options),
             ports,
             remote_syslog,

@@ -538,6 +538,7 @@ fn defaults_are_those_of_the_options() {
             "jetstream.limits.batch" => format!("jetstream {{ limits {{ batch {{ {text} }} }} }}"),
             "leafnodes" => mistakes::file(table.path, text),
             "websocket" => format!("websocket {{ port: 1, no_tls: true, {text} }}"),
+            "mqtt" => format!("mqtt {{ port: 1, {text} }}"),
             path if path.starts_with("accounts") => mistakes::file(path, text),
             path if has_own_example(path) => empty_values::file_around(path).replace('@', text),
             _ => text.to_owned(),

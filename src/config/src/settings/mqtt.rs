@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gnatsd_access::auth::Authorization;
 use gnatsd_access::tls::TlsOptions;
+use gnatsd_core::mqtt::MqttConfig;
 
 /// Content of the `mqtt` block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +19,10 @@ pub struct MqttOptions {
     pub authorization: Authorization,
     /// Time for the login. `None` selects that of the server.
     pub auth_timeout: Option<Duration>,
+    /// Configured number of replicas of new streams. `None` derives it from the routes.
+    pub stream_replicas: Option<u8>,
+    /// Options for sessions. The fields that depend on other blocks have their defaults.
+    pub sessions: MqttConfig,
 }
 
 impl MqttOptions {

@@ -8,6 +8,7 @@ use gnatsd_config::{LeafOptions, Options, PortSettings, PortTls, Prepared, Remot
 use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::leaf::LeafConfig;
+use gnatsd_core::mqtt::MqttConfig;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::trace::PROTO_WITH_TRACES;
@@ -58,7 +59,7 @@ impl ShardConfig {
                 info: client.info,
                 auth: client.auth,
                 other_ports: ports,
-                mqtt: gnatsd_core::mqtt::MqttConfig::default(),
+                mqtt: mqtt_config(prepared),
                 cluster: None,
                 error_reports: options.error_reports,
                 leaves: options.leaves.as_ref().map(|block| LeafConfig {
@@ -177,6 +178,24 @@ fn port_rules(
         auth,
         timeouts,
     })
+}
+
+/// Returns the options for the sessions of devices.
+fn mqtt_config(prepared: &Prepared) -> MqttConfig {
+    let (options, accounts) = (&prepared.options, &prepared.options.accounts);
+    let Some(block) = &options.mqtt else {
+        return MqttConfig::default();
+    };
+    let domains = accounts.default_domains.iter();
+    MqttConfig {
+        stream_replicas: prepared.mqtt_replicas,
+        has_streams: options.jetstream.is_some(),
+        own_domain: accounts.jetstream_domain.clone().unwrap_or_default(),
+        default_domains: domains
+            .map(|(account, domain)| (account.to_string(), domain.clone()))
+            .collect(),
+        ..block.sessions.clone()
+    }
 }
 
 /// Changes the rules of a port for clients into those for leaf connections.
