@@ -7,6 +7,7 @@ mod delivery;
 mod logins;
 mod monitoring;
 mod moves;
+mod mqtt;
 mod proxy;
 mod reload;
 

@@ -97,6 +97,7 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         findings.errors.extend(logins::check_anonymous(&draft));
         findings.errors.extend(websocket::check_logins(&draft));
         findings.errors.extend(mqtt::check_logins(&draft));
+        mqtt::warn_of_websocket_login(&draft, &mut findings);
         leaves::check_accounts(&draft, &mut findings);
         logins::warn_of_users_without_port(&draft, &mut findings);
     }

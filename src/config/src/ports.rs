@@ -8,7 +8,9 @@ use gnatsd_access::tls::{RouteTls, TlsServer};
 use gnatsd_access::websocket::UpgradeRules;
 use gnatsd_core::port::PortKind;
 
-use super::settings::{ClusterOptions, HandshakeFirst, LeafOptions, Options, TlsOptions};
+use super::settings::{
+    ClusterOptions, HandshakeFirst, LeafOptions, MqttOptions, Options, TlsOptions, WebSocketOptions,
+};
 
 /// Time for the PROXY header on a port that has no other handshake. Source: nats-server 2.15.
 const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,6 +30,8 @@ pub struct PortSettings {
     pub upgrade: Option<UpgradeRules>,
     /// Settings for the leaf nodes on the WebSocket port, if that admits them.
     pub leaves: Option<Arc<PortSettings>>,
+    /// Settings for the devices on the WebSocket port, if that admits them.
+    pub devices: Option<Arc<PortSettings>>,
 }
 
 /// TLS of one port.
@@ -79,10 +83,13 @@ impl PortSettings {
             accepts_proxy_header,
             upgrade: None,
             leaves: None,
+            devices: None,
         };
         if let Some(websocket) = websocket {
             port.leaves = port.for_leaves(options, warnings).map(Arc::new);
+            port.devices = port.for_devices(options, warnings).map(Arc::new);
             port.upgrade = Some(UpgradeRules {
+                admits_devices: port.devices.is_some(),
                 admits_leaves: port.leaves.is_some(),
                 ..websocket.upgrade.clone()
             });
@@ -95,10 +102,7 @@ impl PortSettings {
     fn for_leaves(&self, options: &Options, warnings: &mut Vec<String>) -> Option<Self> {
         let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
         let websocket = options.websocket.as_ref()?;
-        if let Some(tls) = &block.tls
-            && (tls.verify || !tls.pinned_certs.is_empty())
-            && !websocket.tls.iter().any(|own| verifies_alike(own, tls))
-        {
+        if let Some(tls) = block.tls.as_ref().filter(|it| is_bypassed(it, websocket)) {
             let text = "Leaf nodes cannot use WebSocket, because that port does not demand the \
                         same certificates";
             warnings.push(tls.located(text));
@@ -110,6 +114,26 @@ impl PortSettings {
             leaf_authenticator(options, block, &clients, ConnectionType::WebSocketLeaf).ok()?;
         Some(PortSettings {
             authenticator: Arc::new(authenticator),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the settings for devices on this WebSocket port, or `None` if it admits none. They
+    /// have the logins of their own port, and must not avoid its certificates.
+    fn for_devices(&self, options: &Options, warnings: &mut Vec<String>) -> Option<Self> {
+        let (block, websocket) = (options.mqtt.as_ref()?, options.websocket.as_ref()?);
+        if let Some(tls) = block.tls.as_ref().filter(|it| is_bypassed(it, websocket)) {
+            let text = "MQTT clients cannot use WebSocket, because that port does not demand the \
+                        same certificates";
+            warnings.push(tls.located(text));
+            return None;
+        }
+        // The port for MQTT reports an error in these logins.
+        let authenticator =
+            device_authenticator(options, block, ConnectionType::WebSocketMqtt).ok()?;
+        Some(PortSettings {
+            authenticator: Arc::new(authenticator),
+            leaves: None,
             ..self.clone()
         })
     }
@@ -189,13 +213,10 @@ fn tls_and_logins(
             )
         }
         PortKind::Mqtt => {
-            let port = options.mqtt.as_ref()?;
-            let maps = maps(&port.tls);
-            let logins = port.logins(&options.authorization);
-            let logins = port_logins(options, &logins, ConnectionType::Mqtt, maps);
+            let block = options.mqtt.as_ref()?;
             (
-                port.tls.as_ref().map(before_info),
-                Authenticator::new(&logins, maps),
+                block.tls.as_ref().map(before_info),
+                device_authenticator(options, block, ConnectionType::Mqtt),
             )
         }
         PortKind::Leaf => {
@@ -243,6 +264,12 @@ fn before_info(tls: &TlsOptions) -> TlsOptions {
     }
 }
 
+/// Returns whether the WebSocket port admits peers that a port with `tls` refuses.
+fn is_bypassed(tls: &TlsOptions, websocket: &WebSocketOptions) -> bool {
+    (tls.verify || !tls.pinned_certs.is_empty())
+        && !websocket.tls.iter().any(|own| verifies_alike(own, tls))
+}
+
 /// Returns whether two ports accept the same certificates, and treat their names alike.
 fn verifies_alike(a: &TlsOptions, b: &TlsOptions) -> bool {
     a.verify == b.verify
@@ -267,6 +294,17 @@ fn port_logins(
         logins.users.get_or_insert_default();
     }
     logins
+}
+
+/// Builds the authenticator for devices.
+fn device_authenticator(
+    options: &Options,
+    block: &MqttOptions,
+    kind: ConnectionType,
+) -> Result<Authenticator, String> {
+    let maps = block.maps_certificates();
+    let logins = port_logins(options, &block.logins(&options.authorization), kind, maps);
+    Authenticator::new(&logins, maps)
 }
 
 /// Builds the authenticator for leaf nodes, given the logins of `clients`.

@@ -315,8 +315,11 @@ impl Options {
 
     /// Returns whether the server has the ports for connections of this `kind`.
     pub(super) fn accepts(&self, kind: ConnectionType) -> bool {
-        self.address(kind.port()).is_some()
-            && (kind != ConnectionType::WebSocketLeaf || self.websocket.is_some())
+        let needs_websocket = matches!(
+            kind,
+            ConnectionType::WebSocketLeaf | ConnectionType::WebSocketMqtt
+        );
+        self.address(kind.port()).is_some() && (!needs_websocket || self.websocket.is_some())
     }
 
     /// Replaces the passwords and tokens of clients, of leaves and of monitoring with fingerprints.

@@ -15,16 +15,19 @@ pub enum ConnectionType {
     WebSocketLeaf,
     /// A client with MQTT over TCP.
     Mqtt,
+    /// A client with MQTT over WebSocket.
+    WebSocketMqtt,
 }
 
 impl ConnectionType {
     /// All types that this server has.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Standard,
         Self::WebSocket,
         Self::Leaf,
         Self::WebSocketLeaf,
         Self::Mqtt,
+        Self::WebSocketMqtt,
     ];
 
     /// Returns the name in configuration files and JWTs.
@@ -35,6 +38,7 @@ impl ConnectionType {
             Self::Leaf => "LEAFNODE",
             Self::WebSocketLeaf => "LEAFNODE_WS",
             Self::Mqtt => "MQTT",
+            Self::WebSocketMqtt => "MQTT_WS",
         }
     }
 
@@ -43,7 +47,7 @@ impl ConnectionType {
         match self {
             Self::Standard => PortKind::Client,
             Self::WebSocket => PortKind::WebSocket,
-            Self::Mqtt => PortKind::Mqtt,
+            Self::Mqtt | Self::WebSocketMqtt => PortKind::Mqtt,
             Self::Leaf | Self::WebSocketLeaf => PortKind::Leaf,
         }
     }

@@ -28,6 +28,8 @@ pub enum Violation {
     ReservedBit,
     /// A frame has an unknown opcode.
     Opcode,
+    /// A device sends a text message.
+    Text,
     /// A control frame is fragmented or has more than 125 bytes.
     ControlFrame,
     /// A frame continues a message that has not begun.
@@ -62,6 +64,7 @@ impl Violation {
             Violation::MaskMissing => "mask bit missing",
             Violation::ReservedBit => "reserved bit is set",
             Violation::Opcode => "unknown opcode",
+            Violation::Text => "MQTT needs binary frames",
             Violation::ControlFrame => "control frame is fragmented or longer than 125 bytes",
             Violation::Continuation => "continuation frame without a message",
             Violation::UnfinishedMessage => "new message before the end of the previous one",

@@ -70,6 +70,8 @@ pub(super) struct Decoder {
     masks: bool,
     /// Whether the client may compress its messages.
     compresses: bool,
+    /// Whether a text message is a violation.
+    refuses_text: bool,
     /// Inflater of the current message, if that is compressed.
     inflater: Option<Box<Inflater>>,
     /// Payload of the current control frame, or of the close frame that has ended the input.
@@ -89,10 +91,17 @@ impl Decoder {
             is_in_message: false,
             masks,
             compresses,
+            refuses_text: false,
             inflater: None,
             control: Vec::new(),
             ping: None,
         }
+    }
+
+    /// Returns a decoder that accepts only binary messages.
+    pub(super) fn without_text(mut self) -> Self {
+        self.refuses_text = true;
+        self
     }
 
     /// Returns why no further frames are decoded, or `None` while they are.
@@ -202,6 +211,7 @@ impl Decoder {
             _ if header.first & forbidden != 0 => Violation::ReservedBit,
             _ if self.masks && !header.has_mask_bit => Violation::MaskMissing,
             _ if header.len >> 63 != 0 => Violation::Length,
+            TEXT if self.refuses_text => Violation::Text,
             TEXT | BINARY if self.is_in_message => Violation::UnfinishedMessage,
             CONTINUATION if !self.is_in_message => Violation::Continuation,
             CLOSE | PING | PONG if !is_short_and_whole => Violation::ControlFrame,

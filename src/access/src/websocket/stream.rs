@@ -128,6 +128,18 @@ impl WebSocket {
         }
     }
 
+    /// Creates the connection of a device. It gets no greeting, and may send no text. [MQTT-6.0.0-1]
+    pub fn of_device(features: Features, response: Vec<u8>) -> Self {
+        WebSocket {
+            decoder: Decoder::new(features.masks, features.compresses).without_text(),
+            encoder: Encoder::new(response, features.compresses),
+            held: Vec::new(),
+            held_at: 0,
+            has_output: false,
+            compresses: features.compresses,
+        }
+    }
+
     /// Creates a connection to a hub that has accepted the request of this server.
     pub fn dialled() -> Self {
         WebSocket {

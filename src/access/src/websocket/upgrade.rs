@@ -19,6 +19,12 @@ const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const KEY_BYTES: usize = 16;
 /// End of the path that leaf nodes request.
 pub(super) const LEAF_PATH: &str = "/leafnode";
+/// End of the path that devices request, which speak MQTT.
+const DEVICE_PATH: &str = "/mqtt";
+/// Subprotocols of devices, the preferred one first. The second one is that of MQTT 3.1.
+const DEVICE_PROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
+/// Header field with the subprotocols that a client offers, and with the choice of the server.
+const PROTOCOL: &str = "Sec-WebSocket-Protocol";
 /// Header field with which a client that is not a browser asks to send its frames without a mask.
 const NO_MASKING: &str = "Nats-No-Masking";
 /// Answer to an offer of compression.
@@ -37,6 +43,8 @@ pub struct UpgradeRules {
     pub compression: bool,
     /// Whether leaf nodes may connect.
     pub admits_leaves: bool,
+    /// Whether devices may connect, which speak MQTT.
+    pub admits_devices: bool,
     /// Name of the cookie with the user. Empty if there is none.
     pub user_cookie: String,
     /// Name of the cookie with the password. Empty if there is none.
@@ -58,6 +66,8 @@ pub struct Upgrade {
     pub features: Features,
     /// Whether the request comes from a leaf node.
     pub is_leaf: bool,
+    /// Whether the request comes from a device, which speaks MQTT.
+    pub is_device: bool,
     /// Credentials in the configured cookies. `None` if the request has none of them.
     pub cookies: Option<Box<Credentials>>,
     /// Address in `X-Forwarded-For`. Anybody can send it.
@@ -137,7 +147,8 @@ impl UpgradeRules {
     pub fn answer(&self, head: &[u8], is_tls: bool) -> Result<Upgrade, Refusal> {
         let request = Request::parse(head)?;
         let is_leaf = request.target.path.ends_with(LEAF_PATH.as_bytes());
-        check_path(&request, self.admits_leaves)?;
+        let is_device = request.target.path.ends_with(DEVICE_PATH.as_bytes());
+        check_path(&request, self)?;
         let key = check_request(&request)?;
         self.check_origin(&request, is_tls).map_err(|why| Refusal {
             is_for_origin: true,
@@ -158,6 +169,9 @@ impl UpgradeRules {
                 .as_deref()
                 .map(|text| ("Sec-WebSocket-Extensions", text)),
         );
+        let is_offered = |name: &&str| is_device && request.has_token(PROTOCOL, name);
+        let protocol = DEVICE_PROTOCOLS.into_iter().find(is_offered);
+        fields.extend(protocol.map(|name| (PROTOCOL, name)));
         fields.extend((!masks).then_some((NO_MASKING, "true")));
         fields.extend(self.headers.iter().map(|(name, value)| (&**name, &**value)));
         let lines: String = fields
@@ -171,7 +185,8 @@ impl UpgradeRules {
                 compresses: extension.is_some(),
             },
             is_leaf,
-            cookies: self.cookies(&request).filter(|_| !is_leaf),
+            is_device,
+            cookies: self.cookies(&request).filter(|_| !is_leaf && !is_device),
             forwarded_for: text(&request, "X-Forwarded-For").and_then(|text| text.parse().ok()),
         })
     }
@@ -252,7 +267,7 @@ fn text<'a>(request: &'a Request, name: &str) -> Option<&'a str> {
 }
 
 /// Refuses the paths of services that this server does not have. Every other path is for clients.
-fn check_path(request: &Request, admits_leaves: bool) -> Result<(), Refusal> {
+fn check_path(request: &Request, rules: &UpgradeRules) -> Result<(), Refusal> {
     let path = &request.target.path;
     if let Some(location) = request.target.redirect() {
         let response = Response::empty(307).with_field("Location", &location);
@@ -261,9 +276,9 @@ fn check_path(request: &Request, admits_leaves: bool) -> Result<(), Refusal> {
             reason: "the path has an empty or a relative part".to_owned(),
             is_for_origin: false,
         })
-    } else if path.ends_with(b"/mqtt") {
+    } else if path.ends_with(DEVICE_PATH.as_bytes()) && !rules.admits_devices {
         Err(Refusal::new(404, "mqtt websocket endpoint not enabled"))
-    } else if path.ends_with(LEAF_PATH.as_bytes()) && !admits_leaves {
+    } else if path.ends_with(LEAF_PATH.as_bytes()) && !rules.admits_leaves {
         Err(Refusal::new(404, "leafnode websocket endpoint not enabled"))
     } else {
         Ok(())

@@ -150,6 +150,9 @@ impl Logins {
                     warning: excluded(match types[0] {
                         ConnectionType::WebSocket => " and there is no websocket port",
                         ConnectionType::Mqtt => " and there is no port for MQTT",
+                        ConnectionType::WebSocketMqtt => {
+                            " and there are no ports for MQTT and WebSocket"
+                        }
                         _ => " and there is no port for such leaf nodes",
                     }),
                 });

@@ -365,7 +365,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
     },
     Opt {
         keys: &["allowed_connection_types", "connection_types", "clients"],
-        about: "Kinds of connections that the user may use: STANDARD, WEBSOCKET, MQTT, LEAFNODE or LEAFNODE_WS.",
+        about: "Kinds of connections that the user may use: STANDARD, WEBSOCKET, MQTT, MQTT_WS, LEAFNODE or LEAFNODE_WS.",
         example: "[\"STANDARD\"]",
         change: Change::Live,
         is_unset: values::is_zero_value,
@@ -389,7 +389,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
                 },
             ),
             reads(
-                "authorization { users: [{user: a, password: c, clients: MQTT_WS}] }",
+                "authorization { users: [{user: a, password: c, clients: IN_PROCESS}] }",
                 |o| o.authorization.users == Some(Vec::new()),
             ),
             warns(
@@ -397,7 +397,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
                 "user \"a\" cannot log in, as its connection types do not include STANDARD",
             ),
             reads(
-                "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, MQTT_WS]}] }",
+                "ws { port: 1, no_tls: true }; authorization { users: [{user: a, password: b, clients: [websocket, IN_PROCESS]}] }",
                 |o| {
                     let mut users = o.authorization.users.iter().flatten();
                     users.any(|user| user.transport == Some(vec![ConnectionType::WebSocket]))

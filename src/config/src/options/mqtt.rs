@@ -19,6 +19,9 @@ use crate::values::{self, int, listen, port, positive_or, seconds_or_duration, t
 
 /// Warning about an `mqtt` block without a port.
 const NO_PORT: &str = "mqtt has no port, so MQTT clients cannot connect";
+/// Warning about a login that devices on the WebSocket port avoid.
+const WEBSOCKET_LOGIN: &str = "the login of the websocket block does not apply to MQTT clients on \
+                               that port: add authorization to the mqtt block";
 /// Largest number of replicas that a stream can have.
 const REPLICAS_MAX: u8 = 5;
 
@@ -361,6 +364,19 @@ pub(crate) fn check_logins(draft: &Draft) -> Option<ConfigError> {
     })
 }
 
+/// Warns if the `websocket` block has a user or token, and the `mqtt` block has no login.
+pub(crate) fn warn_of_websocket_login(draft: &Draft, findings: &mut Findings) {
+    let options = &draft.options;
+    if let (Some(mqtt), Some(websocket)) = (&options.mqtt, &options.websocket)
+        && let Some(position) = &draft.mqtt_position
+        && !websocket.authorization.is_open()
+        && mqtt.authorization.is_open()
+        && !mqtt.maps_certificates()
+    {
+        findings.warn(position, WEBSOCKET_LOGIN);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use crate::changes::changes;
@@ -389,6 +405,21 @@ mod tests {
     #[test]
     fn a_port_without_jetstream_causes_no_warning() {
         assert_eq!(warnings("mqtt { port: 1 }"), [""; 0]);
+    }
+
+    #[test]
+    fn a_login_that_only_websocket_has_causes_a_warning() {
+        let login = "authorization { token: t }";
+        for (web, mqtt, count) in [(login, "", 1), (login, login, 0), ("", "", 0)] {
+            let text = format!("ws {{ port: 1, no_tls: true, {web} }}, mqtt {{ port: 2, {mqtt} }}");
+            let found = warnings(&text).into_iter();
+            assert_eq!(
+                found
+                    .filter(|it| it.ends_with(super::WEBSOCKET_LOGIN))
+                    .count(),
+                count
+            );
+        }
     }
 
     #[test]

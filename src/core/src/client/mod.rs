@@ -57,6 +57,8 @@ pub struct ClientTexts {
     pub user: Box<str>,
     /// State of a client that speaks MQTT. A connection has no room for a field of its own.
     pub device: Option<Box<device::Device>>,
+    /// Whether the client speaks MQTT over WebSocket.
+    pub is_websocket_device: bool,
 }
 
 /// Whether a receiver may be denied a message of a stream.
@@ -90,6 +92,18 @@ impl Default for Client {
 }
 
 impl Client {
+    /// Creates the state of a client before its CONNECT.
+    pub(crate) fn new(is_websocket_device: bool) -> Self {
+        let texts = || ClientTexts {
+            is_websocket_device,
+            ..ClientTexts::default()
+        };
+        Client {
+            texts: is_websocket_device.then(texts).map(Box::new),
+            ..Client::default()
+        }
+    }
+
     /// Merges in the options from a CONNECT message. Omitted options keep their current values.
     ///
     /// Call [`Self::accept`] afterwards to validate the result.

@@ -106,6 +106,7 @@ impl ShardConfig {
     pub(super) fn port_of(&self, socket: &Socket) -> Option<&PortSettings> {
         match socket.kind {
             PortKind::Leaf if socket.layers.has_websocket() => self.websocket_leaves(),
+            PortKind::Mqtt if socket.layers.has_websocket() => self.websocket_devices(),
             kind => self.port(kind),
         }
     }
@@ -118,6 +119,11 @@ impl ShardConfig {
     /// Returns the settings for leaf nodes on the WebSocket port, if that admits them.
     pub(super) fn websocket_leaves(&self) -> Option<&PortSettings> {
         self.port(PortKind::WebSocket)?.leaves.as_deref()
+    }
+
+    /// Returns the settings for devices on the WebSocket port, if that admits them.
+    pub(super) fn websocket_devices(&self) -> Option<&PortSettings> {
+        self.port(PortKind::WebSocket)?.devices.as_deref()
     }
 
     /// Returns the TLS settings of a port, or `None` if there is no such port with TLS.
@@ -150,6 +156,8 @@ fn port_rules(
     let mut timeouts = Timeouts::of(&options.limits);
     match kind {
         PortKind::Monitor => return None,
+        // Devices on the WebSocket port have their own authenticator, so the engine must ask.
+        PortKind::Mqtt if options.websocket.is_some() => auth.anonymous = None,
         PortKind::Client | PortKind::Mqtt => {}
         // Leaves on the WebSocket port have their own authenticator, so the engine must ask. That
         // also closes them when a reload removes their port.

@@ -286,6 +286,9 @@ impl ShardService {
                 }
             }
             Ending::Open(layers) => {
+                if connection.is_websocket_device {
+                    (connection.kind, socket.kind) = (PortKind::Mqtt, PortKind::Mqtt);
+                }
                 let key = self.sockets.insert(socket, layers);
                 self.sockets.flush_layers(io, token);
                 self.pass_to_engine(io, key, connection);

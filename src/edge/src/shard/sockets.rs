@@ -86,6 +86,7 @@ impl Socket {
         Some(match self.kind {
             PortKind::Client => ConnectionType::Standard,
             PortKind::WebSocket => ConnectionType::WebSocket,
+            PortKind::Mqtt if self.layers.has_websocket() => ConnectionType::WebSocketMqtt,
             PortKind::Mqtt => ConnectionType::Mqtt,
             PortKind::Leaf if self.layers.has_websocket() => ConnectionType::WebSocketLeaf,
             PortKind::Leaf => ConnectionType::Leaf,

@@ -192,6 +192,8 @@ pub(super) const FIGURES: &[Figure] = &[
         "websocket_connections",
         "Open client connections that use WebSocket.",
     ),
+    field("mqtt_connections", Sum(|r| r.engine.mqtt_connections))
+        .gauge("mqtt_connections", "Open client connections that use MQTT."),
     field("lame_duck_mode", Server(|v| v.info.ldm.into()))
         .gauge("lame_duck_mode", "Whether the server is in lame duck mode."),
     field(

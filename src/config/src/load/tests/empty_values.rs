@@ -67,7 +67,8 @@ fn empty_strings_select_the_default() {
 fn empty_values_remove_no_restriction() {
     let tls = read_options("tls { min_version: '1.3', min_version: '' }").tls;
     assert_eq!(tls.unwrap().min_version, TlsVersion::V1_3);
-    let text = "authorization { users: [{user: a, password: b, clients: MQTT_WS, clients: ''}] }";
+    let text =
+        "authorization { users: [{user: a, password: b, clients: IN_PROCESS, clients: ''}] }";
     assert_eq!(read_options(text).authorization.users, Some(Vec::new()));
     let text =
         "cluster { authorization { user: a, password: b } }, cluster: '', cluster { port: 1 }";

@@ -82,7 +82,7 @@ fn a_user_has_one_account_and_a_password() {
 
 #[test]
 fn users_who_cannot_log_in_leave_the_server_closed() {
-    for list in ["[]", "[{user: a, pass: p, clients: MQTT_WS}]"] {
+    for list in ["[]", "[{user: a, pass: p, clients: IN_PROCESS}]"] {
         assert_eq!(
             users(&format!("accounts {{ A {{ users: {list} }} }}")),
             [""; 0]

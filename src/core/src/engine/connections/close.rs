@@ -16,7 +16,6 @@ use crate::engine::schedule::prices::{END_WORK, READ_WORK};
 use crate::engine::schedule::{Class, Job, Step, policy};
 use crate::engine::{Edge, Level, Received};
 use crate::interest::{ConnKey, Interest};
-use crate::port::PortKind;
 use crate::proto::{ParseError, ProtocolError, connect};
 use crate::time::Time;
 
@@ -77,8 +76,8 @@ impl Connections {
             Farewell::LingerFor(time) => cx.now + time,
             _ => cx.now + self[key].write_deadline(cx),
         };
-        let lingers = matches!(how, Farewell::Linger | Farewell::LingerFor(_))
-            || self[key].peer.kind == PortKind::WebSocket;
+        let lingers =
+            matches!(how, Farewell::Linger | Farewell::LingerFor(_)) || self[key].is_web_client();
         let connection = self.table.at(key);
         self.login_bytes -= connection.login_bytes();
         connection.state = ConnectionState::Flushing {
@@ -100,7 +99,8 @@ impl Connections {
             true => self.internal.end(connection),
             false => cx.stats.connections -= 1,
         }
-        cx.stats.websocket_connections -= u64::from(connection.peer.kind == PortKind::WebSocket);
+        cx.stats.websocket_connections -= u64::from(connection.is_web_client());
+        cx.stats.mqtt_connections -= u64::from(connection.is_device());
         if !matches!(how, Farewell::AtOnce) {
             self.schedule_timer(key, until);
         }

@@ -276,6 +276,12 @@ impl Connection {
         self.nonce.as_deref()
     }
 
+    /// Returns whether the peer is a client or a device on the WebSocket port.
+    pub(crate) fn is_web_client(&self) -> bool {
+        let texts = self.client.texts.as_deref();
+        self.peer.kind == PortKind::WebSocket || texts.is_some_and(|it| it.is_websocket_device)
+    }
+
     pub(crate) fn new(cx: &Context, key: ConnKey, accepted: &NewConnection) -> Self {
         let NewConnection { ip, port, cid, .. } = *accepted;
         let (now, is_traced, kind) = (cx.now, cx.config.trace, accepted.kind);
@@ -315,7 +321,7 @@ impl Connection {
             ticket: 0,
             rights: None,
             final_read: FinalRead::NotNeeded,
-            client: Client::default(),
+            client: Client::new(accepted.is_websocket_device),
             lagging_until: Time::ZERO,
             revision: 0,
             throttle_credit_bytes: 0,

@@ -35,7 +35,6 @@ use crate::engine::snapshot::Drops;
 use crate::interest::{ConnKey, Interest};
 use crate::meter::count_call;
 use crate::permissions::PermitMemory;
-use crate::port::PortKind;
 pub(crate) use close::{Ended, Farewell};
 pub(crate) use connection::{CatchUp, Connection, ConnectionState, Peer, Protocol, Role};
 use deadlines::Deadlines;
@@ -158,7 +157,8 @@ impl Connections {
     /// Adds a new connection and starts its PING timer.
     pub(crate) fn insert(&mut self, cx: &mut Context, connection: Connection) {
         self.ping_timers.push(connection.ping.due(), connection.id);
-        cx.stats.websocket_connections += u64::from(connection.peer.kind == PortKind::WebSocket);
+        cx.stats.websocket_connections += u64::from(connection.is_web_client());
+        cx.stats.mqtt_connections += u64::from(connection.is_device());
         cx.stats.connections += 1;
         cx.stats.connections_total += 1;
         self.store(cx, connection);

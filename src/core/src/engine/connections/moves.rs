@@ -102,7 +102,8 @@ impl Connections {
     ) -> MovedConnection {
         let mut c = *self.remove(key);
         cx.stats.connections -= 1;
-        cx.stats.websocket_connections -= u64::from(c.peer.kind == PortKind::WebSocket);
+        cx.stats.websocket_connections -= u64::from(c.is_web_client());
+        cx.stats.mqtt_connections -= u64::from(c.is_device());
         self.output.pool().hand_over(&c.outbox);
         let subs = interest.take_subscriptions(&mut c.subs);
         cx.charge_interest(interest);

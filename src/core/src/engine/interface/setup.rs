@@ -49,6 +49,8 @@ pub struct NewConnection {
     pub kind: PortKind,
     /// Whether a leaf connection uses WebSocket.
     pub is_websocket_leaf: bool,
+    /// Whether a device, which speaks MQTT, uses WebSocket.
+    pub is_websocket_device: bool,
     /// Address for which a proxy claims to connect. Anybody can claim this, so it is only logged.
     pub forwarded_for: Option<IpAddr>,
     /// Result of the TLS handshake. `None` without TLS.
@@ -78,6 +80,7 @@ impl NewConnection {
             port,
             kind: PortKind::Client,
             is_websocket_leaf: false,
+            is_websocket_device: false,
             forwarded_for: None,
             encryption: None,
             is_refused: false,

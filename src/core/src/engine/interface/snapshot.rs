@@ -30,6 +30,8 @@ pub struct ShardStats {
     pub connections: u64,
     /// Number of the open client connections that use WebSocket.
     pub websocket_connections: u64,
+    /// Number of the open client connections that use MQTT, also over WebSocket.
+    pub mqtt_connections: u64,
     /// Number of devices that were refused or closed because the streams had failed them.
     pub mqtt_store_failures: u64,
     /// Total number of client connections since startup, including refused ones.

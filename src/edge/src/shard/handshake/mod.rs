@@ -337,6 +337,9 @@ impl Handshake {
         layers.source = self.source.map(Box::new);
         let checked = match (current.port(kind).map(|port| &port.tls), layers.tls()) {
             (None, _) => Err(PORT_CHANGED.to_owned()),
+            _ if connection.is_websocket_device && current.websocket_devices().is_none() => {
+                Err(PORT_CHANGED.to_owned())
+            }
             (Some(Some(tls)), Some(it)) if connection.dial.is_none() => tls.server.check_new(it),
             _ => Ok(()),
         };
@@ -487,6 +490,7 @@ impl Handshake {
             Request::Accepted(upgrade) => {
                 self.config = Arc::clone(current);
                 self.connection.is_websocket_leaf = upgrade.is_leaf;
+                self.connection.is_websocket_device = upgrade.is_device;
                 self.connection.nonce =
                     (upgrade.is_leaf || port.authenticator.wants_nonce()).then(new_nonce);
                 Progress::Ended(Ending::Open(self.upgrade(exchange, upgrade)))
@@ -496,9 +500,13 @@ impl Handshake {
 
     /// Returns the layers of a WebSocket client, with the response and INFO as their first output.
     /// INFO is a message of its own, because nats.py drops whatever else that message contains.
+    /// A device gets no INFO.
     fn upgrade(&mut self, exchange: Exchange, upgrade: Upgrade) -> Layers {
         self.connection.forwarded_for = upgrade.forwarded_for;
-        let frames = WebSocket::new(upgrade.features, upgrade.response, &self.take_info());
+        let frames = match upgrade.is_device {
+            true => WebSocket::of_device(upgrade.features, upgrade.response),
+            false => WebSocket::new(upgrade.features, upgrade.response, &self.take_info()),
+        };
         Layers::new(exchange.into_tls()).with_websocket(frames, upgrade.cookies)
     }
 

@@ -1,0 +1,152 @@
+//! Devices that speak MQTT on the WebSocket port.
+
+use std::io::Write;
+
+use gnatsd_support::wire::MaybeTlsStream;
+use gnatsd_support::{Authority, Driver, Server, TIMEOUT, both_drivers, wait_until};
+use tungstenite::protocol::frame::FrameSocket;
+
+use super::client::{dial, frame, read_head, request};
+use super::{address, builder, conf, with_certificates};
+use crate::reload::reload;
+
+/// Code of CONNACK for a refused login.
+const NOT_AUTHORIZED: u8 = 5;
+
+fn mqtt(keys: &str) -> String {
+    format!("mqtt {{ listen: '127.0.0.1:-1'\n {keys} }}\n")
+}
+
+/// Returns a packet whose `body` is shorter than 128 bytes.
+fn packet(first: u8, body: &[u8]) -> Vec<u8> {
+    [&[first, body.len() as u8], body].concat()
+}
+
+fn text(text: &str) -> Vec<u8> {
+    [&[0, text.len() as u8], text.as_bytes()].concat()
+}
+
+/// Returns CONNECT for a clean session. `login` is empty, or the user and the password.
+fn connect(login: &[&str]) -> Vec<u8> {
+    let flags = if login.is_empty() { 0x02 } else { 0xc2 };
+    let mut body = [&text("MQTT")[..], &[4, flags, 0, 0], &text("panel")].concat();
+    body.extend(login.iter().flat_map(|it| text(it)));
+    packet(0x10, &body)
+}
+
+/// Sends the HTTP request with further header `fields`, and returns the head of the response.
+fn upgrade(server: &Server, fields: &str) -> (String, MaybeTlsStream) {
+    let mut wire = dial(address(server), None).unwrap();
+    let request = request(fields).replace("GET /", "GET /a/mqtt");
+    wire.write_all(request.as_bytes()).unwrap();
+    (read_head(&mut wire).unwrap(), wire)
+}
+
+struct Device(FrameSocket<MaybeTlsStream>);
+
+impl Device {
+    /// Connects, and returns the code of CONNACK.
+    fn open(server: &Server, fields: &str, login: &[&str]) -> (Self, u8) {
+        let mut device = Device(FrameSocket::new(upgrade(server, fields).1));
+        // A packet need not fit into one frame.
+        for part in connect(login).chunks(9) {
+            device.send(0x82, part);
+        }
+        let connack = device.next(2);
+        assert_eq!(connack[..3], [0x20, 2, 0]);
+        (device, connack[3])
+    }
+
+    fn send(&mut self, first: u8, payload: &[u8]) {
+        self.0.get_mut().write_all(&frame(first, payload)).unwrap();
+    }
+
+    /// Returns the payload of the next frame, which must have the `opcode`.
+    #[track_caller]
+    fn next(&mut self, opcode: u8) -> Vec<u8> {
+        let frame = self.0.read(None).unwrap().unwrap();
+        assert_eq!(u8::from(frame.header().opcode), opcode);
+        frame.payload().to_vec()
+    }
+}
+
+#[test]
+fn a_device_exchanges_messages_and_is_counted() {
+    both_drivers(|driver| {
+        let server = builder(driver, "", &mqtt("")).cores(2).start();
+        let counts = || {
+            let varz = server.varz();
+            ["connections", "websocket_connections", "mqtt_connections"].map(|it| varz[it].clone())
+        };
+        let (mut device, code) = Device::open(&server, "", &[]);
+        assert_eq!((code, counts()), (0, [1, 1, 1].map(Into::into)));
+        assert_eq!(server.connz("")["connections"][0]["type"], "mqtt");
+        let subscribe = packet(0x82, &[&[0, 7][..], &text("a/+"), &[0]].concat());
+        device.send(0x82, &subscribe);
+        assert_eq!(device.next(2), [0x90, 3, 0, 7, 0]);
+        server.raw_client().send("PUB a.b 2\r\nhi\r\n");
+        assert_eq!(
+            device.next(2),
+            packet(0x30, &[&text("a/b")[..], b"hi"].concat())
+        );
+        device.send(0x81, b"text");
+        assert_eq!(device.next(8)[2..], *b"MQTT needs binary frames");
+        wait_until(TIMEOUT, "no connections", || counts() == [0, 0, 0]);
+    });
+}
+
+#[test]
+fn the_response_names_an_offered_subprotocol() {
+    let server = builder(Driver::Epoll, "", &mqtt("")).start();
+    let field = "Sec-WebSocket-Protocol: ";
+    for (offer, choice) in [
+        ("mqttv3.1, mqtt", Some("mqtt")),
+        ("mqttv3.1", Some("mqttv3.1")),
+        ("chat", None),
+    ] {
+        let (head, _) = upgrade(&server, &format!("{field}{offer}\r\n"));
+        assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
+        assert_eq!(head.lines().find_map(|it| it.strip_prefix(field)), choice);
+    }
+}
+
+#[test]
+fn only_the_login_of_the_mqtt_block_applies() {
+    let web = "authorization { token: web }, token_cookie: t, same_origin: true";
+    let server = builder(Driver::Epoll, web, &mqtt("authorization { token: own }")).start();
+    let code = |fields, login| Device::open(&server, fields, login).1;
+    assert_eq!(code("", &["any", "own"]), 0);
+    assert_eq!(code("", &["any", "web"]), NOT_AUTHORIZED);
+    assert_eq!(code("Cookie: t=own\r\n", &[]), NOT_AUTHORIZED);
+}
+
+#[test]
+fn the_connection_type_is_mqtt_ws() {
+    let users = "authorization { users: [{user: tcp, password: p, clients: [MQTT, WEBSOCKET]}
+        {user: web, password: p, clients: MQTT_WS}] }";
+    for (anonymous, expected) in [("tcp", NOT_AUTHORIZED), ("web", 0)] {
+        let rest = mqtt(&format!("no_auth_user: {anonymous}")) + users;
+        let server = builder(Driver::Epoll, "", &rest).start();
+        let logins: [&[&str]; 3] = [&["web", "p"], &["tcp", "p"], &[]];
+        let codes = logins.map(|login| Device::open(&server, "", login).1);
+        assert_eq!(codes, [0, NOT_AUTHORIZED, expected]);
+    }
+}
+
+#[test]
+fn websocket_does_not_bypass_the_certificates_of_devices() {
+    let tls = super::TLS.replace(" }", ", verify_and_map: true }");
+    let rest = mqtt(&tls) + "authorization { users: [{user: press}] }";
+    let server = with_certificates(builder(Driver::Epoll, "", &rest), &Authority::new()).start();
+    assert!(upgrade(&server, "").0.starts_with("HTTP/1.1 404 "));
+    server.wait_log("MQTT clients cannot use WebSocket", TIMEOUT);
+}
+
+#[test]
+fn a_reload_without_mqtt_closes_the_devices() {
+    let server = builder(Driver::Epoll, "", &mqtt("")).start();
+    let (mut device, _) = Device::open(&server, "", &[]);
+    reload(&server, &conf("", ""));
+    assert_eq!(device.next(8)[..2], 1001_u16.to_be_bytes());
+    assert!(upgrade(&server, "").0.starts_with("HTTP/1.1 404 "));
+}
