@@ -317,6 +317,14 @@ groups:
           summary: "{{ $labels.server_id }}: Streams have refused messages{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "The disk hangs, or is too slow for the publishers. Check it, or publish less. In a cluster, a route may also have stalled during a change of leader."
 
+      - alert: GnatsdMqttStoreFailing
+        expr: gnatsd_health_cause{cause="mqtt_store_failing"} == 1
+        for: 0m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.server_id }}: The state of MQTT clients cannot be stored{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "The log has the reason. Enable JetStream for the account, raise its limits, or check js_domain and stream_replicas."
+
       - alert: GnatsdOriginFailed
         expr: gnatsd_health_cause{cause="origin_failed"} == 1
         for: 1m

@@ -38,7 +38,7 @@ use gnatsd_core::time::Time;
 
 pub use health::Health;
 pub use http::Port;
-pub use pages::{AccountStats, Messages, Pages, type_name};
+pub use pages::{AccountStats, Messages, Pages, client_id, type_name};
 pub use query::Query;
 pub use survey::Usage;
 

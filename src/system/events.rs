@@ -16,7 +16,7 @@ use serde::Serialize;
 use super::envelope::Envelopes;
 use super::link::Output;
 use super::peers::TakenSeats;
-use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, type_name};
+use crate::monitor::{AccountStats, ActiveConfig, Messages, Pages, Usage, client_id, type_name};
 
 /// Totals of accounts are used again for this multiple of the time that reading them took. A stream
 /// of logins therefore causes little work, however many connections there are.
@@ -48,6 +48,9 @@ struct Client<'a> {
     kind: &'static str,
     #[serde(skip_serializing_if = "str::is_empty")]
     client_type: &'static str,
+    /// Client id of a device.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    client_id: &'a str,
 }
 
 /// Content of an event about a client.
@@ -89,6 +92,7 @@ impl<'a> Content<'a> {
             origin: conn.origin.as_ref().map(|it| it.shown()),
             kind: conn.kind.peer_name(),
             client_type: type_name(conn),
+            client_id: client_id(conn),
         };
         let end = conn.stop.map(|(_, reason)| End {
             sent: Messages::new(conn.in_msgs, conn.in_bytes),
@@ -148,6 +152,7 @@ pub(super) fn publish_refused_callout(
             origin: None,
             kind: client.kind.port().peer_name(),
             client_type: client.kind.port().client_type(),
+            client_id: client.mqtt_id(),
         },
         end: Some(End {
             sent: Messages::new(0, 0),

@@ -26,7 +26,7 @@ function facts(connection) {
   const { lang, version, tls_version, tls_cipher_suite, stop } = connection;
   const traffic = (msgs, size) => `${counted(msgs, "message")}, ${bytes(size)}`;
   return [
-    ["Name", connection.name],
+    [connection.mqtt_client ? "Client id" : "Name", connection.mqtt_client || connection.name],
     ["User", connection.authorized_user],
     ["Account", connection.account],
     ["Account name", connection.name_tag !== connection.account && connection.name_tag],

@@ -283,7 +283,8 @@ const connections = (actions) => ({
     const { now, totals } = snapshot;
     const rows = found(snapshot, "connections", search);
     const subscriptions = counted(totals.subscriptions, "subscription");
-    const all = `${exact(totals.connections)} open, ${subscriptions}`;
+    const devices = totals.mqtt_connections > 0 ? ` (${exact(totals.mqtt_connections)} MQTT)` : "";
+    const all = `${exact(totals.connections)} open${devices}, ${subscriptions}`;
     const isPart = rows.length < totals.connections;
     const matching = `${rows.length}${rows.length < FOUND_MAX ? "" : " or more"} found`;
     const part = search ? matching : "the slowest, busiest and newest are listed";

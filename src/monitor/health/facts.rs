@@ -63,6 +63,8 @@ pub(super) struct ShardFacts {
     pub(super) last_slow_consumer: Option<(u64, Arc<str>)>,
     /// Messages for streams that were dropped because their link was full.
     pub(super) dropped: Events,
+    /// Devices that were refused or closed because the streams had failed them.
+    pub(super) mqtt_store_failures: Events,
 }
 
 /// Counter of events, with the time at which it was last seen to grow.

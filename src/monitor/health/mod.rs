@@ -303,6 +303,9 @@ impl Health {
             dropped: facts
                 .dropped
                 .after(sum(&reports, |r| r.engine.dropped_by_links), now),
+            mqtt_store_failures: facts
+                .mqtt_store_failures
+                .after(sum(&reports, |r| r.engine.mqtt_store_failures), now),
         };
         Ok(())
     }

@@ -408,7 +408,7 @@ fn select(
 }
 
 /// Returns the client id of a device, or an empty text.
-fn client_id(conn: &ConnSnapshot) -> &str {
+pub fn client_id(conn: &ConnSnapshot) -> &str {
     match conn.kind {
         PortKind::Mqtt => &conn.name,
         _ => "",

@@ -45,7 +45,7 @@ use super::query::{InvalidParameter, Query};
 use super::shards::{ShardQueries, ShardUnavailable};
 use super::{ActiveConfig, format, json, process};
 pub use accounts::{AccountStats, Messages};
-pub use connz::type_name;
+pub use connz::{client_id, type_name};
 
 /// All monitoring pages.
 const PAGES: &[Page] = &[

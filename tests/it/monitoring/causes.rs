@@ -49,7 +49,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 51] = [
+const CASES: [(&str, Case); 52] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -97,6 +97,7 @@ const CASES: [(&str, Case); 51] = [
     ("storage_limit", |cause| limit(cause, "max_file: LIMIT", "")),
     ("account_limit", |cause| limit(cause, "", "max_file: LIMIT")),
     ("messages_refused", messages_refused),
+    ("mqtt_store_failing", mqtt_store_failing),
     ("origin_failed", origin_failed),
     ("copy_absent", copy_absent),
     ("dead_letters_waiting", dead_letters_waiting),
@@ -592,6 +593,22 @@ fn slow_consumers(cause: &str) {
     stuck.subscribe("a", 1);
     let mut publisher = watched.server.raw_client();
     publisher.send(format!("PUB a 500000\r\n{}\r\n", "x".repeat(500_000)).repeat(30));
+    watched.expect(cause, Effect::None);
+    // The cause lasts for a minute.
+    if *AWAITS_LATE_ENDS {
+        watched.expect_end(cause);
+    }
+}
+
+fn mqtt_store_failing(cause: &str) {
+    let conf = "mqtt { listen: '127.0.0.1:-1', js_domain: nowhere, js_api_timeout: '100ms' }";
+    let watched = Watched::start(with_conf(conf));
+    let port = watched
+        .server
+        .wait_address("Listening for MQTT clients on ", TIMEOUT);
+    let mut device = RawClient::connect_without_info(([127, 0, 0, 1], port.unwrap()).into());
+    // CONNECT with a persistent session.
+    device.send(b"\x10\x0d\x00\x04MQTT\x04\x00\x00\x00\x00\x01a");
     watched.expect(cause, Effect::None);
     // The cause lasts for a minute.
     if *AWAITS_LATE_ENDS {

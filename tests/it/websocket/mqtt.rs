@@ -4,10 +4,12 @@ use std::io::Write;
 
 use gnatsd_support::wire::MaybeTlsStream;
 use gnatsd_support::{Authority, Driver, Server, TIMEOUT, both_drivers, wait_until};
+use serde_json::json;
 use tungstenite::protocol::frame::FrameSocket;
 
 use super::client::{dial, frame, read_head, request};
 use super::{address, builder, conf, with_certificates};
+use crate::monitoring::metrics;
 use crate::reload::reload;
 
 /// Code of CONNACK for a refused login.
@@ -149,4 +151,31 @@ fn a_reload_without_mqtt_closes_the_devices() {
     reload(&server, &conf("", ""));
     assert_eq!(device.next(8)[..2], 1001_u16.to_be_bytes());
     assert!(upgrade(&server, "").0.starts_with("HTTP/1.1 404 "));
+}
+
+#[test]
+fn pages_and_events_show_a_device() {
+    let keys = "ack_wait: 7, max_ack_pending: 50, js_domain: hub, authorization { timeout: 9 }";
+    let accounts = "accounts { A { users: [{user: a, password: p}] }
+        S { users: [{user: s, password: p}] } }, system_account: S";
+    let server = builder(Driver::Epoll, "", &(mqtt(keys) + accounts)).start();
+    let mut system = server.bare_client();
+    system.connect_with(r#"{"verbose":false,"user":"s","pass":"p"}"#);
+    system.subscribe("$SYS.ACCOUNT.A.CONNECT", 1);
+    let _device = Device::open(&server, "", &["a", "p"]);
+    let event: serde_json::Value = serde_json::from_slice(&system.message().payload).unwrap();
+    assert_eq!(event["client"]["client_type"], "mqtt");
+    assert_eq!(event["client"]["client_id"], "panel");
+    let block = server.varz()["mqtt"].clone();
+    let want = json!({
+        "host": "127.0.0.1", "port": block["port"], "auth_timeout": 9, "js_domain": "hub",
+        "ack_wait": 7_000_000_000_u64, "max_ack_pending": 50,
+    });
+    assert_eq!(block, want);
+    let metrics = metrics(&server);
+    assert_eq!(metrics["mqtt_connections"], 1.0);
+    assert_eq!(metrics["mqtt_store_failures_total"], 0.0);
+    let page = server.http("/statez?search=panel").json();
+    assert_eq!(page["totals"]["mqtt_connections"], 1);
+    assert_eq!(page["connections"][0]["name"], "panel");
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use gnatsd_core::auth::{AccountTerms, Nonce, Secret, User};
 use gnatsd_core::client::Client;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_host::random::random_bytes;
 use jiff::tz::TimeZone;
@@ -43,6 +44,14 @@ pub struct PendingClient {
 }
 
 impl PendingClient {
+    /// Returns the client id of a device, or an empty text.
+    pub fn mqtt_id(&self) -> &str {
+        let texts = self.connect.texts.as_deref();
+        texts
+            .filter(|_| self.kind.port() == PortKind::Mqtt)
+            .map_or("", |it| &it.name)
+    }
+
     /// Returns the size of the client's texts and certificates in bytes.
     pub fn sent_bytes(&self) -> usize {
         let texts: usize = self.texts().iter().map(|(_, text)| text.len()).sum();
@@ -170,6 +179,7 @@ impl Exchange {
                     "name": options["name"],
                     "kind": client.kind.port().peer_name(),
                     "type": client.kind.port().client_type(),
+                    "mqtt_id": client.mqtt_id(),
                     "nonce": nonce.map(|it| String::from_utf8_lossy(it)),
                 },
                 "connect_opts": options,

@@ -59,6 +59,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     store::STORAGE_LIMIT,
     store::ACCOUNT_LIMIT,
     store::MESSAGES_REFUSED,
+    store::MQTT_STORE_FAILING,
     streams::ORIGIN_FAILED,
     streams::COPY_ABSENT,
     streams::DEAD_LETTERS_WAITING,

@@ -197,6 +197,24 @@ pub(super) const MESSAGES_REFUSED: Kind = Kind {
     ..Kind::NEW
 };
 
+/// It fails no probe, because one account's full quota must not take the server from all others.
+pub(super) const MQTT_STORE_FAILING: Kind = Kind {
+    name: "mqtt_store_failing",
+    title: "the state of MQTT clients cannot be stored",
+    remedy: "The log has the reason. Enable JetStream for the account, raise its limits, or check \
+             js_domain and stream_replicas.",
+    section: "closed",
+    log_after: A_WHILE,
+    alert: Some(("GnatsdMqttStoreFailing", "0m")),
+    find: |facts, found| {
+        found.add_if(
+            facts.shards.mqtt_store_failures.are_recent(facts.now),
+            "MQTT clients were refused or closed in the last minute, because the streams failed them.",
+        );
+    },
+    ..Kind::NEW
+};
+
 fn server_limits(facts: &Facts<'_>, found: &mut Found) {
     let Some(options) = facts.streams.map(|streams| streams.options()) else {
         return;

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use gnatsd_access::auth::jwt::unverified_claims;
+use gnatsd_access::tls::TlsOptions;
 use gnatsd_access::tls::TlsServer;
 use gnatsd_config::{Options, RemoteOptions};
 use gnatsd_core::client::CloseReason;
@@ -194,6 +195,10 @@ pub(super) const FIGURES: &[Figure] = &[
     ),
     field("mqtt_connections", Sum(|r| r.engine.mqtt_connections))
         .gauge("mqtt_connections", "Open client connections that use MQTT."),
+    field("mqtt_store_failures", Sum(|r| r.engine.mqtt_store_failures)).counter(
+        "mqtt_store_failures",
+        "MQTT clients that were refused or closed because the streams had failed them.",
+    ),
     field("lame_duck_mode", Server(|v| v.info.ldm.into()))
         .gauge("lame_duck_mode", "Whether the server is in lame duck mode."),
     field(
@@ -403,9 +408,6 @@ fn websocket(page: &Varz<'_>) -> Value {
     });
     let origins = options.upgrade.allowed_origins.iter();
     let origins: Vec<String> = origins.map(ToString::to_string).collect();
-    let hex = |key: &[u8; 32]| key.iter().map(|byte| format!("{byte:02x}")).collect();
-    let pinned = options.tls.iter().flat_map(|tls| &tls.pinned_certs);
-    let pinned: Vec<String> = pinned.map(hex).collect();
     let fields = [
         ("host", options.host.as_str().into()),
         ("port", port.number.into()),
@@ -424,7 +426,7 @@ fn websocket(page: &Varz<'_>) -> Value {
         ),
         ("no_tls", if_true(options.no_tls)),
         ("tls_map", if_true(options.maps_certificates())),
-        ("tls_pinned_certs", if_not_empty(&pinned)),
+        ("tls_pinned_certs", pinned_certs(options.tls.as_ref())),
         ("same_origin", if_true(options.upgrade.same_origin)),
         ("allowed_origins", if_not_empty(&origins)),
         ("compression", if_true(options.upgrade.compression)),
@@ -439,6 +441,7 @@ fn mqtt(page: &Varz<'_>) -> Value {
     let (Some(options), Some(port)) = (&page.options.mqtt, port) else {
         return json!({});
     };
+    let (tls, sessions) = (options.tls.as_ref(), &options.sessions);
     object([
         ("host", options.host.as_str().into()),
         ("port", port.number.into()),
@@ -446,9 +449,35 @@ fn mqtt(page: &Varz<'_>) -> Value {
             "no_auth_user",
             options.authorization.no_auth_user.as_deref().into(),
         ),
+        (
+            "auth_timeout",
+            options.auth_timeout.map(|time| time.as_secs_f64()).into(),
+        ),
         ("tls_map", if_true(options.maps_certificates())),
+        (
+            "tls_timeout",
+            tls.map(|tls| tls.timeout.as_secs_f64()).into(),
+        ),
+        ("tls_pinned_certs", pinned_certs(tls)),
+        (
+            "js_domain",
+            Some(&*sessions.domain).filter(|it| !it.is_empty()).into(),
+        ),
+        ("ack_wait", nanos(sessions.ack_wait).into()),
+        ("max_ack_pending", sessions.max_ack_pending.into()),
         ("tls_cert_not_after", certificate_end(port.tls.as_ref())),
     ])
+}
+
+/// Returns the fingerprints in `pinned_certs` in hexadecimal, or null if there are none.
+fn pinned_certs(tls: Option<&TlsOptions>) -> Value {
+    let hex = |key: &[u8; 32]| key.iter().map(|byte| format!("{byte:02x}")).collect();
+    let pinned: Vec<String> = tls
+        .iter()
+        .flat_map(|tls| &tls.pinned_certs)
+        .map(hex)
+        .collect();
+    if_not_empty(&pinned)
 }
 
 /// Returns the `leaf` object, which is empty without a port for leaf nodes and without remotes.

@@ -51,8 +51,9 @@ const OWNERS_MAX: usize = 100;
 /// Number of subjects in the list.
 const SUBJECTS_MAX: usize = 50;
 /// Fields of `/varz` that are repeated as `totals`.
-const TOTALS: [&str; 15] = [
+const TOTALS: [&str; 16] = [
     "connections",
+    "mqtt_connections",
     "leafnodes",
     "total_connections",
     "subscriptions",
