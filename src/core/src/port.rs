@@ -13,7 +13,8 @@ pub enum PortKind {
     Client,
     /// Port for clients that use the protocol in WebSocket frames.
     WebSocket,
-    /// Port for clients that use MQTT. One on the WebSocket port gets this kind after its HTTP request.
+    /// Port for clients that use MQTT. One on the WebSocket port gets this kind after its HTTP
+    /// request.
     Mqtt,
     /// Port for the other servers of the cluster.
     Route,

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use gnatsd_access::tls::{CertificateInfo, PeerCertificate, describe_suite};
 use gnatsd_core::accounts::{AccountId, intersection};
 use gnatsd_core::auth::ShownOrigin;
+use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
 use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
@@ -492,7 +493,10 @@ fn count_connections(reports: &[ShardReport], state: State, closed_max: u64) -> 
 impl ConnInfo {
     fn new(request: &Request<'_>, conn: ConnSnapshot, parameters: Parameters, now: Time) -> Self {
         let (tls_version, tls_cipher_suite) = tls_names(&conn).unzip();
-        let subjects = conn.subjects.iter();
+        let subjects = conn
+            .subjects
+            .iter()
+            .filter(|it| !is_internal(conn.kind, it));
         let subjects = subjects.map(|subject| String::from_utf8_lossy(subject).into_owned());
         let (subscriptions_list, subscriptions_list_detail) = match parameters.subs {
             Subs::Detail => (
@@ -514,7 +518,7 @@ impl ConnInfo {
             start: time(conn.start),
             last_activity: time(conn.last_activity),
             stop: conn.stop.map(|(at, _)| time(at)),
-            reason: conn.stop.map(|(_, why)| why.to_string()),
+            reason: conn.stop.map(|(_, why)| reason_text(conn.kind, why)),
             rtt: conn.rtt.map(format::rtt),
             uptime: format::uptime(end.since(conn.start)),
             idle: format::uptime(end.since(conn.last_activity)),
@@ -548,6 +552,19 @@ impl ConnInfo {
             shard: conn.shard,
         }
     }
+}
+
+/// Returns why a connection has ended. Devices have no texts of gnatsd 1.2.0 to keep.
+fn reason_text(kind: PortKind, reason: CloseReason) -> String {
+    match (kind, reason) {
+        (PortKind::Mqtt, CloseReason::ClientClosed) => "Client Closed".to_owned(),
+        _ => reason.to_string(),
+    }
+}
+
+/// Returns whether the server has subscribed to `subject` for a device, whose filters cannot.
+fn is_internal(kind: PortKind, subject: &[u8]) -> bool {
+    kind == PortKind::Mqtt && subject.starts_with(b"$MQTT.")
 }
 
 // serde passes fields by reference.

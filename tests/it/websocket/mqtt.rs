@@ -86,6 +86,8 @@ fn a_device_exchanges_messages_and_is_counted() {
         let subscribe = packet(0x82, &[&[0, 7][..], &text("a/+"), &[0]].concat());
         device.send(0x82, &subscribe);
         assert_eq!(device.next(2), [0x90, 3, 0, 7, 0]);
+        let listed = &server.connz("subs=1")["connections"][0]["subscriptions_list"];
+        assert_eq!(*listed, json!(["a.*"]));
         server.raw_client().send("PUB a.b 2\r\nhi\r\n");
         assert_eq!(
             device.next(2),

@@ -128,7 +128,8 @@ impl WebSocket {
         }
     }
 
-    /// Creates the connection of a device. It gets no greeting, and may send no text. [MQTT-6.0.0-1]
+    /// Creates the connection of a device. It gets no greeting, and may send no text.
+    /// [MQTT-6.0.0-1]
     pub fn of_device(features: Features, response: Vec<u8>) -> Self {
         WebSocket {
             decoder: Decoder::new(features.masks, features.compresses).without_text(),
