@@ -8,6 +8,7 @@ use gnatsd_config::{LeafOptions, Options, PortSettings, PortTls, Prepared, Remot
 use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::leaf::LeafConfig;
+use gnatsd_core::mqtt::MqttConfig;
 use gnatsd_core::port::{PortKind, Ports};
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::trace::PROTO_WITH_TRACES;
@@ -58,7 +59,7 @@ impl ShardConfig {
                 info: client.info,
                 auth: client.auth,
                 other_ports: ports,
-                mqtt: gnatsd_core::mqtt::MqttConfig::default(),
+                mqtt: mqtt_config(prepared),
                 cluster: None,
                 error_reports: options.error_reports,
                 leaves: options.leaves.as_ref().map(|block| LeafConfig {
@@ -105,6 +106,7 @@ impl ShardConfig {
     pub(super) fn port_of(&self, socket: &Socket) -> Option<&PortSettings> {
         match socket.kind {
             PortKind::Leaf if socket.layers.has_websocket() => self.websocket_leaves(),
+            PortKind::Mqtt if socket.layers.has_websocket() => self.websocket_devices(),
             kind => self.port(kind),
         }
     }
@@ -117,6 +119,11 @@ impl ShardConfig {
     /// Returns the settings for leaf nodes on the WebSocket port, if that admits them.
     pub(super) fn websocket_leaves(&self) -> Option<&PortSettings> {
         self.port(PortKind::WebSocket)?.leaves.as_deref()
+    }
+
+    /// Returns the settings for devices on the WebSocket port, if that admits them.
+    pub(super) fn websocket_devices(&self) -> Option<&PortSettings> {
+        self.port(PortKind::WebSocket)?.devices.as_deref()
     }
 
     /// Returns the TLS settings of a port, or `None` if there is no such port with TLS.
@@ -149,6 +156,8 @@ fn port_rules(
     let mut timeouts = Timeouts::of(&options.limits);
     match kind {
         PortKind::Monitor => return None,
+        // Devices on the WebSocket port have their own authenticator, so the engine must ask.
+        PortKind::Mqtt if options.websocket.is_some() => auth.anonymous = None,
         PortKind::Client | PortKind::Mqtt => {}
         // Leaves on the WebSocket port have their own authenticator, so the engine must ask. That
         // also closes them when a reload removes their port.
@@ -177,6 +186,24 @@ fn port_rules(
         auth,
         timeouts,
     })
+}
+
+/// Returns the options for the sessions of devices.
+fn mqtt_config(prepared: &Prepared) -> MqttConfig {
+    let (options, accounts) = (&prepared.options, &prepared.options.accounts);
+    let Some(block) = &options.mqtt else {
+        return MqttConfig::default();
+    };
+    let domains = accounts.default_domains.iter();
+    MqttConfig {
+        stream_replicas: prepared.mqtt_replicas,
+        has_streams: options.jetstream.is_some(),
+        own_domain: accounts.jetstream_domain.clone().unwrap_or_default(),
+        default_domains: domains
+            .map(|(account, domain)| (account.to_string(), domain.clone()))
+            .collect(),
+        ..block.sessions.clone()
+    }
 }
 
 /// Changes the rules of a port for clients into those for leaf connections.
