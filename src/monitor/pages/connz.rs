@@ -493,10 +493,7 @@ fn count_connections(reports: &[ShardReport], state: State, closed_max: u64) -> 
 impl ConnInfo {
     fn new(request: &Request<'_>, conn: ConnSnapshot, parameters: Parameters, now: Time) -> Self {
         let (tls_version, tls_cipher_suite) = tls_names(&conn).unzip();
-        let subjects = conn
-            .subjects
-            .iter()
-            .filter(|it| !is_internal(conn.kind, it));
+        let subjects = conn.subjects.iter();
         let subjects = subjects.map(|subject| String::from_utf8_lossy(subject).into_owned());
         let (subscriptions_list, subscriptions_list_detail) = match parameters.subs {
             Subs::Detail => (
@@ -560,11 +557,6 @@ fn reason_text(kind: PortKind, reason: CloseReason) -> String {
         (PortKind::Mqtt, CloseReason::ClientClosed) => "Client Closed".to_owned(),
         _ => reason.to_string(),
     }
-}
-
-/// Returns whether the server has subscribed to `subject` for a device, whose filters cannot.
-fn is_internal(kind: PortKind, subject: &[u8]) -> bool {
-    kind == PortKind::Mqtt && subject.starts_with(b"$MQTT.")
 }
 
 // serde passes fields by reference.

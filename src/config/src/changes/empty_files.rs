@@ -35,6 +35,18 @@ fn lost_protections(old: &Options, new: &Options) -> Vec<&'static str> {
             old.monitoring.login.is_some() && new.monitoring.login.is_none(),
         ),
     ];
+    if let (Some(old), Some(new)) = (&old.mqtt, &new.mqtt) {
+        losses.extend([
+            (
+                "the login of MQTT clients",
+                loses_login(&old.authorization, &new.authorization),
+            ),
+            (
+                "TLS settings of MQTT clients",
+                loses_tls(old.tls.as_ref(), new.tls.as_ref()),
+            ),
+        ]);
+    }
     if let (Some(old), Some(new)) = (&old.websocket, &new.websocket) {
         let (was, is) = (&old.upgrade, &new.upgrade);
         let loses_origins = was.same_origin && !is.same_origin

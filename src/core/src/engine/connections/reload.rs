@@ -226,7 +226,12 @@ impl Connections {
             return;
         }
         let kind = self[key].peer.kind;
-        if !cx.config.serves(kind) {
+        let port = if self[key].is_web_client() {
+            PortKind::WebSocket
+        } else {
+            kind
+        };
+        if !cx.config.serves(kind) || !cx.config.serves(port) {
             // The port of the client was removed, and the rules for its login with it.
             return self.end(cx, key, CloseReason::ServerShutdown, Farewell::Linger);
         }
