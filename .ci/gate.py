@@ -75,6 +75,7 @@ JOBS = [
         done
         {INSTALL} ip iproute2
         {INSTALL} nft nftables
+        {INSTALL} mosquitto_pub mosquitto-clients
         {INSTALL} mkfs.ext4 e2fsprogs
         if [ -x {SUITES}/peers/install ]; then {SUITES}/peers/install; fi >target/tools/peers
         for tool in natscli/nats@v0.5.0 nats-server/v2@v2.15.3; do
@@ -170,6 +171,8 @@ JOBS = [
     suite("transcripts", *(
         f"review/transcripts/transcripts.py --cases 150 --without filter-order late-503 -- {extra}" for extra in BOTH)),
     script("interop", "interop"),
+    Job("mqtt-clients", WAITS, "\n".join(f"scripts/check-mqtt {SERVER} {extra}" for extra in BOTH),
+        ("release", "tools")),
     script("metrics", "check-metrics"),
     script("image", "check-image"),
     script("proxy", "check-proxy"),
