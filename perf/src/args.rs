@@ -80,6 +80,10 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
                stop or a kill), atomic (batches of 100), fast (of 1000), compressed (log lines), encrypted
                (publish with a key), or many (100 streams).
                With js3 in place of js, three servers replicate the streams
+  mqtt-qos0, mqtt-qos1
+               20 devices that publish with MQTT to one subscriber, in perf compare
+  mqtt-storm, mqtt-idle
+               900 devices with persistent sessions that reconnect at once, or do nothing
 
 ";
 

@@ -1,9 +1,9 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. Except for WebSocket, accounts, streams and leaf nodes,
-//! it only uses options that the first NATS releases already had. It is written to a temporary
-//! folder with a self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
+//! All servers get the same configuration. Except for WebSocket, MQTT, accounts, streams and leaf
+//! nodes, it only uses options that the first NATS releases already had. It is written to a
+//! temporary folder with a self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
 
 use std::fmt::Write as _;
 use std::fs;
@@ -107,6 +107,8 @@ pub(crate) struct Demands {
     pub(crate) user: User,
     /// Kind of WebSocket connections, if clients use them instead of TCP.
     pub(crate) websocket: Option<Mode>,
+    /// Whether clients use MQTT instead of the protocol of NATS.
+    pub(crate) has_mqtt: bool,
     /// Whether the account of the user imports a stream and a service from a second account.
     pub(crate) has_imports: bool,
     /// Durability of streams, if the server needs JetStream.
@@ -155,6 +157,7 @@ impl Demands {
             forbids_moves: self.forbids_moves || others.forbids_moves,
             requires_tls: self.requires_tls || others.requires_tls,
             websocket: self.websocket.or(others.websocket),
+            has_mqtt: self.has_mqtt || others.has_mqtt,
             has_imports: self.has_imports || others.has_imports,
             streams: self.streams.or(others.streams),
             has_key: self.has_key || others.has_key,
@@ -305,19 +308,22 @@ impl ConfigFiles {
     }
 
     /// Writes a server configuration file that enforces `demands` and returns its path. The file is
-    /// empty if there is nothing to enforce. `websocket_port` is used if clients need such a port.
+    /// empty if there is nothing to enforce. `other_port` is used for WebSocket or MQTT.
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
-    pub(crate) fn configuration(&self, demands: &Demands, websocket_port: u16) -> Result<PathBuf> {
+    pub(crate) fn configuration(&self, demands: &Demands, other_port: u16) -> Result<PathBuf> {
         let path = self.folder.path().join("server.conf");
         let mut text = demands.configuration(self.folder.path());
         if let Some(mode) = demands.websocket {
             let compresses = mode == Mode::Deflate;
             let _ = writeln!(
                 text,
-                "websocket {{\n  listen: \"127.0.0.1:{websocket_port}\"\n  no_tls: true\n  compression: {compresses}\n}}"
+                "websocket {{\n  listen: \"127.0.0.1:{other_port}\"\n  no_tls: true\n  compression: {compresses}\n}}"
             );
+        }
+        if demands.has_mqtt {
+            let _ = writeln!(text, "mqtt {{ listen: \"127.0.0.1:{other_port}\" }}");
         }
         fs::write(&path, text)?;
         Ok(path)
@@ -401,6 +407,7 @@ mod tests {
             requires_tls: true,
             user: User::Policy(7),
             websocket: Some(Mode::Deflate),
+            has_mqtt: false,
             has_imports: true,
             forbids_moves: true,
         };

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::report::{Latency, Outcome};
-use crate::scenario::{Job, Scenario, Shape};
+use crate::scenario::{Job, Mqtt, Scenario, Shape};
 
 /// Metric used to compare servers, such as CPU time or latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Figure {
     /// Returns the metrics to compare for `scenario`, most important first.
     pub(crate) fn of(scenario: &Scenario) -> &'static [Self] {
         match scenario.shape {
-            Shape::Idle(_) => &[Figure::Memory, Figure::Idle],
+            Shape::Idle(_) | Shape::Mqtt(Mqtt::Idle) => &[Figure::Memory, Figure::Idle],
             Shape::RequestReply => &[Figure::Cpu, Figure::P50],
             Shape::RequestPairs(_) | Shape::Paced(_) => &[Figure::Cpu, Figure::P50, Figure::P99],
             Shape::Stored(stored) if stored.is_start() => &[Figure::Cpu, Figure::Peak],
@@ -77,6 +77,7 @@ impl Figure {
                 Figure::Flushes,
                 Figure::Faults,
             ],
+            Shape::Mqtt(_) => &[Figure::Cpu, Figure::Rate],
             Shape::Flooded => &[Figure::P50],
             Shape::Handshakes(_) => &[Figure::P99, Figure::Cpu],
             Shape::Open(_) | Shape::SubscriptionChurn(_) | Shape::Logins(_) => &[Figure::P99],

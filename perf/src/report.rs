@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use crate::scenario::{Scenario, Shape};
+use crate::scenario::{Mqtt, Scenario, Shape};
 
 /// Results of a load test.
 #[derive(Clone, Debug)]
@@ -199,7 +199,7 @@ impl Outcome {
             | Shape::Open(_)
             | Shape::Service(_)
             | Shape::SubscriptionChurn(_) => "round trips",
-            Shape::Connect(_) => "connections",
+            Shape::Connect(_) | Shape::Mqtt(Mqtt::Storm) => "connections",
             Shape::Handshakes(_) => "handshakes",
             Shape::Logins(_) => "logins",
             _ => "deliveries",

@@ -3,6 +3,7 @@
 //! For example, `fanout10:128` is the shape `fanout` with 10 subscribers and payloads of 128 bytes.
 
 mod everyday;
+mod mqtt;
 mod paced;
 mod streams;
 
@@ -10,11 +11,12 @@ use std::fmt;
 use std::str::FromStr;
 
 pub(crate) use everyday::{Everyday, Traffic, Way};
+pub(crate) use mqtt::Mqtt;
 pub(crate) use paced::{Paced, Pattern};
 pub(crate) use streams::{Job, Stored};
 
 use crate::Result;
-use crate::demands::{Demands, User};
+use crate::demands::{Demands, SyncInterval, User};
 
 /// Maximum number of connections in a load test.
 const CONNECTIONS_MAX: usize = 60_000;
@@ -88,6 +90,8 @@ pub(crate) enum Shape {
     Service(usize),
     /// Clients of JetStream.
     Stored(Stored),
+    /// Devices that use MQTT.
+    Mqtt(Mqtt),
 }
 
 /// Workload type whose name takes a numeric suffix, such as `fanout10`.
@@ -182,6 +186,9 @@ impl FromStr for Shape {
         if let Some(stored) = Stored::parse(text) {
             return Ok(Shape::Stored(stored));
         }
+        if let Some(mqtt) = Mqtt::parse(text) {
+            return Ok(Shape::Mqtt(mqtt));
+        }
         let digits_at = text
             .find(|c: char| c.is_ascii_digit())
             .unwrap_or(text.len());
@@ -220,6 +227,7 @@ impl fmt::Display for Shape {
             Shape::Paced(paced) => paced.fmt(f),
             Shape::Everyday(everyday) => everyday.fmt(f),
             Shape::Stored(stored) => stored.fmt(f),
+            Shape::Mqtt(mqtt) => mqtt.fmt(f),
             Shape::Open(rate) => write!(f, "open{rate}"),
             Shape::Flooded => f.write_str("flooded"),
             Shape::Stream => f.write_str("stream"),
@@ -267,6 +275,11 @@ impl Shape {
                 has_key: stored.job == Job::Encrypted,
                 ..nothing
             },
+            Shape::Mqtt(_) => Demands {
+                streams: Some(SyncInterval::TwoMinutes),
+                has_mqtt: true,
+                ..nothing
+            },
             _ => nothing,
         }
     }
@@ -298,9 +311,11 @@ impl FromStr for Scenario {
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.shape {
-            Shape::Idle(_) | Shape::Connect(_) | Shape::Handshakes(_) | Shape::Logins(_) => {
-                self.shape.fmt(f)
-            }
+            Shape::Idle(_)
+            | Shape::Connect(_)
+            | Shape::Handshakes(_)
+            | Shape::Logins(_)
+            | Shape::Mqtt(Mqtt::Storm | Mqtt::Idle) => self.shape.fmt(f),
             _ => write!(f, "{}:{}", self.shape, self.payload_bytes),
         }
     }
@@ -341,6 +356,8 @@ mod tests {
             "blobs-tls:65536",
             "js-sync64-always:120",
             "js-recover-2m:64",
+            "mqtt-qos1:120",
+            "mqtt-storm",
         ] {
             assert_eq!(name.parse::<Scenario>().unwrap().to_string(), name);
         }

@@ -79,7 +79,7 @@ pub(crate) const SCALE: Set = Set {
     ..MOVES
 };
 
-const SETS: [Set; 6] = [
+const SETS: [Set; 7] = [
     // Traffic as applications send it. The README quotes this set first.
     Set {
         name: "everyday",
@@ -206,6 +206,17 @@ const SETS: [Set; 6] = [
         rounds: 3,
         measured_time: Duration::from_millis(1000),
         warmup: Duration::from_millis(250),
+        time_max: Some(Duration::from_secs(9 * 60 + 30)),
+    },
+    // Devices that use MQTT.
+    Set {
+        name: "mqtt",
+        scenarios: &["mqtt-qos0:120", "mqtt-qos1:120", "mqtt-storm", "mqtt-idle"],
+        peers: &["uring", "newest"],
+        references: &["newest"],
+        rounds: 3,
+        measured_time: Duration::from_secs(2),
+        warmup: Duration::from_millis(500),
         time_max: Some(Duration::from_secs(9 * 60 + 30)),
     },
     Set {

@@ -161,7 +161,7 @@ pub(super) struct ShapeArgs {
 
 #[derive(Args, Debug)]
 struct CompareArgs {
-    /// Named set of scenarios: everyday, headline, waiting, streams or replicas (at most 10
+    /// Named set of scenarios: everyday, headline, waiting, streams, replicas or mqtt (at most 10
     /// minutes), or quick (at most 2).
     /// Other options override those of the set.
     #[arg(long, value_name = "NAME", value_parser = set, overrides_with = "set")]

@@ -8,7 +8,7 @@ use crate::compare::foreign::ForeignLoad;
 use crate::figure::Figure;
 use crate::report::Outcome;
 use crate::samples::Summary;
-use crate::scenario::{Scenario, Shape};
+use crate::scenario::{Mqtt, Scenario, Shape};
 
 /// Result of a single benchmark run: one server under one scenario.
 #[derive(Clone, Debug)]
@@ -62,9 +62,12 @@ impl Cell {
     }
 
     /// Returns whether the scenario counts operations, such as deliveries. All scenarios except
-    /// [`Shape::Idle`] do.
+    /// [`Shape::Idle`] and [`Mqtt::Idle`] do.
     pub(crate) fn counts_messages(&self) -> bool {
-        !matches!(self.scenario.shape, Shape::Idle(_))
+        !matches!(
+            self.scenario.shape,
+            Shape::Idle(_) | Shape::Mqtt(Mqtt::Idle)
+        )
     }
 
     /// Returns the samples unaffected by background CPU load, or all samples if every one was

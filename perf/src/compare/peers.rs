@@ -342,8 +342,8 @@ impl Running {
         files: &ConfigFiles,
     ) -> Result<Self> {
         let (port, monitor) = (free_port()?, free_port()?);
-        let websocket_port = free_port()?;
-        let config = files.configuration(&demands, websocket_port)?;
+        let other_port = free_port()?;
+        let config = files.configuration(&demands, other_port)?;
         let substitutions = Substitutions {
             port,
             monitor,
@@ -370,8 +370,8 @@ impl Running {
             version: String::new(),
         };
         running.wait_until_listening(peer)?;
-        if demands.websocket.is_some() {
-            running.target.address = format!("127.0.0.1:{websocket_port}");
+        if demands.websocket.is_some() || demands.has_mqtt {
+            running.target.address = format!("127.0.0.1:{other_port}");
         }
         Ok(running)
     }

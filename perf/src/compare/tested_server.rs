@@ -57,6 +57,9 @@ impl TestedServer {
             };
             return measure(self, plan, assignment, &cell.scenario, stored, files);
         }
+        if cell.scenario.shape.demands().has_mqtt {
+            files.remove_streams()?;
+        }
         let start = |peer: &Peer| {
             let demands = peer.demands.and(cell.scenario.shape.demands());
             Running::start(peer, demands, &plan.server_cpus, files)

@@ -16,6 +16,7 @@
 //! | `flooded` | `flooded`, based on `flow` and `conversation` |
 //! | `imports` | `stream`, based on `flow`, and `service` |
 //! | `streams` | `js-publish-always` and others |
+//! | `mqtt` | `mqtt-qos0`, `mqtt-qos1`, `mqtt-storm`, `mqtt-idle` |
 //! | `connection_churn` | `connect`, based on `client` |
 //! | `arrivals` | `handshakes`, `logins`, based on `client` |
 //! | `subscription_churn`, `idle` | `subchurn`, `idle` |
@@ -34,6 +35,7 @@ mod latency;
 mod many_subjects;
 mod meter;
 mod mixed;
+mod mqtt;
 mod open_loop;
 mod paced;
 mod readiness;
@@ -162,6 +164,7 @@ pub(crate) fn run(scenario: &Scenario, load: &Load) -> Result<Outcome> {
         Shape::Stored(stored) => {
             Err(format!("{stored} restarts its server: use perf compare").into())
         }
+        Shape::Mqtt(kind) => mqtt::run(scenario, kind, load),
         Shape::Idle(count) => idle::run(scenario, count, load),
         Shape::Connect(count) => connection_churn::run(scenario, count, load),
         Shape::SubscriptionChurn(count) => {
@@ -197,7 +200,9 @@ fn check_verifiable(scenario: &Scenario) -> Result<()> {
         )
         .into());
     }
-    if let shape @ (Shape::Everyday(_) | Shape::Stream | Shape::Service(_)) = scenario.shape {
+    if let shape @ (Shape::Everyday(_) | Shape::Stream | Shape::Service(_) | Shape::Mqtt(_)) =
+        scenario.shape
+    {
         return Err(format!("{shape}: its messages are only counted").into());
     }
     if scenario.payload_bytes < STAMP_BYTES {
