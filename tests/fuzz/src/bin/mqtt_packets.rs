@@ -288,24 +288,44 @@ fn check_connacks() {
         (ConnectCode::Unavailable, Code::ServerUnavailable),
         (ConnectCode::NotAuthorized, Code::NotAuthorized),
     ] {
-        assert_reads(&write::connack(ours), v4::ConnAck::new(other, false));
+        for has_session in [false, true] {
+            let expected = v4::ConnAck::new(other, has_session);
+            assert_reads(&write::connack(ours, has_session), expected);
+        }
     }
 }
 
 fn check_delivery(publish: Publish<'_>) {
     check_topic(publish.topic);
     check_subject(publish.payload);
+    let head = write::Head {
+        qos: publish.qos,
+        // A will has no identifier.
+        id: publish.id.max(publish.qos.into()),
+        is_retained: publish.is_retained,
+        is_repeated: publish.id % 2 == 1,
+    };
+    let (name, payload) = (publish.topic, publish.payload);
     let mut written = Vec::new();
-    write::publish_head(
-        &mut written,
-        publish.topic.as_bytes(),
-        publish.payload.len(),
-    )
-    .expect("a small message");
-    written.extend_from_slice(publish.payload);
-    let payload = publish.payload.to_vec().into();
-    let expected = v4::Publish::new(publish.topic, 0, payload, Flags::default());
-    assert_reads(&written, expected);
+    write::publish_head(&mut written, head, name.as_bytes(), payload.len()).expect("a small size");
+    written.extend_from_slice(payload);
+    let flags = Flags {
+        dup: head.is_repeated,
+        qos: head.qos.try_into().expect("a QoS"),
+        retain: head.is_retained,
+    };
+    assert_reads(
+        &written,
+        v4::Publish::new(name, head.id, payload.to_vec().into(), flags),
+    );
+}
+
+fn check_acknowledgement(ack: Ack, id: u16) {
+    let other = split_other(&write::ack(ack, id)).and_then(Other::decode);
+    assert_eq!(
+        as_acknowledgement(&other.expect("a valid packet")),
+        Some((ack, id))
+    );
 }
 
 fn check_suback(id: u16, filters: Filters<'_>) {
@@ -323,7 +343,8 @@ fn check_answers(packet: Packet<'_>) {
         Packet::Subscribe(id, filters) => check_suback(id, filters),
         Packet::Unsubscribe(id, _) => assert_reads(&write::unsuback(id), v4::UnsubAck::new(id)),
         Packet::Ping => assert_reads(write::PONG, v4::PingResp {}),
-        Packet::Acknowledgement(..) | Packet::Disconnect => {}
+        Packet::Acknowledgement(ack, id) => check_acknowledgement(ack, id),
+        Packet::Disconnect => {}
     }
 }
 
