@@ -75,6 +75,7 @@ JOBS = [
         done
         {INSTALL} ip iproute2
         {INSTALL} nft nftables
+        {INSTALL} mosquitto_pub mosquitto-clients
         {INSTALL} mkfs.ext4 e2fsprogs
         if [ -x {SUITES}/peers/install ]; then {SUITES}/peers/install; fi >target/tools/peers
         for tool in natscli/nats@v0.5.0 nats-server/v2@v2.15.3; do
@@ -161,6 +162,7 @@ JOBS = [
     suite("leaves-2.12", "scenarios/leafnodes/run.py --jobs 4 --only '^(messages|queues)/.*@(leaf|hub)' -- --cores 1",
           before='export NATS_NEWEST="$NATS_2_12"'),
     suite("jwt", *(f"scenarios/jwt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
+    suite("mqtt", *(f"scenarios/mqtt/run.py --only '^(v3|more)/' --jobs 4 -- {extra}" for extra in BOTH)),
     suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",
           "scenarios/accounts/run.py --only ^callout/ --jobs 4 -- --cores 1"),
     suite("websocket", f"scenarios/websocket/run.py -- {BOTH[0]}"),
@@ -170,6 +172,8 @@ JOBS = [
     suite("transcripts", *(
         f"review/transcripts/transcripts.py --cases 150 --without filter-order late-503 -- {extra}" for extra in BOTH)),
     script("interop", "interop"),
+    Job("mqtt-clients", WAITS, "\n".join(f"scripts/check-mqtt {SERVER} {extra}" for extra in BOTH),
+        ("release", "tools")),
     script("metrics", "check-metrics"),
     script("image", "check-image"),
     script("proxy", "check-proxy"),
