@@ -60,7 +60,7 @@ mod tests;
 mod users;
 mod world;
 
-pub use cluster::{Damage, Hosts};
+pub use cluster::{Damage, DeviceSocket, Hosts};
 pub use corosensei::stack::DefaultStack as Stack;
 pub use coverage::Coverage;
 pub use run::{Event, Failure, Summary, run, run_each_step, run_many};

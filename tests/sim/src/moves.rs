@@ -39,6 +39,12 @@ impl Moves {
         self.rng = rng;
     }
 
+    /// Works like [`start`](Self::start), but makes only `count` plans, and makes them soon.
+    pub(crate) fn start_few(&mut self, mut rng: Rng, count: usize) {
+        (self.gap, self.plans_left) = (*rng.pick(&[5, 30, 150]), count);
+        self.rng = rng;
+    }
+
     /// Makes no further plans.
     pub(crate) fn end(&mut self) {
         self.plans_left = 0;

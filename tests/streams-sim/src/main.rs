@@ -10,12 +10,13 @@ use gnatsd_streams_sim::{
 };
 
 const USAGE: &str = "\
-usage: gnatsd-streams-sim [--group|--cluster] [--seeds N] [--from N] [--failures N] [--mutant NAME]
-       gnatsd-streams-sim [--group|--cluster] --seed N [--mutant NAME] [--trace]
+usage: gnatsd-streams-sim [MODE] [--seeds N] [--from N] [--failures N] [--mutant NAME]
+       gnatsd-streams-sim [MODE] --seed N [--mutant NAME] [--trace]
        gnatsd-streams-sim [--cluster] --write-store DIRECTORY
 
-  --group        simulate the replicas of a stream, and not a single server
-  --cluster      simulate whole members with their engines and routes
+  --group        MODE: simulate the replicas of a stream, and not a single server
+  --cluster      MODE: simulate whole members with their engines and routes
+  --mqtt         MODE: simulate the sessions of devices on one or three whole servers
   --seeds N      number of histories (1000)
   --from N       the first seed (1)
   --failures N   stop after this many failed histories (1)
@@ -72,6 +73,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--seed" => (args.from, args.seeds) = (number(value()?)?, 1),
             "--group" => args.shape = Shape::Group,
             "--cluster" => args.shape = Shape::Cluster,
+            "--mqtt" => args.shape = Shape::Mqtt,
             "--trace" => args.is_traced = true,
             "--write-store" => args.store = Some(value()?),
             "--mutant" => {
@@ -131,7 +133,7 @@ fn simulate(args: &Args) -> ExitCode {
 fn create_sample(shape: Shape) -> SimulatedDisk {
     match shape {
         Shape::Single => sample::create(),
-        Shape::Group | Shape::Cluster => sample::cluster::create(),
+        Shape::Group | Shape::Cluster | Shape::Mqtt => sample::cluster::create(),
     }
 }
 

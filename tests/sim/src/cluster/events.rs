@@ -29,7 +29,7 @@ impl Cluster<'_> {
             self.routes_fail_from = self.routes_fail_from.min(self.history.now());
         }
         match event {
-            Event::Start { host, moves } => self.start(host, moves, |_| {}),
+            Event::Start { host, moves } => self.start(host, moves, |_, _| {}),
             Event::Crash { host, is_silent } => self.crash(host, is_silent),
             Event::UpdateNames(host) => {
                 let address = self.running[host].map(|_| self.names.addresses[host]);
@@ -56,11 +56,12 @@ impl Cluster<'_> {
         }
     }
 
+    /// Starts a server. `configure` gets its options and its id.
     pub(super) fn start(
         &mut self,
         host: HostId,
         moves: bool,
-        configure: impl FnOnce(&mut EngineConfig),
+        configure: impl FnOnce(&mut EngineConfig, &str),
     ) {
         if moves {
             self.names.move_host(host, &mut self.rng);
@@ -73,7 +74,7 @@ impl Cluster<'_> {
         self.network.is_off[host] = false;
         let address = self.names.addresses[host];
         let mut server = Process::new(&self.plan, host, address, &self.options, &mut self.rng);
-        configure(&mut server.base_config);
+        configure(&mut server.base_config, &server.server_id);
         server.start(&self.plan, &mut self.rng, self.stacks);
         let (process, id) = (self.processes.len(), &server.server_id);
         self.trace(format_args!(

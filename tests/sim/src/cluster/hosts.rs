@@ -2,23 +2,27 @@
 
 use std::cell::RefMut;
 use std::net::Ipv4Addr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use corosensei::stack::DefaultStack;
 use gnatsd_core::accounts::{Accounts, AccountsSpec};
-use gnatsd_core::engine::{Limits, NewConnection};
+use gnatsd_core::engine::{Limits, NewConnection, PortRules, Timeouts};
 use gnatsd_core::link::LinkCommand;
 use gnatsd_core::link::members::RouteCommand;
+use gnatsd_core::mqtt::MqttConfig;
+use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 
+use super::device_socket::DeviceSocket;
 use super::plan::{Damage, Plan, Severity, Topology};
 use super::{Cluster, LONE_STEPS};
 use crate::rng::Rng;
 use crate::schedule::Actor;
 use crate::shared::{Control, MemberControl, MemberEvent, START, Shared};
 use crate::sockets::Socket;
-use crate::users::IN_ACCOUNT;
+use crate::users::{IN_ACCOUNT, name_in};
 use crate::world::Options;
 
 /// The shards of the members `n0`, `n1` and so on, and the network between them. Each lists all
@@ -26,6 +30,8 @@ use crate::world::Options;
 pub struct Hosts<'a> {
     cluster: Cluster<'a>,
     accounts: AccountsSpec,
+    /// Options for devices, if the servers have a port for them.
+    mqtt: Option<MqttConfig>,
     /// Time before which nothing can run.
     idle_until: Time,
     actors: Vec<Actor>,
@@ -33,7 +39,7 @@ pub struct Hosts<'a> {
 }
 
 impl<'a> Hosts<'a> {
-    /// Creates two to five hosts without servers. `stacks` keeps the call stacks of ended shards.
+    /// Creates one to five hosts without servers. `stacks` keeps the call stacks of ended shards.
     pub fn new(
         seed: u64,
         count: usize,
@@ -55,10 +61,16 @@ impl<'a> Hosts<'a> {
         Hosts {
             cluster,
             accounts,
+            mqtt: None,
             idle_until: START,
             actors: Vec::new(),
             due: Vec::new(),
         }
+    }
+
+    /// Gives the servers that start later a port for devices.
+    pub fn serve_devices(&mut self, config: MqttConfig) {
+        self.mqtt = Some(config);
     }
 
     /// Returns the time since the start.
@@ -80,7 +92,8 @@ impl<'a> Hosts<'a> {
     /// Starts a server with a JetStream domain, which may be empty.
     pub fn start(&mut self, host: usize, domain: &str) {
         let accounts = Accounts::compile(self.accounts.clone(), &Accounts::default());
-        self.wake().start(host, false, |config| {
+        let mqtt = self.mqtt.clone();
+        self.wake().start(host, false, |config, server_id| {
             config.accounts = Arc::new(accounts.expect("valid accounts"));
             config.auth.is_required = true;
             config.auth.timeout = config.limits.ping_interval;
@@ -92,6 +105,15 @@ impl<'a> Hosts<'a> {
                 ..Limits::default()
             };
             config.info.max_payload = config.limits.payload_bytes_max;
+            if let Some(mqtt) = mqtt {
+                config.mqtt = mqtt;
+                config.info.server_id = server_id.to_owned();
+                *config.other_ports.slot(PortKind::Mqtt) = Some(PortRules {
+                    info: config.info.clone(),
+                    auth: config.auth.clone(),
+                    timeouts: Timeouts::of(&config.limits),
+                });
+            }
         });
     }
 
@@ -165,16 +187,48 @@ impl<'a> Hosts<'a> {
             && !network.links.iter().any(|it| it.is_half_open())
     }
 
-    /// Connects a client of an account to a random shard, and returns its socket.
-    pub fn connect(&mut self, host: usize, account: &str) -> usize {
+    /// Opens a connection to a random shard, and returns its socket.
+    fn open(&mut self, host: usize, kind: PortKind) -> usize {
         let shard = self
             .cluster
             .rng
             .below(self.cluster.plan.client_shards(host));
-        let opening = NewConnection::new(0, Ipv4Addr::LOCALHOST.into(), 1000);
-        let socket = self
-            .shared(host)
-            .open(shard, Socket::new(usize::MAX, usize::MAX), opening);
+        let opening = NewConnection {
+            kind,
+            ..NewConnection::new(0, Ipv4Addr::LOCALHOST.into(), 1000)
+        };
+        self.wake();
+        self.shared(host)
+            .open(shard, Socket::new(usize::MAX, usize::MAX), opening)
+    }
+
+    /// Connects a device to a random shard. Returns `None` if the server does not run.
+    pub fn connect_device(&mut self, host: usize) -> Option<DeviceSocket> {
+        let shared = Rc::clone(&self.cluster.processes[self.cluster.running[host]?].shared);
+        Some(DeviceSocket::new(shared, self.open(host, PortKind::Mqtt)))
+    }
+
+    /// Lets the shards notice what has been done to a [`DeviceSocket`].
+    pub fn notice_devices(&mut self) {
+        self.wake();
+    }
+
+    /// Lets a running server move connections between its shards, in `halts` halts at random steps.
+    pub fn move_connections(&mut self, host: usize, halts: usize) {
+        if self.cluster.running[host].is_some() {
+            let rng = self.cluster.rng.split();
+            self.shared(host).moves.start_few(rng, halts);
+        }
+    }
+
+    /// Returns the name of a user that may do everything in an account.
+    pub fn user_in(account: &str) -> String {
+        name_in(account)
+    }
+
+    /// Connects a client of an account to a random shard, and returns its socket.
+    pub fn connect(&mut self, host: usize, account: &str) -> usize {
+        let socket = self.open(host, PortKind::Client);
         let options = r#""verbose":false,"pedantic":false,"headers":true,"no_responders":true"#;
         let line = format!("CONNECT {{{options},\"user\":\"{IN_ACCOUNT}{account}\"}}\r\n");
         self.write(host, socket, line.as_bytes());

@@ -12,6 +12,7 @@
 //!            liveness:     checks that routes stay open and come back
 //!            stage:        lends the servers to a simulation with other clients
 //!            hosts:        lends them to the simulator of streams
+//!            device_socket: connects a device of that simulator
 //!            slow_line:    sends bursts over a slow line, on a stage
 //! ```
 //!
@@ -20,6 +21,7 @@
 //! next timer or event.
 
 mod clients;
+mod device_socket;
 mod dials;
 mod events;
 mod hosts;
@@ -52,6 +54,7 @@ use crate::rng::Rng;
 use crate::schedule::{Actor, Schedule};
 use crate::shared::{Pause, START, print_trace};
 use crate::world::{Options, Tally};
+pub use device_socket::DeviceSocket;
 use dials::Attempt;
 pub use hosts::Hosts;
 use names::Names;

@@ -20,6 +20,8 @@ use std::thread;
 use gnatsd_streams::interface::Mutant;
 
 pub use self::cluster::CLUSTER_MUTANTS;
+#[cfg(test)]
+pub(crate) use self::cluster::mqtt::{Flaw, run as run_with_devices};
 pub use self::group::{GROUP_MUTANTS, unreached_rules};
 pub use self::world::Tally;
 use self::world::World;
@@ -61,6 +63,8 @@ pub enum Shape {
     Group,
     /// Whole members with engines, routes and a catalogue.
     Cluster,
+    /// One or three whole servers with MQTT devices.
+    Mqtt,
 }
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
@@ -75,6 +79,8 @@ pub fn run(
     let history = AssertUnwindSafe(|| {
         if shape == Shape::Cluster {
             return cluster::run(seed, mutant, is_traced, tally);
+        } else if shape == Shape::Mqtt {
+            return cluster::mqtt::run(seed, mutant, None, is_traced, tally);
         } else if shape == Shape::Group {
             return group::run(seed, mutant, is_traced, tally);
         }

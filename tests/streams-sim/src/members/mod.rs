@@ -25,11 +25,11 @@ pub(crate) fn duration(time: Nanos) -> Duration {
     Duration::from_nanos(time.max(0).cast_unsigned())
 }
 
-/// Returns the hosts of a cluster with the account `A`.
+/// Returns the hosts of a cluster with the account `A`. A single host is in no cluster.
 pub(crate) fn hosts(seed: u64, count: usize, stacks: &mut Vec<gnatsd_sim::Stack>) -> Hosts<'_> {
     let accounts = AccountsSpec {
         system: Some(SYSTEM_ACCOUNT.into()),
-        cluster: Some("bus".to_owned()),
+        cluster: (count > 1).then(|| "bus".to_owned()),
         stores_streams: true,
         ..AccountsSpec::of([AccountSpec {
             uses_jetstream: true,
@@ -73,6 +73,11 @@ impl<'a> Members<'a> {
         0..self.machines.len()
     }
 
+    /// Returns whether there is only one server, which is in no cluster.
+    pub(crate) fn is_single(&self) -> bool {
+        self.machines.len() == 1
+    }
+
     /// Prints a line of the trace.
     pub(crate) fn note(&self, text: std::fmt::Arguments) {
         if self.settings.is_traced {
@@ -90,7 +95,7 @@ impl<'a> Members<'a> {
         settings.name = format!("n{member}");
         settings.options.site.server_name = settings.name.clone();
         settings.options.site.run_id = format!("{:X}", self.random.number());
-        settings.options.cluster = Some(ClusterOptions {
+        settings.options.cluster = (!self.is_single()).then(|| ClusterOptions {
             name: "bus".to_owned(),
             tags: vec![settings.name.clone()],
             ..ClusterOptions::default()
@@ -190,7 +195,7 @@ impl<'a> Members<'a> {
     }
 
     /// Lets some threads of each member work. Returns `false` if all are idle.
-    fn turn(&mut self) -> bool {
+    pub(crate) fn turn(&mut self) -> bool {
         let mut is_busy = self.hosts.work();
         let now = self.now();
         for member in self.all() {
@@ -220,7 +225,8 @@ impl<'a> Members<'a> {
         }
     }
 
-    fn sleep(&mut self, end: Nanos) {
+    /// Moves the clock of idle members to their next work, but at most to `end`.
+    pub(crate) fn sleep(&mut self, end: Nanos) {
         let timers = self
             .machines
             .iter()

@@ -108,7 +108,7 @@ fn seed_repeats_its_history() {
     for seed in 1..=gnatsd_tiers::seeds(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
-            for shape in [Shape::Single, Shape::Group, Shape::Cluster] {
+            for shape in [Shape::Single, Shape::Group, Shape::Cluster, Shape::Mqtt] {
                 run(shape, seed, None, false, tally).unwrap();
             }
         }

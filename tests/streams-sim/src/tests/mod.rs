@@ -14,6 +14,7 @@ mod copies;
 mod counters;
 mod crashes;
 mod dead_letters;
+mod devices;
 mod direct_gets;
 mod disk;
 mod fairness;

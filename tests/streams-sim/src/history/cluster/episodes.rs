@@ -18,6 +18,9 @@ type Action = fn(&mut World, usize);
 type Condition = fn(&World) -> bool;
 type Plot = (&'static str, Condition, Action);
 
+/// Number of the first [`STRIKES`], which need no other member.
+const LOCAL_STRIKES: usize = 8;
+
 /// Faults that may hit any member at any step.
 const STRIKES: &[(&str, Action)] = &[
     ("kills", |it, victim| it.members.kill(victim, false)),
@@ -223,7 +226,10 @@ pub(super) fn plot_against(mutant: Mutant) -> Option<&'static str> {
 
 impl World<'_> {
     pub(super) fn strike(&mut self, victim: usize) {
-        let (name, action) = self.random.pick(STRIKES);
+        let (name, action) = self.random.pick(match self.members.is_single() {
+            true => &STRIKES[..LOCAL_STRIKES],
+            false => STRIKES,
+        });
         self.count(name);
         self.members.note(format_args!("the victim is n{victim}"));
         action(self, victim);
@@ -301,7 +307,7 @@ impl World<'_> {
     }
 }
 
-fn step_down(world: &World, successor: usize) -> Intent {
+pub(super) fn step_down(world: &World, successor: usize) -> Intent {
     let call = format!("STREAM.LEADER.STEPDOWN.{}", world.first_stream().0);
     Intent::Other(Message::api(
         &call,

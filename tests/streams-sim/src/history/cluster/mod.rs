@@ -5,6 +5,7 @@ mod episodes;
 mod founding;
 mod illness;
 mod judge;
+pub(super) mod mqtt;
 mod procedures;
 mod record;
 mod rescue;

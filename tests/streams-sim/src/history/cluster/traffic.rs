@@ -16,10 +16,10 @@ use crate::server::{MILLISECOND, SECOND};
 impl World<'_> {
     /// Returns the creation of the stream at which faults aim.
     pub(super) fn first_stream(&self) -> (Name, Name) {
-        if self.theme == Theme::Names {
-            ("X", "a")
-        } else {
-            ("S", "s.*")
+        match self.theme {
+            Theme::Names => ("X", "a"),
+            Theme::Log | Theme::Letters => ("S", "s.*"),
+            Theme::Devices(stream) => (stream, ""),
         }
     }
 

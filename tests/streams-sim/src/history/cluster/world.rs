@@ -3,7 +3,7 @@
 use gnatsd_streams::interface::{ClusterReport, Nanos};
 use gnatsd_streams::simulated::Random;
 
-use super::record::{Intent, Record, Verdict};
+use super::record::{Intent, Name, Record, Verdict};
 use crate::history::world::Tally;
 use crate::members::{Loss, Members};
 use crate::message::Message;
@@ -18,6 +18,8 @@ pub(super) enum Theme {
     Names,
     /// `C` sends each message of `S` as a dead letter to `a`, which moves between `X` and `Y`.
     Letters,
+    /// They are MQTT devices. The faults aim at this one of their streams.
+    Devices(Name),
 }
 
 pub(super) struct World<'a> {
@@ -259,7 +261,7 @@ impl<'a> World<'a> {
         (report.lost_messages == 0 || self.fewest_replicas == 1)
             && report.failed_streams == 0
             && report.is_subscribed
-            && report.cluster.is_some_and(|it| {
+            && report.cluster.map_or(self.members.is_single(), |it| {
                 it.founding.or(it.catalogue).or(it.rescue).is_none()
                     && it.handovers == 0
                     && it.conflicts.is_empty()
@@ -286,7 +288,7 @@ impl<'a> World<'a> {
             self.members.advance(300 * MILLISECOND);
             let is_well = self.members.hosts.is_whole()
                 && self.members.all().all(|it| self.is_healthy(it))
-                && self.registrar().is_some();
+                && (self.members.is_single() || self.registrar().is_some());
             if std::mem::replace(&mut was_well, is_well) && is_well {
                 return self.members.note(format_args!("all are healthy"));
             }

@@ -1,0 +1,79 @@
+//! One connection of a device, with the acknowledgements that it has not sent yet.
+
+use std::collections::VecDeque;
+
+use gnatsd_sim::DeviceSocket;
+use gnatsd_streams::interface::Nanos;
+
+use super::packet::Packet;
+use crate::history::cluster::world::World;
+
+pub(super) struct Connection {
+    pub(super) socket: DeviceSocket,
+    /// Name in the trace.
+    name: String,
+    input: Vec<u8>,
+    /// Time at which the device stops waiting for CONNACK. `None` once that has arrived.
+    pub(super) give_up_at: Option<Nanos>,
+    /// The unsent acknowledgements in their order, each with its earliest time.
+    answers: VecDeque<(Nanos, Packet)>,
+    /// The shard from which the last packet came.
+    shard: Option<usize>,
+    /// Number of the will in the ledger.
+    pub(super) will: Option<usize>,
+}
+
+impl Connection {
+    /// Connects to any server. Returns `None` if that one does not run.
+    pub(super) fn open(world: &mut World, client_id: &str) -> Option<Self> {
+        let member = world.any();
+        let socket = world.members.hosts.connect_device(member)?;
+        Some(Self {
+            name: format!("{client_id} (n{member}, cid {})", socket.cid()),
+            socket,
+            input: Vec::new(),
+            give_up_at: Some(world.members.now() + world.millis(&[1000, 7000, 7000])),
+            answers: VecDeque::new(),
+            shard: None,
+            will: None,
+        })
+    }
+
+    pub(super) fn note(&self, world: &World, text: std::fmt::Arguments) {
+        world.members.note(format_args!("{} {text}", self.name));
+    }
+
+    pub(super) fn send(&self, world: &mut World, packet: &Packet) {
+        self.note(world, format_args!("sends {packet:?}"));
+        self.socket.write(&packet.encode());
+        world.members.hosts.notice_devices();
+    }
+
+    /// Queues an acknowledgement. It is sent after the earlier ones, and not before `time`.
+    pub(super) fn answer_at(&mut self, time: Nanos, packet: Packet) {
+        self.answers.push_back((time, packet));
+    }
+
+    pub(super) fn send_due_answers(&mut self, world: &mut World) {
+        let now = world.members.now();
+        while let Some((_, packet)) = self.answers.pop_front_if(|it| it.0 <= now) {
+            self.send(world, &packet);
+        }
+    }
+
+    pub(super) fn receive(&mut self, world: &mut World) -> Option<Packet> {
+        self.socket.read(&mut self.input);
+        let packet = Packet::take(&mut self.input)?;
+        let shard = self.socket.shard();
+        if self.shard.replace(shard).is_some_and(|it| it != shard) {
+            world.count("moved devices");
+        }
+        self.note(world, format_args!("gets {packet:?}"));
+        Some(packet)
+    }
+
+    /// Returns the time of the next acknowledgement or timeout.
+    pub(super) fn wake_at(&self) -> Option<Nanos> {
+        self.give_up_at.or(self.answers.front().map(|it| it.0))
+    }
+}
