@@ -33,6 +33,8 @@ pub(super) struct Device {
     abandoned: Vec<DeviceSocket>,
     /// Whether the server has accepted a persistent session, and no clean one was asked for since.
     has_session: bool,
+    /// Whether a clean session may have had consumers.
+    pub(super) has_had_clean_filters: bool,
     /// Numbers of the persistent and of the clean CONNECT packets that were not accepted. Each may
     /// still take effect.
     unanswered: [usize; 2],
@@ -48,6 +50,7 @@ impl Device {
             connect_at: 0,
             abandoned: Vec::new(),
             has_session: false,
+            has_had_clean_filters: false,
             unanswered: [0; 2],
             publisher: Publisher::default(),
             subscriber: Subscriber::new(habits.qos),
@@ -129,6 +132,7 @@ impl Device {
             world.count("resumed sessions");
         }
         self.has_session = !is_clean;
+        self.has_had_clean_filters |= is_clean && self.habits.qos > 0;
         let connection = self.connection.as_mut().expect("a connection");
         connection.give_up_at = None;
         for packet in self.publisher.resume(ledger) {
@@ -258,7 +262,14 @@ impl Device {
         }
     }
 
-    /// Describes something that the server still owes.
+    /// Describes an identifier that the device still holds. It would drop the next message with it.
+    pub(super) fn missing_release(&self) -> Option<String> {
+        let (id, content) = self.subscriber.open_ids.first_key_value()?;
+        let client_id = self.client_id;
+        Some(format!("{client_id} gets no PUBREL for {id}: {content:?}"))
+    }
+
+    /// Describes a connection, an answer or a message that the server still owes.
     pub(super) fn missing(&self, ledger: &Ledger) -> Option<String> {
         let text = if self.accepted().is_none() {
             "cannot connect".to_owned()

@@ -51,12 +51,13 @@ impl Fleet<'_> {
         }
     }
 
-    /// Works until `missing` finds nothing. Panics with its text after a minute.
-    pub(super) fn await_none(&mut self, missing: impl Fn(&Self) -> Option<String>) {
-        let end = self.world.members.now() + 60 * SECOND;
+    /// Works until `missing` finds nothing. Panics with its text after `time`.
+    pub(super) fn await_none(&mut self, time: Nanos, missing: impl Fn(&Self) -> Option<String>) {
+        let start = self.world.members.now();
         while let Some(text) = missing(self) {
-            assert!(self.world.members.now() < end, "{text}");
-            self.advance(100 * MILLISECOND);
+            let waited = self.world.members.now() - start;
+            assert!(waited < time, "{text}");
+            self.advance((50 * MILLISECOND + waited / 2).min(2 * SECOND));
         }
     }
 

@@ -12,7 +12,7 @@ mod subscriber;
 use std::time::Duration;
 
 use gnatsd_core::mqtt::MqttConfig;
-use gnatsd_streams::interface::Mutant;
+use gnatsd_streams::interface::{Mutant, Nanos};
 use gnatsd_streams::simulated::Random;
 
 use self::device::{Device, Exit};
@@ -28,6 +28,12 @@ use crate::server::{SECOND, Settings};
 
 /// The stream that keeps a message until each session has acknowledged it.
 const MESSAGES: &str = "$MQTT_msgs";
+
+/// Time in which healthy servers must do all that they owe.
+const PATIENCE: Nanos = 60 * SECOND;
+
+/// Time after which the consumers of a clean session go if their server could not delete them.
+const CLEAN_THRESHOLD: Nanos = 120 * SECOND;
 
 /// The streams at which faults aim.
 const AIMS: [&str; 7] = [
@@ -98,7 +104,7 @@ fn begin(fleet: &mut Fleet) {
     });
     world.recover();
     if world.random.chance(85) {
-        fleet.await_none(Fleet::missing);
+        fleet.await_none(PATIENCE, Fleet::missing);
     }
 }
 
@@ -138,7 +144,7 @@ fn finish(fleet: &mut Fleet) {
     fleet.advance(SECOND);
     fleet.world.recover();
     fleet.advance(SECOND / 10);
-    fleet.await_none(Fleet::missing);
+    fleet.await_none(PATIENCE, Fleet::missing);
     // The sessions still work, and a healthy server publishes a will.
     let (world, ledger) = (&mut fleet.world, &mut fleet.ledger);
     fleet.devices[0].publish(world, ledger);
@@ -150,7 +156,12 @@ fn finish(fleet: &mut Fleet) {
     fleet
         .devices
         .push(Device::new("new", Habits::of_newcomer()));
-    fleet.await_none(|it| it.missing().or_else(|| left_messages(&it.world.members)));
+    fleet.await_none(PATIENCE, Fleet::missing);
+    let has_clean_filters = fleet.devices.iter().any(|it| it.has_had_clean_filters);
+    let time = PATIENCE + Nanos::from(has_clean_filters) * CLEAN_THRESHOLD;
+    fleet.await_none(time, |it| left_messages(&it.world.members));
+    fleet.await_none(PATIENCE, Fleet::missing);
+    fleet.await_none(PATIENCE, |it| it.devices.iter().find_map(Device::missing_release));
 }
 
 /// Describes a server whose replica of [`MESSAGES`] is not empty.

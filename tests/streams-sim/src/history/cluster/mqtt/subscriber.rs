@@ -23,8 +23,8 @@ pub(super) struct Subscriber {
     filters: BTreeMap<&'static str, Tick>,
     /// The SUBSCRIBE or UNSUBSCRIBE that has no answer yet.
     request: Option<Packet>,
-    /// The identifiers of deliveries with QoS 2 that await their PUBREL.
-    pub(super) open_ids: BTreeSet<u16>,
+    /// The deliveries with QoS 2 that await their PUBREL, by their identifiers.
+    pub(super) open_ids: BTreeMap<u16, Content>,
     /// The numbers of the messages that the application has got, without retained copies.
     pub(super) received: BTreeSet<usize>,
     retained: BTreeMap<&'static str, Retained>,
@@ -36,7 +36,7 @@ impl Subscriber {
             qos,
             filters: BTreeMap::new(),
             request: None,
-            open_ids: BTreeSet::new(),
+            open_ids: BTreeMap::new(),
             received: BTreeSet::new(),
             retained: BTreeMap::new(),
         }
@@ -103,7 +103,7 @@ impl Subscriber {
                 && (sent.is_retained || !got.is_retained),
             "{sent:?} arrives as {got:?}"
         );
-        if got.qos < 2 || self.open_ids.insert(id) {
+        if got.qos < 2 || self.open_ids.insert(id, got.clone()).is_none() {
             self.check_retained(got, ledger);
             let is_new = got.is_retained || self.received.insert(got.number);
             assert!(is_new || got.qos < 2, "{got:?} arrives twice");
@@ -143,11 +143,9 @@ impl Subscriber {
             (self.owed(ledger)).find(|it| !self.received.contains(&it.number))
         {
             Some(format!("never gets {lost:?}"))
-        } else if let Some((topic, _)) = self.retained.iter().find(|it| it.1.is_due) {
-            Some(format!("gets no retained message of {topic}"))
         } else {
-            let id = self.open_ids.first()?;
-            Some(format!("gets no PUBREL for {id}"))
+            let (topic, _) = self.retained.iter().find(|it| it.1.is_due)?;
+            Some(format!("gets no retained message of {topic}"))
         }
     }
 }
