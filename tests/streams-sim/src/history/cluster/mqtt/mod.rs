@@ -161,7 +161,9 @@ fn finish(fleet: &mut Fleet) {
     let time = PATIENCE + Nanos::from(has_clean_filters) * CLEAN_THRESHOLD;
     fleet.await_none(time, |it| left_messages(&it.world.members));
     fleet.await_none(PATIENCE, Fleet::missing);
-    fleet.await_none(PATIENCE, |it| it.devices.iter().find_map(Device::missing_release));
+    fleet.await_none(PATIENCE, |it| {
+        it.devices.iter().find_map(Device::missing_release)
+    });
 }
 
 /// Describes a server whose replica of [`MESSAGES`] is not empty.
