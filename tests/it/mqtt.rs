@@ -1,184 +1,44 @@
 //! Devices on the port for MQTT.
 
-use std::time::Duration;
+mod client;
+mod retained;
+mod sessions;
+mod wills;
+mod without_streams;
 
-use gnatsd_support::cluster::cluster_conf;
-use gnatsd_support::{Driver, RawClient, Server, TIMEOUT, both_drivers, wait_until};
+use gnatsd_support::{Builder, Driver, Server, TIMEOUT, wait_until};
+use tempfile::TempDir;
 
-const PORT: &str = "mqtt { listen: '127.0.0.1:-1' }\n";
-const ACCEPTED: [u8; 4] = [0x20, 2, 0, 0];
-const CLEAN: u8 = 0x02;
-const WILL: u8 = 0x04;
-const LOGIN: u8 = 0xc0;
+use crate::jetstream::{login, request};
 
-fn start(driver: Driver, conf: &str) -> Server {
-    Server::with(driver)
-        .cores(2)
-        .monitor()
-        .conf(&format!("{PORT}{conf}"))
-        .start()
+/// Returns a server with `keys` in an `mqtt` block on a free port, followed by `rest`.
+fn builder(driver: Driver, keys: &str, rest: &str) -> Builder {
+    let conf = format!("mqtt {{ listen: '127.0.0.1:-1'\n {keys} }}\n{rest}");
+    Server::with(driver).cores(2).monitor().conf(&conf)
 }
 
-fn text(text: &str) -> Vec<u8> {
-    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
+/// Starts a server whose streams are in `folder`. Without a reconnect, it repeats no delivery.
+fn start_in(folder: &TempDir, driver: Driver, keys: &str) -> Server {
+    let streams = format!("jetstream {{ store_dir: {:?} }}", folder.path());
+    builder(driver, &format!("ack_wait: '1h', {keys}"), &streams).start()
 }
 
-fn packet(first: u8, body: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut len) = (vec![first], body.len());
-    while len > 127 {
-        bytes.push(len as u8 | 0x80);
-        len >>= 7;
-    }
-    [&bytes[..], &[len as u8], body].concat()
-}
-
-fn publish(topic: &str, payload: &str) -> Vec<u8> {
-    packet(0x30, &[&text(topic), payload.as_bytes()].concat())
-}
-
-/// Sends CONNECT, whose payload has the `fields`.
-fn knock(server: &Server, flags: u8, keep_alive_s: u8, fields: &[&str]) -> RawClient {
-    let address = server.wait_address("Listening for MQTT clients on ", TIMEOUT);
-    let mut device = RawClient::connect_without_info(([127, 0, 0, 1], address.unwrap()).into());
-    let mut body = [&text("MQTT")[..], &[4, flags, 0, keep_alive_s]].concat();
-    body.extend(fields.iter().flat_map(|it| text(it)));
-    device.send(packet(0x10, &body));
-    device
-}
-
-fn device(server: &Server, flags: u8, fields: &[&str]) -> RawClient {
-    let mut device = knock(server, CLEAN | flags, 0, fields);
-    device.expect(ACCEPTED);
-    device
-}
-
-/// Asks for QoS 1, and expects the `code`.
-fn subscribe(device: &mut RawClient, filter: &str, code: u8) {
-    device.send(packet(0x82, &[&[0, 7][..], &text(filter), &[1]].concat()));
-    device.expect([0x90, 3, 0, 7, code]);
-}
-
-/// Shows that nothing has arrived.
-fn ping(device: &mut RawClient) {
-    device.send([0xc0, 0]);
-    device.expect([0xd0, 0]);
-}
-
-#[test]
-fn devices_and_clients_on_all_shards_reach_each_other() {
-    both_drivers(|driver| {
-        let server = start(driver, "");
-        let mut clients = [(); 2].map(|()| server.raw_client());
-        let mut devices = ["a", "b"].map(|id| device(&server, 0, &[id]));
-        clients
-            .iter_mut()
-            .for_each(|it| it.subscribe("hall.*.t", 1));
-        devices.iter_mut().for_each(|it| subscribe(it, "hall/#", 0));
-        for payload in [String::new(), "21".into(), "x".repeat(300_000)] {
-            let sent = publish("hall/a.b c/t", &payload);
-            devices[0].send(&sent);
-            devices.iter_mut().for_each(|it| it.expect(&sent));
-            for client in &mut clients {
-                let message = client.message();
-                assert_eq!(message.subject, "hall.a//b/20c.t");
-                assert!(message.payload == payload.as_bytes());
-            }
-            let line = format!("PUB hall reply {}\r\n{payload}\r\n", payload.len());
-            clients[0].send(line.repeat(3));
-            devices
-                .iter_mut()
-                .for_each(|it| it.expect(publish("hall", &payload).repeat(3)));
-        }
-        devices[0].send(packet(0xa2, &[&[0, 8][..], &text("hall/#")].concat()));
-        devices[0].expect([0xb0, 2, 0, 8]);
-        clients[0].send("PUB hall.x 0\r\n\r\n");
-        devices[1].expect(publish("hall/x", ""));
-        ping(&mut devices[0]);
-        let page = server.http("/connz?mqtt_client=b").json();
-        assert_eq!(page["total"], 1);
-        assert_eq!(page["connections"][0]["type"], "mqtt");
-        assert_eq!(page["connections"][0]["mqtt_client"], "b");
+/// Waits until a stream has `count` messages.
+#[track_caller]
+fn wait_stored(server: &Server, stream: &str, count: u64) {
+    let mut client = login(server, "");
+    let subject = format!("$JS.API.STREAM.INFO.{stream}");
+    wait_until(TIMEOUT, &format!("{count} messages in {stream}"), || {
+        request(&mut client, &subject, "")["state"]["messages"] == count
     });
 }
 
-#[test]
-fn logins_permissions_and_imports_apply() {
-    let server = start(
-        Driver::Epoll,
-        "accounts {
-        A { users: [{user: a, password: p}], exports: [{stream: '>'}] }
-        B { users: [{user: b, password: p, permissions {subscribe {deny: secret}}},
-                    {user: tcp, password: p, allowed_connection_types: [STANDARD]}]
-            imports: [{stream {account: A, subject: 'news.>'}, prefix: from}] } }",
-    );
-    for login in [["id", "b", "wrong"], ["id", "tcp", "p"]] {
-        knock(&server, CLEAN | LOGIN, 0, &login).expect_last([0x20, 2, 0, 5]);
-    }
-    let [mut a, mut b] = ["a", "b"].map(|user| device(&server, LOGIN, &["id", user, "p"]));
-    subscribe(&mut b, "secret", 0x80);
-    subscribe(&mut b, "#", 0);
-    b.send(publish("secret", "1"));
-    a.send([publish("own", "2"), publish("news/x", "3")].concat());
-    b.expect(publish("from/news/x", "3"));
-    ping(&mut b);
-}
-
-#[test]
-fn will_follows_only_an_unexpected_end() {
-    let server = start(Driver::Epoll, "");
-    let mut watcher = device(&server, 0, &[""]);
-    subscribe(&mut watcher, "gone/+", 0);
-    let mut polite = device(&server, WILL, &["a", "gone/a", "1"]);
-    polite.send([0xe0, 0]);
-    polite.expect_closed();
-    drop(device(&server, WILL, &["b", "gone/b", "2"]));
-    watcher.expect(publish("gone/b", "2"));
-    knock(&server, CLEAN | WILL, 1, &["c", "gone/c", "3"]).expect_last(ACCEPTED);
-    watcher.expect(publish("gone/c", "3"));
-}
-
-#[test]
-fn later_connection_ends_the_one_with_its_client_id_on_any_member() {
-    let first = start(Driver::Epoll, &cluster_conf(&[], ""));
-    let second = start(
-        Driver::Epoll,
-        &cluster_conf(&[format!("nats://{}", first.route_address())], ""),
-    );
-    let mut old = device(&first, 0, &["id"]);
-    let mut new = device(&first, 0, &["id"]);
-    old.expect_closed();
-    subscribe(&mut new, "a", 0);
-    let mut client = second.raw_client();
-    wait_until(TIMEOUT, "the route has the interest", || {
-        client.send("PUB a 0\r\n\r\n");
-        new.has_more(Duration::from_millis(50))
+/// Waits until `/connz` lists a device that was closed for `reason`.
+#[track_caller]
+fn wait_closed(server: &Server, id: &str, reason: &str) {
+    wait_until(TIMEOUT, reason, || {
+        let page = server.connz(&format!("state=closed&mqtt_client={id}"));
+        let mut closed = page["connections"].as_array().into_iter().flatten();
+        closed.any(|it| it["reason"] == reason)
     });
-    let mut newest = device(&second, 0, &["id"]);
-    new.read_to_end();
-    ping(&mut newest);
-}
-
-#[test]
-fn what_would_not_be_kept_or_is_malformed_closes_only_its_connection() {
-    let server = start(Driver::Epoll, "max_payload: 100");
-    let mut watcher = device(&server, 0, &[""]);
-    subscribe(&mut watcher, "#", 0);
-    knock(&server, 0, 0, &["persistent"]).expect_last([0x20, 2, 0, 3]);
-    for (bytes, reason) in [
-        (
-            packet(0x32, &[&text("a")[..], &[0, 1]].concat()),
-            "has no QoS 1",
-        ),
-        (packet(0x31, &text("a")), "retained messages"),
-        (publish("a", &"x".repeat(100)), "exceeds max_payload"),
-        (publish("a\r\nPUB b", ""), "a control character"),
-        (publish("$MQTT/id/1", ""), "belong to the server"),
-        (vec![0x30, 0xff, 0xff, 0xff, 0xff], "MQTT: "),
-    ] {
-        let mut device = device(&server, 0, &[""]);
-        device.send(bytes);
-        device.expect_closed();
-        server.wait_log(reason, TIMEOUT);
-    }
-    ping(&mut watcher);
 }

@@ -158,13 +158,15 @@ fn a_reload_without_mqtt_closes_the_devices() {
 #[test]
 fn pages_and_events_show_a_device() {
     let keys = "ack_wait: 7, max_ack_pending: 50, js_domain: hub, authorization { timeout: 9 }";
-    let accounts = "accounts { A { users: [{user: a, password: p}] }
+    let accounts = "jetstream { store_dir: '@DIR@', domain: hub }
+        accounts { A { users: [{user: a, password: p}], jetstream: enabled }
         S { users: [{user: s, password: p}] } }, system_account: S";
     let server = builder(Driver::Epoll, "", &(mqtt(keys) + accounts)).start();
     let mut system = server.bare_client();
     system.connect_with(r#"{"verbose":false,"user":"s","pass":"p"}"#);
     system.subscribe("$SYS.ACCOUNT.A.CONNECT", 1);
-    let _device = Device::open(&server, "", &["a", "p"]);
+    let (_device, code) = Device::open(&server, "", &["a", "p"]);
+    assert_eq!(code, 0);
     let event: serde_json::Value = serde_json::from_slice(&system.message().payload).unwrap();
     assert_eq!(event["client"]["client_type"], "mqtt");
     assert_eq!(event["client"]["client_id"], "panel");

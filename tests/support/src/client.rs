@@ -372,6 +372,20 @@ impl RawClient {
         }
     }
 
+    /// Reads exactly `count` bytes, for protocols without lines.
+    ///
+    /// # Panics
+    /// Panics if the timeout expires or the connection is closed before that.
+    #[track_caller]
+    pub fn bytes(&mut self, count: usize) -> Vec<u8> {
+        let deadline = Instant::now() + self.limit;
+        while self.unread().len() < count {
+            let outcome = self.fill(deadline);
+            assert_eq!(outcome, ReadOutcome::Bytes, "{}", show(self.unread()));
+        }
+        self.take(count)
+    }
+
     /// Reads a line and returns it without the trailing newline.
     #[track_caller]
     pub fn line(&mut self) -> String {

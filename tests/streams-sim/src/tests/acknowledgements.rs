@@ -267,3 +267,39 @@ fn messages_that_are_overdue_together_return_in_their_order() {
     server.advance(SECOND);
     assert_eq!(server.pulled(json!(3)), ["1", "2", "3"]);
 }
+
+#[test]
+fn all_repeats_the_open_messages_of_a_push_consumer_in_order_before_new_ones() {
+    for has_crash in [false, true] {
+        let mut server = with_consumer(4, json!({"deliver_subject": "to"}));
+        let inbox = server.subscribe("to");
+        let open = server.received(inbox);
+        server.acknowledge(&open[0], "-NAK 20s");
+        server.acknowledge(&open[1], "+ACK");
+        server.unsubscribe(inbox);
+        server.fill([5]);
+        if has_crash {
+            server.crash();
+        }
+        // A session of MQTT knows no delivery when it resumes.
+        let answer = server.request(Message::new("$JS.ACK.S.C.1.0.0.0.0", "-ALL"));
+        assert_eq!((&*answer.status(), &*answer.text()), ("", ""));
+        let inbox = server.subscribe("to");
+        let again = server.received(inbox);
+        let deliveries = again.iter().map(|it| it.delivery().unwrap());
+        assert_eq!(
+            Vec::from_iter(deliveries.map(|it| (it.sequence, it.count))),
+            [(1, 2), (3, 2), (4, 2), (5, 1)]
+        );
+    }
+}
+
+#[test]
+fn all_has_no_effect_on_a_pull_consumer() {
+    let mut server = with_consumer(2, json!({}));
+    let open = server.fetch("S.C", 2);
+    server.acknowledge(&open[0], "-ALL");
+    let inbox = server.pull("S.C", json!(9));
+    assert_eq!(server.texts(inbox), NOTHING);
+    assert_eq!(server.consumer()["num_ack_pending"], 2);
+}
