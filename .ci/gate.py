@@ -66,7 +66,7 @@ JOBS = [
         cargo fmt --manifest-path tests/clients/rust/Cargo.toml -- --check
         cargo fmt --manifest-path tests/fuzz/Cargo.toml -- --check"""),
     Job("release", COMPUTES, "cargo build --release --locked -p gnatsd"),
-    # Without curl, jq, openssl, nats or nats-server, scripts/pages would skip the pages that use them, and succeed.
+    # scripts/pages skips the pages that need a missing program, and succeeds. This job therefore installs them all.
     # Jobs that install further Debian packages need this one, because the installer of the peers takes no lock.
     Job("tools", COMPUTES, f"""
         mkdir -p target/tools
